@@ -289,10 +289,11 @@ export class Client {
     operations.checkForgettable(key, value);
     const signer = this.#ownKey();
     const guard = this.#connection.guard(id);
-    const [space] = await guard.inspect([{ key: bytes(key), value: bytes("") }]);
+    const [space] = await guard.inspect([{ key: bytes(key), value: bytes("{}") }]);
     if (!space) {
       throw new LedgerError("no_space", "this key is not in a forgettable space", "Use put.");
     }
+    await guard.needDeclared(bytes(key), bytes(value));
     // A repeated call must arrive at the same digest if the ledger will not accept a second one.
     const isOnce = space.mode === "once";
     const { chain } = this.verifier.genesis;

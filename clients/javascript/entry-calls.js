@@ -12,9 +12,11 @@ import { prepareErasure } from "./entry-erasure.js";
 import { setSecretFields } from "./entry-fields.js";
 import { EntryFollower } from "./entry-follower.js";
 import { EntryReader } from "./entry-reads.js";
+import { presentCounts } from "./erasure-counts.js";
 import { LedgerError } from "./errors.js";
 import { throwWithKey } from "./failed-key.js";
 import { Patch } from "./field-patch.js";
+import { readTransaction } from "./format3.js";
 import { toJson } from "./json.js";
 import * as operations from "./operations.js";
 import { momentOf } from "./queries.js";
@@ -67,7 +69,7 @@ class Entries {
   #parts;
   #mode;
 
-  /** @param {Parts} parts @param {Mode} mode */
+  /** @param {Parts} parts @param {Mode & {rewritesErased?: boolean}} mode */
   constructor(parts, mode) {
     this.#parts = parts;
     this.#mode = mode;
@@ -78,6 +80,9 @@ class Entries {
     checkCall("write(key, value", ["id"], once, surplus);
     checkId(once);
     this.#requireWritable();
+    if (this.#mode.rewritesErased) {
+      return this.transact({ do: [{ key, value: bytes(value) }] }, once);
+    }
     return written(this.#parts.salter.put(key, value, once?.id));
   }
 
@@ -104,7 +109,8 @@ class Entries {
     const { ledger, salter } = this.#parts;
     const guard = ledger.guard(id);
     if (await salter.isSecret(copy, guard)) {
-      return written(setSecretFields(this.#parts, copy, patch, id));
+      const counts = this.#mode.rewritesErased ? await presentCounts(this.#parts, [copy]) : [];
+      return written(setSecretFields(this.#parts, copy, patch, counts, id));
     }
     return written(ledger.submit(encodeSet(copy, patch), { id }, guard));
   }
@@ -122,7 +128,8 @@ class Entries {
     checkId(once);
     this.#requireRecords();
 
-    const plain = operations.transact(transaction);
+    let plain = operations.transact(transaction);
+    if (this.#mode.rewritesErased) plain = await this.#withCounts(plain);
     const { members } = this.#parts.ledger;
     return written(this.#submit(plain, once).catch((error) => throwWithKey(members, plain, error)));
   }
@@ -200,6 +207,20 @@ class Entries {
   withholding(...surplus) {
     checkNoSurplus("withholding()", surplus);
     return new Entries(this.#parts, { ...this.#mode, isWithholding: true });
+  }
+
+  /** @param {unknown[]} surplus */
+  rewritingErased(...surplus) {
+    checkNoSurplus("rewritingErased()", surplus);
+    return new Entries(this.#parts, { ...this.#mode, rewritesErased: true });
+  }
+
+  /** States the erasures of each key that a transaction writes. @param {Uint8Array} plain */
+  async #withCounts(plain) {
+    const steps = readTransaction(plain);
+    const keys = steps.do.filter(({ value }) => value).map(({ key }) => key);
+    steps.if.push(...(await presentCounts(this.#parts, keys)));
+    return operations.transact(/** @type {operations.Transaction} */ (steps));
   }
 
   /** @param {Uint8Array} plain @param {Once} [once] */

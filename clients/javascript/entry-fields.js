@@ -17,14 +17,18 @@ import { idInUse } from "./ids.js";
 import { transact } from "./operations.js";
 
 /** @import { Parts } from "./entry-calls.js" */
+/** @import { Count } from "./erasure-counts.js" */
 /** @import { FirstAttempt } from "./first-attempt.js" */
 
 /** The most rounds of one write. A lost round means that another write to the record succeeded. */
 const ROUNDS_MAX = 32;
 const PRESENT = { at: null, isWithholding: false };
 
-/** @param {Parts} parts @param {Uint8Array} key @param {Patch} patch @param {string} [id] */
-export async function setSecretFields(parts, key, patch, id) {
+/**
+ * @param {Parts} parts @param {Uint8Array} key @param {Patch} patch
+ * @param {Count[]} counts The erasures that the write states. @param {string} [id]
+ */
+export async function setSecretFields(parts, key, patch, counts, id) {
   for (let round = 1; ; round++) {
     const isLast = round === ROUNDS_MAX;
     const roundId = id === undefined ? undefined : idOfRound(id, round);
@@ -32,7 +36,8 @@ export async function setSecretFields(parts, key, patch, id) {
     if (earlier && hasLost(earlier) && !isLast) continue;
 
     const write = earlier ? repeated(parts, key, patch, earlier) : current(parts, key, patch);
-    const plain = transact(await write);
+    const steps = await write;
+    const plain = transact({ if: [...steps.if, ...counts], do: steps.do });
     try {
       return await parts.salter.submit(plain, roundId);
     } catch (error) {

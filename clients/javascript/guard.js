@@ -8,35 +8,32 @@
 
 import { AccessError } from "./access.js";
 import { bytes, hex, join, same, text } from "./bytes.js";
-import { ConfidentialError, isPrivate, PRIVATE, sealedEpoch, shown } from "./disclosure.js";
+import { Declarations } from "./declarations.js";
+import { ConfidentialError, isPrivate, sealedEpoch, shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
+import { FirstEdition } from "./first-edition.js";
 import { describeOperation, stepsOf } from "./format3.js";
 import { remember } from "./keyring.js";
-import { asPrivate, looksPrivate, matches, search } from "./near-miss.js";
+import { looksPrivate } from "./near-miss.js";
 import { digestIn, readOperation } from "./operations.js";
-import { fieldsIn, hasOnly, hasPrivateFields, looksLikeRecord } from "./private-fields.js";
-import { publicFields, unsupported } from "./private-fields.js";
+import { hasPrivateFields, PARTS_FIELD } from "./private-fields.js";
 import { keepOutPrivateValues } from "./reservation.js";
 import { ruleWarnings } from "./rule-warnings.js";
-import { firstSegment, hasSecrets, pageQuery, Spaces } from "./space-search.js";
+import { pageQuery, pathOf, Spaces } from "./space-search.js";
 import { describeUpdate, expectations, outline } from "./updates.js";
 
 /** @import { Connection } from "./connection.js" */
+/** @import { Written } from "./first-edition.js" */
 /** @import { Step, Steps } from "./format3.js" */
 /** @import { Keyring } from "./keyring.js" */
-/** @import { Match } from "./near-miss.js" */
 /** @import { Found } from "./space-search.js" */
 /**
  * @typedef {object} Settings What all calls of a client share.
  * @property {boolean} allowNearMiss
  * @property {Map<string, number>} creations Until when the client expects each forgettable space
  *   that it has asked for, by its prefix in hex.
+ * @property {Declarations} [declarations] The declarations as they were last read.
  * @property {boolean} [hasFormat4] Whether the ledger is known to have format 4.
- */
-/**
- * @typedef {object} Written The value that a key is set to or compared with.
- * @property {Uint8Array} value
- * @property {boolean} isUpdate Whether it may have only the fields that change.
  */
 
 /** The tags of `create_space` without and with `evict`, which have the same fields. */
@@ -63,10 +60,11 @@ export class Guard {
   #height;
   /** @type {Spaces | undefined} */
   #found;
-  /** @type {Map<string, boolean>} */
-  #lists = new Map();
-  /** @type {Map<string, string[] | null>} */
-  #publicFields = new Map();
+  /** @type {FirstEdition | undefined} */
+  #guesses;
+  #beganAt = performance.now();
+  /** Reading the spaces brings them up to date. */
+  #declarations = new Declarations();
 
   /** @param {Connection} ledger @param {Keyring} keyring @param {Settings} settings */
   constructor(ledger, keyring, settings) {
@@ -133,7 +131,10 @@ export class Guard {
       if (!isPlain && !(namesKey && looksPrivate(key))) continue;
       const space = await this.#covering(key);
       if (!isPublished) {
-        await this.#refuseNearMiss(key, value ? { value, isUpdate } : undefined);
+        if (isPlain) await this.needDeclared(key, value);
+        if (!this.#declarations.inEffect || !isPlain) {
+          await this.#refuseNearMiss(key, value ? { value, isUpdate } : undefined);
+        }
         if (namesKey && isPrivate(key)) await this.#privateKey(key, space);
       }
       if (isPlain) this.#expectedSpace(key, space);
@@ -153,26 +154,24 @@ export class Guard {
       const space = await this.#covering(key);
       if (!space || !hasPrivateFields(space)) continue;
 
-      const names = await this.#publicFieldsOf(space);
-      const marked = `the space ${shown(space.prefix)} has private fields`;
-      if (!names) throw unsupported(`${marked}, but no rule lists its public ones`);
-      if (!hasOnly(value, names)) {
-        throw unsupported(
-          `${marked}, and the value for ${shown(key)} is not a JSON object with only the public ` +
-            `ones (${names.join(", ")})`,
-        );
-      }
+      // The declarations can be a second older than the space.
+      if (this.#declarations.fieldsOf(key)?.includes(PARTS_FIELD)) continue;
+      await (await this.#firstEdition()).keepOutPrivateFields(space, key, value);
     }
   }
 
-  /** @param {Found} space */
-  async #publicFieldsOf({ prefix }) {
-    let names = this.#publicFields.get(hex(prefix));
-    if (names === undefined) {
-      names = publicFields(await (await this.#spaces()).rules(prefix));
-      this.#publicFields.set(hex(prefix), names);
+  /**
+   * Throws unless the rulebook allows the plain `value` for `key`.
+   * @param {Uint8Array} key @param {Uint8Array} value
+   */
+  async needDeclared(key, value) {
+    const hasSpace = Boolean(await this.#covering(key));
+    let refusal = this.#declarations.refusal(key, value, hasSpace);
+    if (refusal && this.#declarations.askedAt < this.#beganAt) {
+      await this.#readDeclarations();
+      refusal = this.#declarations.refusal(key, value, hasSpace);
     }
-    return names;
+    if (refusal) throw refusal;
   }
 
   /** Returns whether the genesis file or f + 1 members say that the ledger has format 4. */
@@ -192,53 +191,41 @@ export class Guard {
     return (this.#settings.hasFormat4 = answer);
   }
 
-  /**
-   * Describes the space with secrets that `key` nearly matches, if any.
-   * @param {Uint8Array} key @param {Written} [written]
-   */
+  /** See `FirstEdition.nearMiss`. @param {Uint8Array} key @param {Written} [written] */
   async nearMiss(key, written) {
-    const own = await this.#covering(key);
-    // Any member could create the space `/_private/` to collect mistyped secrets. Other keys
-    // that have a space get at most a warning, which is not worth further requests.
-    const [spaces, isAtHome] = [await this.#spaces(), own && !looksPrivate(key)];
-    if (own && (isPrivate(key) || (isAtHome && own.forgettable))) return null;
-    for await (const found of isAtHome ? search(spaces, key, 0) : matches(spaces, key)) {
-      // The names of two spaces can begin alike, as `orders/` and `orders_eu/` do.
-      if (found.lacksSlash && own) continue;
+    return (await this.#firstEdition()).nearMiss(key, written);
+  }
 
-      const { prefix } = found.space;
-      const isPublic = (await this.#hidesNames(found.space)) === undefined;
-      if (isPublic && !hasSecrets(found.space)) continue;
-
-      let kind = isPublic ? "forgettable space" : "confidential space";
-      let risk = "cannot be erased";
-      if (isPublic && hasPrivateFields(found.space)) {
-        kind = "space with private fields";
-        risk = "are public";
-      }
-      const near = `nearly matches the ${kind} ${shown(prefix)}`;
-      if (!(isPublic && (own || (await this.#isInUse(key, found))))) {
-        return mistyped(key, near, found.meant);
-      }
-      // Any member can put an entry under the mistyped prefix, so that excuses no record.
-      if (!own && written && (await this.#isRecordOf(found.space, written))) {
-        return mistyped(key, near, found.meant);
-      }
-      const typed = shown(found.typed);
-      this.#ledger.warn(`${typed} ${near}, but values under ${typed} ${risk}`);
-    }
-    // The rest of the key may be mistyped too, and a narrow token sees no confidential space.
-    const meant = (spaces.isScoped || spaces.continues(PRIVATE)) && asPrivate(key);
-    return meant ? mistyped(key, "nearly matches '_private/'", meant) : null;
+  async #firstEdition() {
+    const spaces = await this.#spaces();
+    this.#guesses ??= new FirstEdition(this.#ledger, spaces, (space) => this.#hidesNames(space));
+    return this.#guesses;
   }
 
   async #spaces() {
     if (this.#found) return this.#found;
+
+    const known = this.#settings.declarations;
+    if (known?.isRecent()) {
+      this.#declarations = known;
+      this.#found = await this.#readSpaces();
+    } else {
+      [this.#found] = await Promise.all([this.#readSpaces(), this.#readDeclarations()]);
+    }
+    return this.#found;
+  }
+
+  async #readDeclarations() {
+    this.#declarations = await Declarations.read(this.#ledger);
+    this.#settings.declarations = this.#declarations;
+  }
+
+  async #readSpaces() {
     // The proof of the first page also gives the height, if enough members have answered.
     const page = this.#height ? null : await this.#ledger.presentPage(pageQuery(bytes("")));
     if (page) this.#height = Promise.resolve(page.certified.height);
     await this.height();
-    return (this.#found = new Spaces(this.#ledger, page));
+    return new Spaces(this.#ledger, page);
   }
 
   /** @param {Uint8Array} key */
@@ -251,58 +238,6 @@ export class Guard {
     const what = !this.#settings.allowNearMiss && (await this.nearMiss(key, written));
     const help = "Correct the key, or connect with allowNearMiss: true.";
     if (what) throw new LedgerError("near_miss", what, help);
-  }
-
-  /**
-   * Returns whether `written` looks like a record of `space` with a field that is not public.
-   * @param {Found} space @param {Written} written
-   */
-  async #isRecordOf(space, { value, isUpdate }) {
-    if (!hasPrivateFields(space) || !fieldsIn(value)) return false;
-
-    // If the public fields are unknown or hidden from this token, any object may be a record.
-    const names = await this.#publicFieldsOf(space).catch((error) => {
-      if (error instanceof AccessError) return null;
-      throw error;
-    });
-    return !names || looksLikeRecord(value, names, isUpdate);
-  }
-
-  /**
-   * Returns whether the owner of the space could not have taken the prefix as typed. It must not be
-   * able to block that prefix with a look-alike either.
-   * @param {Uint8Array} key @param {Match} found
-   */
-  async #isInUse(key, { space, typed, lacksSlash }) {
-    // One stray key, such as `invoices13`, must not excuse others.
-    if (lacksSlash && !same(typed.subarray(-1), bytes("/"))) return false;
-
-    const isForeign = !same(firstSegment(key), firstSegment(space.prefix));
-    const name = text(firstSegment(key))?.replace("/", "") ?? "";
-    return (
-      (await this.#isListed(pathOf("list", typed), "entries")) ||
-      (await this.#isListed(pathOf("spaces", typed), "spaces")) ||
-      (isForeign && this.#isListed("v1/signers", "signers", name))
-    );
-  }
-
-  /**
-   * Returns whether f + 1 members list an item, or one called `name`, at `path`.
-   * @param {string} path @param {string} field @param {string} [name]
-   */
-  async #isListed(path, field, name) {
-    const known = this.#lists.get(`${path} ${name}`);
-    if (known !== undefined) return known;
-    const isWanted = (/** @type {{name?: string}} */ it) => name === undefined || it.name === name;
-    const agreed = this.#ledger.agreed(async (ask) => {
-      const { json } = await ask(path);
-      return { answer: Boolean(json[field].some(isWanted)), height: json.height };
-    });
-    const { answer } = await agreed.catch((error) => {
-      if (error instanceof AccessError) return { answer: false };
-      throw error;
-    });
-    return remember(this.#lists, `${path} ${name}`, answer);
   }
 
   /** Returns undefined if the space is not confidential. @param {Found} space */
@@ -391,8 +326,9 @@ export class Guard {
     for (const { key, version } of steps.if) {
       if (!version || isPrivate(key)) continue;
       let isSafe = Boolean(await this.#covering(key));
-      if ((await this.#spaces()).isScoped) {
-        isSafe = await this.#isListed(pathOf("spaces", key), "spaces");
+      const spaces = await this.#spaces();
+      if (spaces.isScoped) {
+        isSafe = await spaces.isListed(pathOf("spaces", key), "spaces");
       } else if (isSafe && id) {
         // Creating the space after the proposal has restarted the key's numbers.
         proposed ??= (await ledger.page({ name: "agreement", id })).agreements?.[0]?.proposer.time;
@@ -409,10 +345,3 @@ export class Guard {
     }
   }
 }
-
-/** @param {string} route @param {Uint8Array} prefix */
-const pathOf = (route, prefix) => `v1/${route}?encoding=hex&limit=1&prefix=${hex(prefix)}`;
-
-/** @param {Uint8Array} key @param {string} near @param {Uint8Array} meant */
-const mistyped = (key, near, meant) =>
-  `the key ${shown(key)} ${near} (did you mean ${shown(meant)}?), so nothing was sent`;

@@ -787,6 +787,11 @@ export interface Entries {
   at(moment: When): Entries;
   /** Returns entries whose reads give `withheld` instead of fetching a forgettable value. */
   withholding(): Entries;
+  /**
+   * Returns entries whose writes may give values to keys that have been forgotten. Never use them
+   * for a value from a queue, a file or an earlier read, which may be older than the erasure.
+   */
+  rewritingErased(): Entries;
 }
 
 // --- The client ---

@@ -41,7 +41,7 @@ const ENTRY_PROPERTIES = ["state", "version", "height", "time", "client", "signe
 const MODES = ["change", "grow", "once"];
 const CODES = `done absent mismatch full malformed raw denied fixed unmet occupied needs_vote
   bad_rules no_space forgettable costly reserved rule confidential stale_epoch agreement
-  closed`.split(/\s+/);
+  closed undeclared erased`.split(/\s+/);
 /** What a value of a forgettable space begins with. */
 const MARK = "forgettable:";
 export const SIZE_CLASSES_KIB = [4, 16, 64];

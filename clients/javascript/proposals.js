@@ -6,11 +6,12 @@
 // envelope that does not open must never be accepted.
 
 import { checkCall, checkNoSurplus } from "./arguments.js";
-import { bytes, same, text } from "./bytes.js";
-import { ConfidentialError, shown, standInOf } from "./disclosure.js";
+import { bytes, text } from "./bytes.js";
+import { standInOf } from "./disclosure.js";
 import { upload } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { throwWithKey } from "./failed-key.js";
+import { refuseRestorations } from "./first-edition.js";
 import * as format3 from "./format3.js";
 import { transact } from "./operations.js";
 import { isPart, unsupported } from "./private-fields.js";
@@ -106,7 +107,7 @@ export class Agreements {
       const view = this.#keyring.cached(key);
       if (view) await this.#keyring.pins.checkKey(view.space, key);
     }
-    await this.#refuseRestorations(sealed);
+    await refuseRestorations(this.#ledger, sealed);
 
     // The proposer may have given forgettable values only to a member that will drop them.
     for (const { key, value } of sealed.do) {
@@ -122,27 +123,6 @@ export class Agreements {
           .catch((error) => throwWithKey(this.#ledger.members, found.transaction, error));
     const [, missing] = /^waiting for (.*)/.exec(text(proved.result) ?? "") ?? [];
     return { ...proved, isExecuted: !missing, waitingFor: missing?.split(",") ?? [] };
-  }
-
-  /**
-   * Throws if the terms require a version that has been erased, and write its key again. An erasure
-   * keeps the version, so the ledger would execute them.
-   * @param {ReturnType<typeof format3.readTransaction>} sealed
-   */
-  async #refuseRestorations(sealed) {
-    const erasable = sealed.do.filter(({ value }) => value && standInOf(value));
-    for (const condition of sealed.if) {
-      const { key } = condition;
-      const from = "version" in condition ? Number(condition.version) : 0;
-      if (!from || !erasable.some((change) => same(change.key, key))) continue;
-
-      const { entries } = await this.#ledger.page({ name: "history", key, from, limit: 1 });
-      if (entries.some(({ state }) => state === "forgotten")) {
-        const what = `the terms require a version of ${shown(key)} that has been erased`;
-        const advice = "To write the record again on purpose, delete it first";
-        throw new ConfidentialError("forgotten", `${what}, and could restore it. ${advice}`);
-      }
-    }
   }
 
   /**

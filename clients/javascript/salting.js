@@ -141,7 +141,7 @@ export class Salter {
     for (const list of /** @type {const} */ (["do", "if"])) {
       for (const [at, { key, value }] of steps[list].entries()) {
         if (!value || (await this.#opener.isConfidential(key))) continue;
-        const [space] = await guard.inspect([{ key, value: bytes("") }]);
+        const [space] = await guard.inspect([{ key, value: bytes("{}") }]);
         if (!space) {
           this.#refuseRemovedSpace(key);
           continue;
@@ -155,6 +155,7 @@ export class Salter {
               "a forgettable space cannot store, so nothing was sent",
           );
         }
+        await guard.needDeclared(key, value);
         secrets.push({ list, at, key, value, isOnce: space.mode === "once" });
       }
     }

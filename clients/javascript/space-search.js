@@ -9,7 +9,7 @@
 // - A request has at most the key's first segment, or one byte more than the key shares with some
 //   space's prefix. It therefore never contains a hidden name.
 
-import { isWithheld } from "./access.js";
+import { AccessError, isWithheld } from "./access.js";
 import { bytes, compare, hex, startsWith, unhex } from "./bytes.js";
 import { need } from "./errors.js";
 import { hasPrivateFields } from "./private-fields.js";
@@ -58,6 +58,8 @@ export class Spaces {
   #ledger;
   /** @type {{prefix: Uint8Array, from: Uint8Array, until: Uint8Array | null}[]} */
   #parts = [];
+  /** @type {Map<string, boolean>} */
+  #lists = new Map();
   /** @type {Found[]} */
   known = [];
 
@@ -130,6 +132,26 @@ export class Spaces {
     return answer;
   }
 
+  /**
+   * Returns whether f + 1 members list an item, or one called `name`, at `path`.
+   * @param {string} path @param {string} field @param {string} [name]
+   */
+  async isListed(path, field, name) {
+    const known = this.#lists.get(`${path} ${name}`);
+    if (known !== undefined) return known;
+    const isWanted = (/** @type {{name?: string}} */ it) => name === undefined || it.name === name;
+    const agreed = this.#ledger.agreed(async (ask) => {
+      const { json } = await ask(path);
+      return { answer: Boolean(json[field].some(isWanted)), height: json.height };
+    });
+    const { answer } = await agreed.catch((error) => {
+      if (error instanceof AccessError) return { answer: false };
+      throw error;
+    });
+    this.#lists.set(`${path} ${name}`, answer);
+    return answer;
+  }
+
   /** @param {Uint8Array} prefix @param {Uint8Array} from @param {Page} page */
   #add(prefix, from, { spaces, next }) {
     this.known.push(...spaces);
@@ -168,3 +190,6 @@ const pageWithSecrets = (shared, from) => async (ask) => {
 
 /** @param {string} written @param {string} encoding */
 const decode = (written, encoding) => (encoding === "hex" ? unhex(written) : bytes(written));
+
+/** @param {string} route @param {Uint8Array} prefix */
+export const pathOf = (route, prefix) => `v1/${route}?encoding=hex&limit=1&prefix=${hex(prefix)}`;

@@ -259,7 +259,11 @@ test("a proxy's rejection is final and does not echo the token", async () => {
     const { url, seen } = await front(() => reply);
     await checkEveryPathFails([{ url, token: SECRET }], code, message);
     // Five calls were made twice. After a 403, `put` also tries a key and the status.
-    assert.equal(seen.length, code === "forbidden" ? 13 : 11);
+    const declarations = Buffer.from("_tables/rulebook,terms").toString("hex");
+    const others = seen.filter((request) => !request.url.includes(declarations));
+    assert.equal(others.length, code === "forbidden" ? 13 : 11);
+    // Each put reads the declarations beside the spaces, unless it has done so within a second.
+    assert.ok(seen.length - others.length <= 2);
   }
 });
 

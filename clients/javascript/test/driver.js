@@ -72,6 +72,7 @@ function perform(call) {
   let entries = client.entries();
   if ("at" in call) entries = entries.at(call.at);
   if (call.withholding) entries = entries.withholding();
+  if (call.rewriting_erased) entries = entries.rewritingErased();
   return ENTRY_CALLS[call.call.slice("entries.".length)](entries, call);
 }
 
@@ -180,7 +181,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   try {
     reply = { ok: (await perform(call)) ?? null };
   } catch (error) {
-    reply = { error: kindOf(error), message: error.message };
+    reply = { error: kindOf(error), message: error.message, code: error.code };
   }
   // Node.js emits a warning only after the promises that are ready have run.
   await new Promise(setImmediate);

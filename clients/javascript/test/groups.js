@@ -91,7 +91,9 @@ test("a lone put needs no request for its height or its proof", async () => {
   await until("the distances", () => seen.filter(({ url }) => url === "/v1/status").length >= 8);
   seen.length = 0;
   const result = await client.put("lone", "1");
-  const routes = new Set(seen.map(({ url }) => url.split("?")[0]));
+  // The declarations are read again if a second has passed.
+  const others = seen.filter(({ url }) => !url.includes(hex(bytes("_tables/rulebook,terms"))));
+  const routes = new Set(others.map(({ url }) => url.split("?")[0]));
   assert.deepEqual(routes, new Set(["/v1/spaces", "/v1/transactions"]));
   assert.deepEqual([client.verifier.check(result.proof), result.neighbours], [result, 0]);
 });

@@ -42,6 +42,7 @@ class AsyncEntries:
     _client: Runner
     _at: Moment | None = None
     _fetches: bool = True
+    _rewrites_erased: bool = False
 
     def at(self, moment: Moment) -> Self:
         """Like `Entries.at`."""
@@ -51,6 +52,10 @@ class AsyncEntries:
     def withholding(self) -> Self:
         """Like `Entries.withholding`."""
         return replace(self, _fetches=False)
+
+    def rewriting_erased(self) -> Self:
+        """Like `Entries.rewriting_erased`."""
+        return replace(self, _rewrites_erased=True)
 
     write = awaited(Entries.write)
     write_json = awaited(Entries.write_json)
@@ -80,7 +85,8 @@ class AsyncEntries:
         return follower
 
     async def _call(self, work: Callable[[Entries], R]) -> R:
-        entries = Entries(await self._client._connected(), self._at, self._fetches)
+        client = await self._client._connected()
+        entries = Entries(client, self._at, self._fetches, self._rewrites_erased)
         return await self._client._run(lambda: work(entries))
 
 

@@ -28,6 +28,7 @@ from .cancellation import sleep
 from .changes import Changes
 from .closed import closing_of
 from .credentials import Credentials, File
+from .declarations import Declarations
 from .disclosure import is_envelope
 from .encoding import Text, decode, part, raw, u
 from .entries import Entries
@@ -170,6 +171,7 @@ class Client:
         self._creations: dict[bytes, float] = {}
         # The forgettable prefixes for which the entries have salted a value, oldest first.
         self._salted_prefixes: tuple[bytes, ...] = ()
+        self._declarations: Declarations | None = None
         self._has_format_4 = False
         self._caches: dict[str | None, Cache] = {}
         # For each signing key, until when its former keys are cached, and those keys.
@@ -333,9 +335,10 @@ class Client:
             most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
             raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
         with listing_former_keys(self, id):
-            spaces = guard.inspect((terms.Step(key, b""),))
+            spaces = guard.inspect((terms.Step(key, b"{}"),))
         if not spaces:
             raise Error(f"{key!r} is in no forgettable space, so write it with put")
+        guard.need_declared(key, value)
         # A repeated call must arrive at the same stand-in if the ledger will not accept a second.
         is_once = spaces[0].mode == "once"
         salt_id, salt = "" if is_once else id, secrets.token_bytes(32)
@@ -546,14 +549,14 @@ class Client:
             self._saw(height) if has_keys and wanted > 2 * faulty > 0 else max(height, self._seen)
         )
 
-    def _present_page(self, query: Query) -> Page[Any] | None:
+    def _present_page(self, query: Query, *, warns: bool = True) -> Page[Any] | None:
         """Returns a page whose height may stand for `_present`, or None if there is none."""
         if self._is_scoped:
             return None
         self._members.nearest.measure(self._members.order, self.genesis.chain)
         read = self._reading(*asking(query, None))
         try:
-            page = read.for_signing(self._members.convincing(self.genesis.seats))
+            page = read.for_signing(self._members.convincing(self.genesis.seats), warns=warns)
         except AccessError as error:
             if error.code not in ("forbidden", "proof_withheld"):
                 raise

@@ -20,6 +20,7 @@ from .entry import Content, Entry, EntryProof, NoValue, Reload, Written
 from .entry_follower import Follower
 from .entry_listing import EntryListing
 from .entry_reader import EntryReader
+from .erasure_counts import present_counts
 from .errors import Error
 from .exact_json import compact_json
 from .fields import Patch
@@ -55,6 +56,7 @@ class Entries:
     _client: ClientInterface = field(repr=False)
     _at: Moment | None = None
     _fetches: bool = True
+    _rewrites_erased: bool = False
 
     def at(self, moment: Moment) -> Self:
         """Returns entries whose `read`, `list`, `history` and `prove` show a past moment."""
@@ -68,8 +70,18 @@ class Entries:
         """
         return replace(self, _fetches=False)
 
+    def rewriting_erased(self) -> Self:
+        """Returns entries whose writes may give values to keys that have been forgotten.
+
+        Use them only for a value that somebody has decided to store again, and never for one from
+        a queue, a file or an earlier read, which may be older than the erasure.
+        """
+        return replace(self, _rewrites_erased=True)
+
     def write(self, key: Text, value: Text, id: str | None = None) -> Written:
         """Sets `key` to `value`."""
+        if self._rewrites_erased:
+            return self.transact({raw(key): raw(value)}, id=id)
         self._require("records", "kv")
         return entry_writer.write(self._client, raw(key), raw(value), checked_id(id))
 
@@ -97,7 +109,13 @@ class Entries:
         """
         self._require("records")
         texts = (it if isinstance(it, str) else compact_json(dict(it)) for it in (fields, expected))
-        return entry_fields.set_fields(self._client, raw(key), Patch(*texts), checked_id(id))
+        return entry_fields.set_fields(
+            self._client,
+            raw(key),
+            Patch(*texts),
+            checked_id(id),
+            rewrites_erased=self._rewrites_erased,
+        )
 
     def delete(self, key: Text, id: str | None = None) -> Written:
         """Deletes `key`, whose history stays. The ledger rejects this if the key is absent."""
@@ -124,6 +142,10 @@ class Entries:
         """
         self._require("records")
         transaction = Transaction.of(changes, if_value, if_version)
+        if self._rewrites_erased:
+            keys = [step.key for step in transaction.changes if step.value is not None]
+            conditions = transaction.conditions + present_counts(self._client, keys)
+            transaction = replace(transaction, conditions=conditions)
         return entry_writer.transact(self._client, transaction, checked_id(id))
 
     def read(self, key: Text) -> Entry:

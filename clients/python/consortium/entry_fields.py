@@ -16,6 +16,7 @@ from .encoding import raw
 from .entry import Written
 from .entry_listing import EntryListing
 from .entry_reader import EntryReader
+from .erasure_counts import present_counts
 from .errors import Rejected
 from .fields import Patch
 from .first_attempt import FirstAttempt
@@ -30,7 +31,9 @@ ROUNDS_MAX = 32
 """The most rounds of one write. A lost round means that another write to the record succeeded."""
 
 
-def set_fields(client: ClientInterface, key: bytes, patch: Patch, id: str | None) -> Written:
+def set_fields(
+    client: ClientInterface, key: bytes, patch: Patch, id: str | None, *, rewrites_erased: bool
+) -> Written:
     guard = Guard(client)
     with listing_former_keys(client, id):
         is_secret = key.startswith(PRIVATE) or bool(
@@ -40,6 +43,7 @@ def set_fields(client: ClientInterface, key: bytes, patch: Patch, id: str | None
         operation = updates.encode_set(key, patch.fields, patch.expected)
         return entry_writer.once(client, lambda: client._submit(operation, id, guard), (), id)
 
+    counts = present_counts(client, [key]) if rewrites_erased else ()
     number = 0
     while True:
         number += 1
@@ -50,6 +54,7 @@ def set_fields(client: ClientInterface, key: bytes, patch: Patch, id: str | None
             continue
 
         write = repeated(client, key, patch, earlier) if earlier else current(client, key, patch)
+        write = Transaction(write.conditions + counts, write.changes)
         try:
             return entry_writer.transact(client, write, round_id)
         except Rejected as error:

@@ -16,8 +16,9 @@ from .entry_reader import EntryReader
 from .errors import AccessError, Error, Refused
 from .failed_key import naming_the_key
 from .former_keys import listing_former_keys
-from .guard import Guard, NeedsSalt, quoted
+from .guard import Guard, NeedsSalt
 from .interface import ClientInterface
+from .invisible import quoted
 from .opening import Opener, may_hide
 from .operations import FORGET, STAND_IN
 from .records import Query
@@ -62,6 +63,11 @@ def transact(client: ClientInterface, transaction: Transaction, id: str | None) 
         guard = Guard(client)
         with listing_former_keys(client, id):
             spaces = forgettable_spaces(client, transaction.steps, guard)
+        # The check before signing sees only the digests of these values.
+        for step in transaction.steps:
+            if step.value is not None and step.key in spaces:
+                guard.need_declared(step.key, step.value)
+
         with naming_the_key(client._members, transaction):
             return sealing.submit(client, transaction.to_bytes(), id, spaces, guard)
 

@@ -9,22 +9,25 @@ Invariant: no space is cached between calls, because it can be removed and creat
 import re
 import time
 from collections.abc import Callable
-from functools import cached_property
+from functools import cached_property, partial
 
 from . import private_fields, terms, updates
+from .declarations import Declarations, read_declarations
 from .disclosure import PRIVATE, ConfidentialError, sealed_epoch
 from .errors import AccessError, Error, Refused, warn_signer
+from .first_edition import FirstEdition
 from .interface import ClientInterface
-from .invisible import printable
+from .invisible import quoted
 from .keyring import Keyring
 from .member import Member
-from .near_miss import Match, as_private, is_far_from_protected, looks_private, matches, search
+from .near_miss import looks_private
 from .operations import CREATE_SPACE, STAND_IN
+from .parallel import alongside
 from .records import Query
 from .reservation import keep_out_private_values
 from .rule_warnings import rule_warnings
 from .space_cache import remember
-from .space_search import Found, Spaces, page_query
+from .space_search import Found, Spaces, page_query, path_of
 from .terms import Step, Transaction
 
 CLAIM_SPACE = b"\x15"
@@ -43,14 +46,6 @@ class NeedsSalt(Error):
     """The prefix of that space."""
 
 
-def quoted(key: bytes) -> str:
-    return f"'{printable(key)}'"
-
-
-def mistyped(key: bytes, near: str, meant: bytes) -> str:
-    return f"the key {quoted(key)} {near} (did you mean {quoted(meant)}?), so nothing was sent"
-
-
 def is_plain(step: Step) -> bool:
     if step.value is None or STAND_IN.fullmatch(step.value):
         return False
@@ -63,8 +58,8 @@ class Guard:
     def __init__(self, client: ClientInterface, warn: Callable[[str], None] = warn_signer) -> None:
         self._client, self._warn = client, warn
         self._has_spaces = client.genesis.parameters["application"] == "records"
-        self._lists: dict[tuple[str, str | None], bool] = {}
-        self._public_fields: dict[bytes, list[str] | None] = {}
+        self._began_at = time.monotonic()
+        self._declarations = Declarations(self._began_at)
 
     @cached_property
     def height(self) -> int:
@@ -73,10 +68,31 @@ class Guard:
 
     @cached_property
     def _spaces(self) -> Spaces:
+        """The spaces. Reading them also brings `_declarations` up to date."""
+        known = self._client._declarations
+        if known and known.is_recent():
+            self._declarations = known
+            return self._read_spaces()
+
+        with alongside(self._read_declarations) as [declared]:
+            spaces = self._read_spaces()
+            declared.result()
+        return spaces
+
+    def _read_declarations(self) -> None:
+        # The read of the spaces already warns if the members cannot show that they are current.
+        self._declarations = read_declarations(partial(self._client._present_page, warns=False))
+        self._client._declarations = self._declarations
+
+    def _read_spaces(self) -> Spaces:
         # The proof of the first page also gives the height, if enough members have answered.
         page = None if "height" in vars(self) else self._client._present_page(page_query(b""))
         self.height = self._client._seen if page else self.height
         return Spaces(self._client, page)
+
+    @cached_property
+    def first_edition(self) -> FirstEdition:
+        return FirstEdition(self._client, self._spaces, self._hides_names, self._warn)
 
     def prepare(self) -> None:
         """Reads what the check of any put needs."""
@@ -139,21 +155,19 @@ class Guard:
             if not (space and space.has_private_fields):
                 continue
 
-            public = self._public_fields_of(space)
-            marked = f"the space {quoted(space.prefix)} has private fields"
-            if public is None:
-                raise private_fields.unsupported(f"{marked}, but no rule lists its public ones")
-            if not private_fields.has_only(step.value, public):
-                raise private_fields.unsupported(
-                    f"{marked}, and the value for {quoted(step.key)} is not a JSON object with "
-                    f"only the public ones ({', '.join(public)})"
-                )
+            # The declarations can be a second older than the space.
+            if private_fields.PARTS_FIELD not in (self._declarations.fields_of(step.key) or ()):
+                self.first_edition.keep_out_private_fields(space, step.key, step.value)
 
-    def _public_fields_of(self, space: Found) -> list[str] | None:
-        if space.prefix not in self._public_fields:
-            rules = self._spaces.rules(space.prefix)
-            self._public_fields[space.prefix] = private_fields.public_fields(rules)
-        return self._public_fields[space.prefix]
+    def need_declared(self, key: bytes, value: bytes) -> None:
+        """Raises unless the rulebook allows the plain `value` for `key`."""
+        has_space = self._spaces.covering(key) is not None
+        refusal = self._declarations.refusal(key, value, has_space=has_space)
+        if refusal and self._declarations.asked_at < self._began_at:
+            self._read_declarations()
+            refusal = self._declarations.refusal(key, value, has_space=has_space)
+        if refusal:
+            raise refusal
 
     def inspect(
         self, steps: tuple[Step, ...], *, is_published: bool = False, is_update: bool = False
@@ -167,7 +181,10 @@ class Guard:
                 continue
             space = self._spaces.covering(key)
             if not is_published:
-                self._refuse_near_miss(key, step.value, is_update=is_update)
+                if step.value is not None and is_plain(step):
+                    self.need_declared(key, step.value)
+                if self._declarations.in_effect is None or not is_plain(step):
+                    self.first_edition.refuse_near_miss(key, step.value, is_update=is_update)
                 if names_key and is_private:
                     self._private_key(key, space)
             if is_plain(step):
@@ -192,102 +209,6 @@ class Guard:
         if not client._has_format_4:
             client._has_format_4 = client.genesis.format >= 4 or self._spaces.agreed(ask)
         return client._has_format_4
-
-    def near_miss(
-        self, key: bytes, value: bytes | None = None, *, is_update: bool = False
-    ) -> str | None:
-        """Describes the space with secrets that `key` nearly matches, if any.
-
-        If `is_update` is set, `value` may have only the fields that change.
-        """
-        own = self._spaces.covering(key)
-        # Any member could create the space `/_private/` to collect mistyped secrets. Other keys
-        # that have a space get at most a warning, which is not worth further requests.
-        is_at_home = own and not looks_private(key)
-        if own and (key.startswith(PRIVATE) or (is_at_home and own.forgettable)):
-            return None
-        for found in search(self._spaces, key, 0) if is_at_home else matches(self._spaces, key):
-            # The names of two spaces can begin alike, as `orders/` and `orders_eu/` do.
-            if found.lacks_slash and own:
-                continue
-
-            space, typed = found.space, quoted(found.typed)
-            is_public = self._hides_names(space) is None
-            if is_public and not space.has_secrets:
-                continue
-
-            kind = "forgettable space" if is_public else "confidential space"
-            risk = "cannot be erased"
-            if is_public and space.has_private_fields:
-                kind, risk = "space with private fields", "are public"
-            near = f"nearly matches the {kind} {quoted(space.prefix)}"
-            if not (is_public and (own or self._is_in_use(key, found))):
-                return mistyped(key, near, found.meant)
-            # Any member can put an entry under the mistyped prefix, so that excuses no record.
-            if not own and self._is_record_of(space, value, is_update=is_update):
-                return mistyped(key, near, found.meant)
-            self._warn(f"{typed} {near}, but values under {typed} {risk}")
-        # The rest of the key may be mistyped too, and a narrow token sees no confidential space.
-        meant = as_private(key)
-        if meant and (self._spaces.is_scoped or self._spaces.continues(PRIVATE)):
-            return mistyped(key, "nearly matches '_private/'", meant)
-        return None
-
-    def _refuse_near_miss(
-        self, key: bytes, value: bytes | None = None, *, is_update: bool = False
-    ) -> None:
-        if self._client._allows_near_misses or is_far_from_protected(self._spaces, key):
-            return
-        if what := self.near_miss(key, value, is_update=is_update):
-            advice = "correct the key, or create the client with allow_near_miss=True"
-            raise Refused(422, "near_miss", f"{what}: {advice}")
-
-    def _is_record_of(self, space: Found, value: bytes | None, *, is_update: bool) -> bool:
-        """Returns whether `value` looks like a record of `space` with a non-public field."""
-        if value is None or not space.has_private_fields:
-            return False
-        if private_fields.field_names(value) is None:
-            return False
-
-        # If the public fields are unknown or hidden from this token, any object may be a record.
-        try:
-            public = self._public_fields_of(space)
-        except AccessError:
-            return True
-        if public is None:
-            return True
-        return private_fields.looks_like_record(value, public, is_update=is_update)
-
-    def _is_in_use(self, key: bytes, found: Match) -> bool:
-        """Returns whether the owner of the space could not have taken the prefix as typed.
-
-        It must not be able to block that prefix with a look-alike either.
-        """
-        # One stray key, such as `invoices13`, must not excuse others.
-        if found.lacks_slash and not found.typed.endswith(b"/"):
-            return False
-
-        name = key.partition(b"/")[0]
-        is_foreign = name != found.space.prefix.partition(b"/")[0]
-        return (
-            self._is_listed(path_of("list", found.typed), "entries")
-            or self._is_listed(path_of("spaces", found.typed), "spaces")
-            or (is_foreign and self._is_listed("/v1/signers", "signers", printable(name)))
-        )
-
-    def _is_listed(self, path: str, field: str, name: str | None = None) -> bool:
-        """Returns whether f + 1 members list an item, or one called `name`, at `path`."""
-
-        def ask(member: Member, seconds: float) -> tuple[bool, int]:
-            told = member.ask(path, seconds)
-            return any(name is None or it["name"] == name for it in told[field]), told["height"]
-
-        if (path, name) not in self._lists:
-            try:
-                self._lists[path, name] = self._spaces.agreed(ask)
-            except AccessError:
-                self._lists[path, name] = False
-        return self._lists[path, name]
 
     def _hides_names(self, space: Found) -> bool | None:
         """Returns whether `space` hides its names, or None if it is not confidential."""
@@ -318,14 +239,14 @@ class Guard:
         if space and space.prefix == prefix:
             return
         if not is_new:
-            self._refuse_near_miss(prefix)
+            self.first_edition.refuse_near_miss(prefix)
         if space:
             self._private_key(prefix, space)
 
     def _forget(self, key: bytes) -> None:
         if not looks_private(key):
             return
-        self._refuse_near_miss(key)
+        self.first_edition.refuse_near_miss(key)
         if key.startswith(PRIVATE):
             self._private_key(key, self.need_forgettable(key))
 
@@ -365,7 +286,7 @@ class Guard:
                 continue
             is_safe = self._spaces.covering(step.key) is not None
             if self._spaces.is_scoped:
-                is_safe = self._is_listed(path_of("spaces", step.key), "spaces")
+                is_safe = self._spaces.is_listed(path_of("spaces", step.key), "spaces")
             elif is_safe and accepted:
                 # Creating the space after the proposal has restarted the key's numbers.
                 query = Query("agreement", bytes.fromhex(accepted))
@@ -381,7 +302,3 @@ class Guard:
                     "proposer saw, because version numbers can start again outside a space. Use a "
                     "condition on the value instead"
                 )
-
-
-def path_of(route: str, prefix: bytes) -> str:
-    return f"/v1/{route}?encoding=hex&limit=1&prefix={prefix.hex()}"

@@ -9,6 +9,7 @@ import threading
 from typing import Any, Protocol
 
 from .answers import Agreement, FoundRules
+from .declarations import Declarations
 from .encoding import Text
 from .keys import Key
 from .members import Members
@@ -30,6 +31,7 @@ class ClientInterface(Protocol):
     _grouping: str | None
     _creations: dict[bytes, float]
     _salted_prefixes: tuple[bytes, ...]
+    _declarations: Declarations | None
     _has_format_4: bool
     _caches: dict[str | None, Cache]
     _former_keys: dict[str, tuple[float, dict[tuple[str, int], bool]]]
@@ -41,7 +43,7 @@ class ClientInterface(Protocol):
     def _stored_value(self, key: bytes) -> Value: ...
     def _newest_page(self, query: Query) -> tuple[Page[Any], bool]: ...
     def _present(self) -> int: ...
-    def _present_page(self, query: Query) -> Page[Any] | None: ...
+    def _present_page(self, query: Query, *, warns: bool = True) -> Page[Any] | None: ...
     def _saw(self, height: int) -> int: ...
     def _track(self, stream: Any) -> None: ...
 

@@ -12,10 +12,11 @@ from typing import Any
 
 from . import erasable, private_fields, sealing, terms, updates
 from .answers import Agreement
-from .disclosure import SEALED_STAND_IN, ConfidentialError
+from .disclosure import SEALED_STAND_IN
 from .encoding import Text, part, raw
 from .errors import Refused
 from .failed_key import naming_the_key
+from .first_edition import refuse_restorations
 from .interface import ClientInterface
 from .keyring import Keyring
 from .listing import Listing
@@ -127,25 +128,6 @@ def accept_terms(
         return Accepted(**vars(self.submit(operation, id=id)))
     with naming_the_key(self._members, found.transaction):
         return Accepted(**vars(self.submit(operation, id=id)))
-
-
-def refuse_restorations(client: ClientInterface, sealed: terms.Transaction) -> None:
-    """Raises if the terms require a version that has been erased, and write its key again.
-
-    An erasure keeps the version, so the ledger would execute them.
-    """
-    erasable_keys = {
-        step.key for step in sealed.changes if step.value and SEALED_STAND_IN.fullmatch(step.value)
-    }
-    for step in dict.fromkeys(sealed.conditions):
-        if not step.version or step.key not in erasable_keys:
-            continue
-
-        page = client.page(Query("history", step.key, step.version, 1))
-        if any(entry.state == "forgotten" for entry in page.items):
-            what = f"the terms require a version of {step.key!r} that has been erased"
-            advice = "To write the record again on purpose, delete it first"
-            raise ConfidentialError("forgotten", f"{what}, and could restore it. {advice}")
 
 
 def reject(self: ClientInterface, agreement: str, *, id: str | None = None) -> Result:

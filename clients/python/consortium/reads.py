@@ -88,14 +88,14 @@ class Read(Generic[T]):
         warn_caller(f"this answer may be out of date: {made}, and {why}", StaleWarning)
         return newest
 
-    def for_signing(self, least: int) -> T:
+    def for_signing(self, least: int, *, warns: bool = True) -> T:
         """Returns a current response, or raises when the time is up.
 
         If older members or a short list of addresses rule that out, it warns and returns the newest
         of at least `least` responses.
         """
         newest = self._collect(least, is_for_signing=True)
-        if not self._is_current():
+        if warns and not self._is_current():
             what = "the state that was checked before signing may be out of date"
             warn_caller(f"{what}, because {self._shortfall()}", StaleWarning)
         return newest

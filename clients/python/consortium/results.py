@@ -18,6 +18,8 @@ RECORDS_CODES = (
     "stale_epoch",
     "agreement",
     "closed",
+    "undeclared",
+    "erased",
 )
 
 

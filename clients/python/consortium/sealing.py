@@ -320,7 +320,7 @@ class Sealer(Opener):
         except ConfidentialError as error:
             given, guard = terms.transaction_of(terms.decode(plain)), Guard(self.client)
             for step in given.steps if given and error.code == "no_space" else ():
-                if what := guard.near_miss(step.key):
+                if what := guard.first_edition.near_miss(step.key):
                     raise ConfidentialError("no_space", what) from None
             raise
 

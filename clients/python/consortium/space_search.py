@@ -79,6 +79,7 @@ class Spaces:
     def __init__(self, client: ClientInterface, first: Page[Space] | None = None) -> None:
         self._client = client
         self._parts: list[Part] = []
+        self._lists: dict[tuple[str, str | None], bool] = {}
         self.is_scoped = client._is_scoped
         self.known: dict[bytes, Found] = {}
         if first:
@@ -140,6 +141,20 @@ class Spaces:
 
         return self.agreed(ask)
 
+    def is_listed(self, path: str, field: str, name: str | None = None) -> bool:
+        """Returns whether f + 1 members list an item, or one called `name`, at `path`."""
+
+        def ask(member: Member, seconds: float) -> tuple[bool, int]:
+            told = member.ask(path, seconds)
+            return any(name is None or it["name"] == name for it in told[field]), told["height"]
+
+        if (path, name) not in self._lists:
+            try:
+                self._lists[path, name] = self.agreed(ask)
+            except AccessError:
+                self._lists[path, name] = False
+        return self._lists[path, name]
+
     def agreed(self, question: Question[T]) -> T:
         members = self._client._members
         needed = members.convincing(self._client.genesis.seats)
@@ -177,3 +192,7 @@ def page_with_secrets(prefix: bytes, start: bytes) -> Question[tuple[list[Found]
             page = member.ask(path + decode(page["next"], page["next_encoding"]).hex(), seconds)
 
     return ask
+
+
+def path_of(route: str, prefix: bytes) -> str:
+    return f"/v1/{route}?encoding=hex&limit=1&prefix={prefix.hex()}"

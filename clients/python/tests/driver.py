@@ -68,6 +68,8 @@ def perform_on_entries(entries: Entries, call: dict[str, Any]) -> object:
         entries = entries.at(call["at"])
     if call.get("withholding"):
         entries = entries.withholding()
+    if call.get("rewriting_erased"):
+        entries = entries.rewriting_erased()
 
     match call["call"].removeprefix("entries."):
         case "delete":
@@ -228,6 +230,7 @@ def main(genesis: str) -> None:
                 reply["stderr"] = "".join(f"warning: {it.message}\n" for it in caught)
         except (Error, ValueError) as error:
             reply = {"error": kind_of(error), "message": str(error)}
+            reply["code"] = getattr(error, "code", None)
         print(json.dumps(reply, default=bytes.decode), flush=True)
 
 

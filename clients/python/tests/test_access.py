@@ -194,7 +194,11 @@ class Access(Guarded):
             credentials = [Credentials(front.url, token=SECRET)]
             self.check_every_path_fails(credentials, code, why)
             # After a 403, `put` also asks a key and then the status for the height.
-            self.assertEqual(len(front.seen), 8 if code == "forbidden" else 6)
+            paths = [path for _, path, _ in front.seen]
+            others = [path for path in paths if b"_tables/rulebook,terms".hex() not in path]
+            self.assertEqual(len(others), 8 if code == "forbidden" else 6)
+            # The failure of the spaces can cancel the read of the declarations before it is sent.
+            self.assertLessEqual(len(paths) - len(others), 1)
 
     def test_an_invalid_certificate_fails_every_call(self) -> None:
         ca = self.folder / "ca.crt"

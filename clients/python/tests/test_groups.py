@@ -21,6 +21,7 @@ from consortium import (
 )
 from consortium.client import asking
 from consortium.crypto import is_signed
+from consortium.declarations import DECLARATIONS
 from consortium.groups import Submission
 from consortium.proofs import read_group
 from consortium.space_search import page_query
@@ -175,7 +176,9 @@ class Groups(Ledger):
         ledger.put("lone", "first")
         seen.clear()
         result = ledger.put("lone", "1")
-        self.assertEqual({it.partition("?")[0] for it in seen}, {"/v1/spaces", "/v1/transactions"})
+        # The declarations are read again if a second has passed.
+        routes = {path.partition("?")[0] for path in seen if DECLARATIONS.hex() not in path}
+        self.assertEqual(routes, {"/v1/spaces", "/v1/transactions"})
         self.assertEqual((self.genesis().check(result.proof), result.neighbours), (result, 0))
 
     def test_one_stale_page_of_spaces_does_not_stand_for_the_height(self) -> None:

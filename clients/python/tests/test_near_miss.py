@@ -2,8 +2,8 @@
 
 import unittest
 
+from consortium.first_edition import looks_like_record
 from consortium.near_miss import is_far_from_protected, matches
-from consortium.private_fields import looks_like_record
 from consortium.space_search import Found
 
 from .test_shortcuts import listing

@@ -1,0 +1,116 @@
+// @ts-check
+// Refuses a value that a rulebook of edition 2 does not declare (docs/reference/rulebook.md).
+//
+// A client keeps the declarations for a second. That cannot publish a secret, because they list
+// only what was public a moment ago, and members repeat the check with their own.
+
+import { bytes, Reader, same, startsWith } from "./bytes.js";
+import { isPrivate, shown } from "./disclosure.js";
+import { LedgerError } from "./errors.js";
+import { ADVICE, hasOnly, isPart, PARTS_FIELD } from "./private-fields.js";
+
+/** @import { Connection } from "./connection.js" */
+/** @import { Version } from "./records.js" */
+/** @typedef {{prefix: Uint8Array, fields: string[]}} Declaration */
+
+const DECLARATIONS = bytes("_tables/rulebook,terms");
+const AGE_MS_MAX = 1000;
+const PAGE_ENTRIES = 100;
+const SHARED_TABLES = /^(_private\/[^/]+\/)?_tables\//;
+
+/** What the ledger allows a writer to send. */
+export class Declarations {
+  askedAt = performance.now();
+  #answeredAt = 0;
+  /** The spaces, if the rulebook has edition 2. @type {Declaration[] | null} */
+  inEffect = null;
+  /** @type {{proposer: Uint8Array, deadlineUs: bigint, spaces: Declaration[]}[]} */
+  #reservations = [];
+
+  /**
+   * Lists the declarations. If the token may not read them, only the members can check.
+   * @param {Connection} ledger
+   */
+  static async read(ledger) {
+    const found = new Declarations();
+    /** @type {unknown} */
+    let from = bytes("");
+    while (from instanceof Uint8Array && !found.inEffect) {
+      const range = { prefix: DECLARATIONS, from, limit: PAGE_ENTRIES };
+      const page = await ledger.presentPage({ name: "list", ...range, at: null });
+      for (const { key, value } of /** @type {Version[]} */ (page?.entries ?? [])) {
+        found.#add(key, value ?? bytes(""));
+      }
+      from = page?.next;
+    }
+
+    found.#answeredAt = performance.now();
+    return found;
+  }
+
+  isRecent() {
+    return performance.now() - this.#answeredAt < AGE_MS_MAX;
+  }
+
+  /** Returns the public fields of the space of `key`, if it is declared. @param {Uint8Array} key */
+  fieldsOf(key) {
+    return this.inEffect?.find(({ prefix }) => startsWith(key, prefix))?.fields;
+  }
+
+  /**
+   * Returns why the plain `value` must not be written to `key` or compared with it, or null.
+   * @param {Uint8Array} key @param {Uint8Array} value @param {boolean} hasSpace
+   */
+  refusal(key, value, hasSpace) {
+    // A proposal must not block a space that has been created since.
+    if (!this.inEffect) return hasSpace ? null : this.#reserved(key);
+
+    if (isPart(key) || (hasSpace && SHARED_TABLES.test(new TextDecoder().decode(key)))) return null;
+    const fields = this.fieldsOf(key);
+    if (!fields || !hasSpace) {
+      const help = "Correct the key, or add its space to the rulebook.";
+      return undeclared(key, "it lies in no space of the rulebook in effect", help);
+    }
+    if (fields.length === 0 || isPrivate(key) || hasOnly(value, fields)) return null;
+
+    let help = `Correct the key, or use only the fields ${fields.join(", ")}`;
+    if (fields.includes(PARTS_FIELD)) help += `; ${ADVICE}`;
+    const why = "its value is not a JSON object with only the public fields of its space";
+    return undeclared(key, why, `${help}.`);
+  }
+
+  /** @param {Uint8Array} key */
+  #reserved(key) {
+    for (const { proposer, deadlineUs, spaces } of this.#reservations) {
+      if (Date.now() * 1000 < deadlineUs && spaces.some(({ prefix }) => startsWith(key, prefix))) {
+        const why = `its space is in a rulebook that ${shown(proposer)} has proposed`;
+        return undeclared(key, why, "Wait for the last approval.");
+      }
+    }
+    return null;
+  }
+
+  /** @param {Uint8Array} key @param {Uint8Array} value */
+  #add(key, value) {
+    const reader = new Reader(value);
+    const deadlineUs = reader.big();
+    const spaces = reader.list(8, () => ({
+      prefix: reader.part(),
+      fields: reader.list(8, () => reader.text(8)),
+    }));
+    reader.end();
+
+    if (same(key, DECLARATIONS)) {
+      this.inEffect = spaces;
+    } else {
+      const proposer = key.subarray(DECLARATIONS.length + 1);
+      this.#reservations.push({ proposer, deadlineUs, spaces });
+    }
+  }
+}
+
+/** @param {Uint8Array} key @param {string} why @param {string} help */
+function undeclared(key, why, help) {
+  const message = `the key ${shown(key)} was refused because ${why}, so nothing was sent`;
+  return new LedgerError("undeclared", message, help);
+}

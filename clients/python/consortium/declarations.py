@@ -1,0 +1,117 @@
+"""Refuses a value that a rulebook of edition 2 does not declare (docs/reference/rulebook.md).
+
+A client keeps the declarations for a second. That cannot publish a secret, because they list only
+what was public a moment ago, and members repeat the check with their own.
+"""
+
+import re
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+
+from . import private_fields
+from .disclosure import PRIVATE
+from .encoding import Reader
+from .errors import Refused
+from .invisible import printable, quoted
+from .proofs import Page
+from .records import Query
+
+DECLARATIONS = b"_tables/rulebook,terms"
+AGE_SECONDS_MAX = 1
+SHARED_TABLES = re.compile(rb"(_private/[^/]+/)?_tables/")
+
+
+class Reservation(NamedTuple):
+    """The new prefixes of an open first rulebook of edition 2."""
+
+    proposer: str
+    deadline_us: int
+    prefixes: tuple[bytes, ...]
+
+
+@dataclass
+class Declarations:
+    """What the ledger allows a writer to send."""
+
+    asked_at: float
+    answered_at: float = 0.0
+    in_effect: dict[bytes, list[str]] | None = None
+    """The public fields of each space by its prefix, if the rulebook has edition 2."""
+    reservations: list[Reservation] = field(default_factory=list)
+
+    def is_recent(self) -> bool:
+        return time.monotonic() - self.answered_at < AGE_SECONDS_MAX
+
+    def fields_of(self, key: bytes) -> list[str] | None:
+        """Returns the public fields of the space of `key`, or None if that is not declared."""
+        for prefix, fields in (self.in_effect or {}).items():
+            if key.startswith(prefix):
+                return fields
+        return None
+
+    def refusal(self, key: bytes, value: bytes, *, has_space: bool) -> Refused | None:
+        """Returns why the plain `value` must not be written to `key` or compared with it."""
+        if self.in_effect is None:
+            # A proposal must not block a space that has been created since.
+            return None if has_space else self._reserved(key)
+
+        if private_fields.is_part(key) or (has_space and SHARED_TABLES.match(key)):
+            return None
+        fields = self.fields_of(key)
+        if fields is None or not has_space:
+            advice = "correct the key, or add its space to the rulebook"
+            return undeclared(key, "it lies in no space of the rulebook in effect", advice)
+        if not fields or key.startswith(PRIVATE) or private_fields.has_only(value, fields):
+            return None
+
+        advice = f"correct the key, or use only the fields {printable(', '.join(fields))}"
+        if private_fields.PARTS_FIELD in fields:
+            advice += f"; {private_fields.ADVICE}"
+        why = "its value is not a JSON object with only the public fields of its space"
+        return undeclared(key, why, advice)
+
+    def _reserved(self, key: bytes) -> Refused | None:
+        now_us = time.time_ns() // 1000
+        for proposer, deadline_us, prefixes in self.reservations:
+            if now_us < deadline_us and key.startswith(prefixes):
+                why = f"its space is in a rulebook that {proposer} has proposed"
+                return undeclared(key, why, "wait for the last approval")
+        return None
+
+    def add(self, key: bytes, value: bytes) -> None:
+        """Takes note of an entry under `DECLARATIONS`."""
+        reader = Reader(value)
+        deadline_us = reader.u(64)
+        spaces = {}
+        for _ in range(reader.u(8)):
+            prefix = reader.part()
+            spaces[prefix] = [reader.part(8).decode() for _ in range(reader.u(8))]
+        reader.end()
+
+        if key == DECLARATIONS:
+            self.in_effect = spaces
+        else:
+            proposer = printable(key[len(DECLARATIONS) + 1 :])
+            self.reservations.append(Reservation(proposer, deadline_us, tuple(spaces)))
+
+
+def read_declarations(read_page: Callable[[Query], Page[Any] | None]) -> Declarations:
+    """Lists the declarations. If the token may not read a page, only the members can check."""
+    found = Declarations(time.monotonic())
+    query = Query("list", DECLARATIONS)
+    while page := read_page(query):
+        for entry in page.items:
+            found.add(entry.key, entry.value)
+        if page.next is None or found.in_effect is not None:
+            break
+        query = replace(query, start=page.next)
+
+    found.answered_at = time.monotonic()
+    return found
+
+
+def undeclared(key: bytes, why: str, advice: str) -> Refused:
+    what = f"the key {quoted(key)} was refused because {why}, so nothing was sent"
+    return Refused(422, "undeclared", f"{what}: {advice}")
