@@ -17,6 +17,13 @@ fields = { item = 'text' }
 [spaces.people]
 owner = 'bob'
 forgettable = true
+fields = { seller = 'text', contact = 'text' }
+
+[spaces.deals]
+owner = 'bob'
+readers = []
+hide_keys = true
+forgettable = true
 
 [spaces.invoices]
 owner = 'bob'
@@ -25,8 +32,8 @@ owner = 'bob'
 seller = 'member'
 contact = { type = 'text', optional = true, readers = ['seller'], erasable = true }
 ";
-/// A forgettable record, and one with an erasable field.
-const ERASABLE_KEYS: [&str; 2] = ["people/1", "invoices/1"];
+/// A forgettable record, a confidential one, and one with an erasable field.
+const ERASABLE_KEYS: [&str; 3] = ["people/1", "_private/bob/deals/1", "invoices/1"];
 
 #[test]
 fn a_request_publishes_nothing_undeclared_and_undoes_no_erasure() {
@@ -36,13 +43,14 @@ fn a_request_publishes_nothing_undeclared_and_undoes_no_erasure() {
     fs::write(rig.path("rulebook.toml"), RULEBOOK).expect("the file is written");
     rig.cli("rulebook propose rulebook.toml --as bob");
     rig.cli("client add erp --as bob");
-    rig.apply(&["--outbox", "--writes-under=*"]);
+    rig.apply(&["--outbox", "--rulebook", "--writes-under=*"]);
     rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
 
     undeclared_values_are_refused(&mut rig);
     for key in ERASABLE_KEYS {
         only_a_later_request_with_the_option_writes_again(&mut rig, key);
     }
+    an_acceptance_undoes_no_erasure(&mut rig);
     assert!(!has_text(&rig.path("bob"), "zeppelin"));
 }
 
@@ -86,6 +94,18 @@ fn only_a_later_request_with_the_option_writes_again(rig: &mut Rig, key: &str) {
 
     let outcomes = run(rig, &[forget("twice"), write("Dora", true)]);
     assert_eq!(outcomes, "executed|\nrejected|erased", "{key}");
+}
+
+fn an_acceptance_undoes_no_erasure(rig: &mut Rig) {
+    rig.cli("reading-key announce --key erp");
+    rig.cli("client readers --add erp --as bob");
+    rig.cli(r#"submit put invoices/2 {"seller":"bob","contact":"Ada"}"#);
+    let put = r#"put invoices/2 {"seller":"bob","contact":"Bea"}"#;
+    let id = rig.cli(&format!("agreement propose --with bob {put} --key erp"));
+    rig.cli("forget invoices/2");
+
+    let accept = format!("SELECT ledger.accept('late', '{}');", id.trim());
+    assert_eq!(run(rig, &[accept]), "rejected|erased");
 }
 
 /// Makes the `requests` in one transaction, and returns their states and codes.
