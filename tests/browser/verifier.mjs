@@ -20,8 +20,14 @@ const GENESIS = "ledger/genesis.json";
 const CHECKED = /Checked in your browser/;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202e";
 const RULEBOOK = `
+edition = 2
+
+[spaces.contracts]
+owner = "alice"
+
 [spaces.invoices]
 owner = "alice"
+writers = ["seller"]
 
 [spaces.invoices.fields]
 seller = { type = "member", fixed = true }

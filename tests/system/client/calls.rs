@@ -31,7 +31,7 @@
 //! null value deletes the key or requires it to be absent, and a number requires that version.
 //!
 //! The calls on entries have the names `entries.NAME`. Their reads also take `at` (a height) and
-//! `withholding` (true).
+//! `withholding` (true), and their writes take `rewriting_erased` (true).
 //!
 //! | Name | Fields | Value |
 //! |---|---|---|

@@ -11,6 +11,7 @@
 
 mod changes;
 mod concurrent;
+mod editions;
 mod entries;
 mod events;
 mod forgettable;

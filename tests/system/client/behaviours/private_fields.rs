@@ -14,7 +14,7 @@ use crate::client::liar::Liar;
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
-const SECRET: &str = "zeppelin";
+pub(super) const SECRET: &str = "zeppelin";
 const PUBLIC: &str = r#"{"seller":"alice","status":"due","_private":{}}"#;
 const WHOLE: &str = r#"{"seller":"alice","status":"due","price":"zeppelin"}"#;
 /// Words that only a member says, if a client has sent it a private field.
@@ -60,7 +60,7 @@ fn invoice(scene: &Scene<'_>, name: &str) -> String {
     format!("invoices/{}-{name}", scene.name)
 }
 
-fn is_port(scene: &Scene<'_>) -> bool {
+pub(super) fn is_port(scene: &Scene<'_>) -> bool {
     !scene.is_command_line() && scene.name != "rust"
 }
 
@@ -73,8 +73,8 @@ fn public(scene: &Scene<'_>) -> &'static str {
     }
 }
 
-/// Runs `calls` through a proxy, and returns all paths, submissions and responses.
-fn traffic(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>)) -> String {
+/// Runs `calls` through proxies, and returns all paths, submissions and responses.
+pub(super) fn traffic(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>)) -> String {
     let log = Arc::new(Mutex::new(String::new()));
     let submissions = Arc::clone(&log);
     let submit = move |body: Vec<u8>| {
@@ -89,15 +89,16 @@ fn traffic(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>)) -> String 
         line.to_owned()
     };
 
-    let proxy = Liar::submitting(&scene.members[0], submit, tell);
-    scene.connect_only_to(proxy.url());
+    let start = |member: &String| Liar::submitting(member, submit.clone(), tell.clone());
+    let proxies = Vec::from_iter(scene.members.iter().map(start));
+    scene.connect_within(&Vec::from_iter(proxies.iter().map(Liar::url)), 60);
     calls(scene);
     scene.connect_to_all();
     log.lock().expect("no thread panics").clone()
 }
 
 #[track_caller]
-fn assert_lacks(text: &str, parts: &[&str]) {
+pub(super) fn assert_lacks(text: &str, parts: &[&str]) {
     for part in parts {
         assert_eq!(text.lines().find(|line| line.contains(part)), None);
     }
@@ -162,7 +163,7 @@ fn updates(key: &str, fields: &str) -> [Value; 2] {
     })
 }
 
-fn set(key: &str, fields: &Value, expected: &Value) -> Value {
+pub(super) fn set(key: &str, fields: &Value, expected: &Value) -> Value {
     let objects = json!({ "fields": fields, "expected": expected });
     with(read("entries.set", key), &objects)
 }

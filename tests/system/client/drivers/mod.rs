@@ -105,6 +105,12 @@ impl Failure {
     fn new(kind: &str, message: impl Display) -> Self {
         Self(json!({ "error": kind, "message": message.to_string() }))
     }
+
+    /// Adds the name of a refusal or of a result code.
+    fn with_code(mut self, code: &str) -> Self {
+        self.0["code"] = code.into();
+        self
+    }
 }
 
 fn reply(result: Result<Value, Failure>) -> Value {

@@ -1,6 +1,6 @@
 //! Performs the calls on entries with the Rust client.
 
-use consortium::application::records::{FieldSet, Moment};
+use consortium::application::records::{FieldSet, Moment, code_name};
 use consortium::client::entries::{Change, Content, Entries, Entry, Error, Listing, PendingWrite};
 use consortium::client::feed::Position;
 use serde_json::{Value, json};
@@ -16,6 +16,9 @@ pub(super) async fn perform(entries: &Entries, name: &str, call: &Value) -> Resu
     }
     if call["withholding"] == true {
         entries = entries.withholding();
+    }
+    if call["rewriting_erased"] == true {
+        entries = entries.rewriting_erased();
     }
 
     match name {
@@ -112,6 +115,12 @@ impl From<Error> for Failure {
         }
         if let Error::Read(error) = error {
             return error.into();
+        }
+
+        if let Error::Rejected { code, .. } = &error
+            && let Some(name) = code_name(*code)
+        {
+            return Self::new("rejected", &error).with_code(name);
         }
 
         let is_rejected = matches!(error, Error::Rejected { .. });

@@ -1,0 +1,157 @@
+//! The declarations and erasures of a rulebook with edition 2 (`docs/reference/rulebook.md`).
+
+use std::fs;
+
+use consortium::application::records::unstable::erasure_count_key;
+use consortium::blocks::proof::Proof;
+use serde_json::{Value, json};
+
+use super::private_fields::{SECRET, assert_lacks, is_port, set, traffic};
+use crate::client::calls::{events, propose, read, with, write};
+use crate::client::liar::fetch;
+use crate::client::scene::Scene;
+use crate::client::topic::{Topic, rows};
+
+const RECORD: &str = r#"{"seller":"alice","price":"zeppelin"}"#;
+const RULEBOOK: &str = "
+edition = 2
+members = ['alice', 'bob']
+
+[spaces.orders]
+owner = 'alice'
+fields = { item = 'text' }
+
+[spaces.people]
+owner = 'alice'
+forgettable = true
+fields = { name = 'text' }
+
+[spaces.invoices]
+owner = 'alice'
+writers = ['seller']
+
+[spaces.invoices.fields]
+seller = 'member'
+price = { type = 'text', optional = true, readers = ['seller'] }
+";
+/// A space that only the first rulebook has.
+const RETIRED: &str = "[spaces.notes]\nowner = 'alice'";
+
+#[test]
+fn all_clients_behave_alike() {
+    let proposed = Topic::new(&["--names", "alice,bob"]).prepare(|scene| {
+        fs::write(scene.place.path("first.toml"), [RULEBOOK, RETIRED].concat()).expect("written");
+        scene.run("rulebook propose first.toml --as alice");
+    });
+    let proposed = proposed.then(rows![a_proposed_space_takes_no_value]);
+
+    let adopted = proposed.prepare(|scene| {
+        scene.run("rulebook approve first.toml --as bob");
+        fs::write(scene.place.path("second.toml"), RULEBOOK).expect("written");
+        scene.run("rulebook propose second.toml --as alice");
+        scene.run("rulebook approve second.toml --as bob");
+    });
+    adopted.check(rows![
+        the_event_of_a_proposal_with_declarations_is_verified,
+        an_undeclared_value_is_never_sent,
+        an_erased_key_is_written_again_only_on_purpose,
+    ]);
+}
+
+/// Asserts that each of `calls` is refused as `undeclared` before a member sees the write.
+#[track_caller]
+fn assert_undeclared(scene: &mut Scene<'_>, calls: &[Value]) {
+    let traffic = traffic(scene, |scene| {
+        for call in calls {
+            assert_fails(scene, call, "failed", "undeclared");
+        }
+    });
+    let digits = hex::encode(SECRET);
+    assert_lacks(
+        &traffic,
+        &[SECRET, &digits, "/v1/transactions?", "/v1/dry-run"],
+    );
+}
+
+#[track_caller]
+fn assert_fails(scene: &mut Scene<'_>, call: &Value, kind: &str, code: &str) {
+    let reply = scene.call(call);
+    assert_eq!(reply["error"], kind, "{call}: {reply}");
+    assert_lacks(&reply.to_string(), &[SECRET]);
+
+    // The driver of the command line has only the exit status and the text.
+    if !scene.is_command_line() {
+        assert_eq!(reply["code"], code, "{call}: {reply}");
+    }
+}
+
+fn a_proposed_space_takes_no_value(scene: &mut Scene<'_>) {
+    assert_undeclared(scene, &[write("entries.write", "invoices/1", RECORD)]);
+    scene.ok(&write("entries.write", &scene.key("free"), "1"));
+}
+
+fn the_event_of_a_proposal_with_declarations_is_verified(scene: &mut Scene<'_>) {
+    let all = scene.ok(&events(0, scene.settle(), ""));
+    let all = all.as_array().expect("a list").iter();
+    let operations = all.filter_map(|event| event["operation"].as_str());
+    assert_eq!(operations.filter(|hex| hex.starts_with("3c")).count(), 2);
+}
+
+fn an_undeclared_value_is_never_sent(scene: &mut Scene<'_>) {
+    scene.sign_as_client_of("alice", "writer");
+    let order = r#"{"item":"gears"}"#;
+    let price = json!({ "price": SECRET });
+    let mut calls = vec![
+        write("entries.write", "bills/1", RECORD),
+        write("entries.write", "Invoices/1", RECORD),
+        write("entries.write", "notes/1", RECORD),
+        write("entries.write", "orders/1", RECORD),
+        write("entries.write", "orders/1", r#"{"item":"zeppelin"#),
+        write("entries.write", "people/1", r#"{"nmae":"zeppelin"}"#),
+        write("entries.transact", "people/1", RECORD),
+        write("dry_run", "orders/1", RECORD),
+        with(write("cas", "orders/1", order), &json!({ "old": RECORD })),
+        propose("bob", &json!([["orders/1", RECORD]])),
+        set("orders/1", &price, &json!({})),
+        set("orders/1", &json!({ "item": "gears" }), &price),
+    ];
+    if is_port(scene) {
+        calls.push(write("entries.write", "invoices/1", RECORD));
+    }
+    assert_undeclared(scene, &calls);
+
+    let traffic = traffic(scene, |scene| {
+        scene.ok(&write("entries.write", "orders/1", order));
+        scene.ok(&set("orders/1", &json!({ "item": "bolts" }), &json!({})));
+        if is_port(scene) {
+            let public = r#"{"seller":"alice","_private":{}}"#;
+            scene.ok(&write("entries.write", "invoices/1", public));
+        }
+    });
+    assert_lacks(&traffic, &["/v1/rules"]);
+}
+
+fn an_erased_key_is_written_again_only_on_purpose(scene: &mut Scene<'_>) {
+    scene.sign_as_client_of("alice", "writer");
+    let key = format!("people/{}", scene.name);
+    let put = write("entries.write", &key, r#"{"name":"Ada"}"#);
+    scene.ok(&put);
+    scene.run(&format!("forget {key} --as alice"));
+    assert_fails(scene, &put, "rejected", "erased");
+
+    let option = json!({ "rewriting_erased": true, "flags": ["--rewrite-erased"] });
+    let rewrite = with(with(put, &option), &json!({ "id": key }));
+    let renamed = json!({ "name": "Grace" });
+    scene.ok(&rewrite);
+    scene.ok(&with(set(&key, &renamed, &json!({})), &option));
+
+    // A retry gets its first result, and does not write again.
+    scene.ok(&rewrite);
+    assert_eq!(scene.ok(&read("entries.read_json", &key)), renamed);
+
+    let count_key = hex::encode(erasure_count_key(key.as_bytes()));
+    let path = format!("/v1/record?certified=true&encoding=hex&key={count_key}");
+    let proof = fetch(&scene.members[0], &path)["proof"].take();
+    let proof: Proof = serde_json::from_value(proof).expect("a proof");
+    scene.ok(&json!({ "call": "check", "file": proof.to_json() }));
+}
