@@ -199,6 +199,15 @@ impl Client {
         Err(id_in_use())
     }
 
+    /// Returns whether the ledger remembers a write with `id`, even if its block is gone. Unstable.
+    #[doc(hidden)]
+    pub async fn is_id_used(&self, id: &str) -> Result<bool, ClientError> {
+        let read = consortium_application::kv::Operation::Get { key: b"probe" };
+        let harmless = read.to_bytes().map_err(crate::error::invalid)?;
+        let recalled = self.shared.recall(id, harmless.into()).await?;
+        Ok(!matches!(recalled, Recalled::Unknown))
+    }
+
     /// Returns the chain of the ledger from which this one was restored, if there is one.
     pub(crate) async fn predecessor(&self) -> Result<Option<Digest>, ClientError> {
         let rules = &self.shared.rules;
