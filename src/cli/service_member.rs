@@ -42,7 +42,7 @@ pub(crate) fn select(mut cli: Cli) -> Cli {
         // For these commands, --dir changes what they do.
         Command::Dev(_) | Command::Init(_) | Command::Restore(_) => false,
         // A desk has a user of its own, and reaches the members like any other client.
-        Command::Desk(_) => false,
+        Command::Desk(args) if !args.acts_for_member() => false,
         #[cfg(feature = "lab")]
         Command::Bench(_) | Command::Simulate(_) | Command::Lab(_) => false,
         Command::Verify(_) => {

@@ -64,6 +64,8 @@ book_value = { type = "decimal", places = 2, optional = true, readers = ["holder
 const SETTINGS = `
 listen = "127.0.0.1:0"
 two_people = ["notes", "parts"]
+two_people_for.stock = { field = "quantity", above = 1000 }
+groups.site = { write = ["orders"], hide = ["orders.amount"] }
 groups.readers = { read = ["orders"] }
 groups.managers = { write = ["*"], approve = ["*"], administer = true }
 `;
@@ -506,6 +508,40 @@ test("a lot that does not fit into an agreement is called too large", async () =
   await user.fill({ "Present book value": "Pass" });
   await user.seesInDialog(/The selection is too large.*Select fewer/s);
   await user.click("Cancel");
+});
+
+test("a write above the limit and its deletion each wait for a second person", async () => {
+  const approveAs = async (person) => {
+    await user.click("Ask for approval");
+    await user.sees(/once two people have approved/);
+    const place = await user.run(() => location.hash.slice(2));
+    await signIn(person, "managers");
+    await user.visit(place, /Draft/);
+    await user.click("Approve and send");
+    await user.sees(/You have signed it/);
+  };
+  await signIn("Dispatcher", "managers");
+  await user.visit("space/stock", /No records yet/);
+  await user.click("New record");
+  await user.fill({ Key: "large", Quantity: "1001" });
+  await user.seesInDialog(/Two people must approve this/);
+  await user.click("Review");
+  await approveAs("Pharmacist");
+
+  await user.visit("record/stock/large", /Dispatcher and Pharmacist/);
+  await user.click("Delete");
+  await approveAs("Dispatcher");
+  await user.visit("space/stock", /No records yet/);
+});
+
+test("a person edits a record without seeing its hidden field", async () => {
+  await signIn("Site manager", "site");
+  assert.doesNotMatch(await user.visit("space/orders", /1 record/), /Amount|Import/);
+  assert.doesNotMatch(await user.visit("record/orders/1", /History/), /Amount|Delete|proof/);
+  await user.click("Edit");
+  await user.fill({ Urgent: "No" });
+  await signAndSave();
+  assert.match(await runAs("alice", "get", "orders/1"), /"amount"/);
 });
 
 test("a reader sees only their spaces, and nothing that would change them", async () => {

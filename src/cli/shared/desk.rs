@@ -40,9 +40,8 @@ pub(crate) async fn bind(
         let next = match error {
             StartError::Ledger(error) => return error.into(),
             StartError::NotClient(_) => "run `consortium client consent COMPANY/desk` with the \
-                                         desk's key, and pass its line to `consortium client add \
-                                         desk LINE --reads all --writes all` on the member's \
-                                         machine"
+                                         desk's key, and pass its line to `consortium desk setup \
+                                         LINE` on the member's machine"
                 .to_owned(),
             StartError::Rulebook(_) => "check the members with `consortium status`".into(),
             StartError::InUse(_) => "stop that desk, or choose another --desk-dir".into(),

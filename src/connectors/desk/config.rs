@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
 use crate::compat::implied_provider_groups;
+use crate::decimal::Decimal;
 
 /// The name of the settings in the desk's directory.
 pub const CONFIG_FILE: &str = "desk.toml";
@@ -51,8 +52,28 @@ pub struct Config {
     pub(crate) groups: BTreeMap<String, Grant>,
     /// The spaces whose agreements need the approval of two different people.
     pub(crate) two_people: BTreeSet<String>,
+    /// The spaces in which that also holds for the writes that need no partner.
+    pub(crate) two_people_for: BTreeMap<String, Threshold>,
     /// The memory for the copies of all spaces. A space that exceeds its share is listed in part.
     pub(crate) memory_mib: usize,
+}
+
+/// Lets one person act if the amounts in `field` are not `above` a limit. Without both, nobody can.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Threshold {
+    pub(crate) field: Option<String>,
+    above: Option<toml::Value>,
+}
+
+impl Threshold {
+    pub(crate) fn limit(&self) -> Option<Decimal> {
+        let above = self.above.as_ref()?;
+        match above.as_integer() {
+            Some(whole) => Decimal::parse(&whole.to_string()),
+            None => Decimal::parse(above.as_str()?),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -103,14 +124,9 @@ pub(crate) struct Grant {
     pub(crate) read: BTreeSet<String>,
     pub(crate) write: BTreeSet<String>,
     pub(crate) approve: BTreeSet<String>,
+    /// The fields that stay hidden in spite of these rights, each as `SPACE.FIELD`.
+    pub(crate) hide: BTreeSet<String>,
     pub(crate) administer: bool,
-}
-
-impl Grant {
-    pub(crate) fn reads(&self, name: &str) -> bool {
-        let all = [&self.read, &self.write, &self.approve];
-        all.into_iter().any(|granted| covers(granted, name))
-    }
 }
 
 pub(crate) fn covers(spaces: &BTreeSet<String>, name: &str) -> bool {
@@ -141,6 +157,7 @@ impl Default for Config {
             implied_provider_groups: BTreeMap::new(),
             groups: BTreeMap::new(),
             two_people: BTreeSet::new(),
+            two_people_for: BTreeMap::new(),
             memory_mib: 1024,
         }
     }
@@ -206,6 +223,11 @@ impl Config {
         self.groups.keys().map(String::as_str)
     }
 
+    /// Returns the spaces in which some or all changes need two people.
+    pub(crate) fn two_people_names(&self) -> impl Iterator<Item = &String> {
+        self.two_people.iter().chain(self.two_people_for.keys())
+    }
+
     pub(crate) fn provider_groups(&self) -> &ProviderGroups {
         let written = self.provider_groups.as_ref();
         written.unwrap_or(&self.implied_provider_groups)
@@ -220,13 +242,14 @@ impl Config {
         Some(Registration::new(&provider.issuer, &provider.client_id))
     }
 
-    /// Returns the rights of all these groups together.
+    /// Returns the rights of all these groups together. What one of them hides stays hidden.
     pub(crate) fn grant_of(&self, groups: &BTreeSet<String>) -> Grant {
         let mut all = Grant::default();
         for grant in groups.iter().filter_map(|group| self.groups.get(group)) {
             all.read.extend(grant.read.iter().cloned());
             all.write.extend(grant.write.iter().cloned());
             all.approve.extend(grant.approve.iter().cloned());
+            all.hide.extend(grant.hide.iter().cloned());
             all.administer |= grant.administer;
         }
         all
@@ -268,6 +291,15 @@ impl Config {
             && !Url::parse(&provider.issuer).is_ok_and(|issuer| is_protected(&issuer))
         {
             return Err("`issuer` must begin with https://, unless its host is this machine");
+        }
+        for threshold in self.two_people_for.values() {
+            let is_given = threshold.field.is_some() || threshold.above.is_some();
+            if is_given && (threshold.field.is_none() || threshold.limit().is_none()) {
+                return Err(
+                    "a limit in [two_people_for] needs both `field` and `above`, which is a whole \
+                     number, or a decimal one in quotes",
+                );
+            }
         }
         if self.memory_mib == 0 {
             return Err("`memory_mib` must be at least 1");

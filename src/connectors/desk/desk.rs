@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use consortium_api::BOOTSTRAPPING;
 use consortium_application::records::{Query, RULEBOOK};
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
@@ -23,7 +24,6 @@ use crate::config::Config;
 use crate::mirror::Mirror;
 use crate::problem::Problem;
 use crate::store::Store;
-use crate::writes::journal;
 
 const STORE_FILE: &str = "state.redb";
 /// The most requests that have a thread while they wait for the members. Further ones queue.
@@ -31,6 +31,25 @@ const THREADS_MAX: usize = 64;
 /// The most lists that are computed at once. They have threads of their own, so that they work
 /// while the members do not respond.
 const SEARCHES_MAX: usize = 4;
+
+/// The names of the errors while members are down, starting, stopping, overloaded or too few.
+const TEMPORARY_ERRORS: [&str; 10] = [
+    "unreachable",
+    "timed_out",
+    BOOTSTRAPPING,
+    "behind",
+    "closing",
+    "too_many_connections",
+    "not_ready",
+    "busy",
+    "rate_limited",
+    "unconfirmed",
+];
+
+/// Returns whether a desk should wait and start again after the error with this stable name.
+pub fn is_temporary(error_name: &str) -> bool {
+    TEMPORARY_ERRORS.contains(&error_name)
+}
 
 /// The inputs that a desk needs to start.
 pub struct Setup {
@@ -126,15 +145,18 @@ impl Desk {
         let page = page.map_err(RequestError::from)?;
 
         let files = Files::open(&dir).map_err(|error| StartError::file(&dir, error))?;
+        if files.has_pseudonym_key() && !dir.join(STORE_FILE).exists() {
+            tracing::warn!(
+                "these files come from a desk whose drafts, approvals and results of requests this \
+                 one lacks. See docs/operate/recover.md#restore-a-desk"
+            );
+        }
         let store = match Store::open(&dir.join(STORE_FILE), &key) {
             Ok(store) => store,
             Err(redb::Error::DatabaseAlreadyOpen) => return Err(StartError::InUse(dir)),
             Err(error) => return Err(StartError::file(dir.join(STORE_FILE), error)),
         };
 
-        // The key shows that a desk has run, so it is created only after the store says so too.
-        let noted = journal::note_origin(&store, files.has_pseudonym_key()).await;
-        noted.map_err(|problem| StartError::file(dir.join(STORE_FILE), problem.message))?;
         let created = files.create_pseudonym_key();
         created.map_err(|error| StartError::file(&dir, error))?;
 

@@ -9,11 +9,13 @@ use consortium_documents::Document;
 use consortium_procedures::documents::acceptance::{self, Proposed};
 use consortium_procedures::documents::fields::{self, Found};
 use consortium_procedures::documents::{self, Destination, Error};
-use serde_json::Value;
 
-use crate::access::caller::{Caller, Right};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api;
 use crate::desk::Desk;
 use crate::json::Json;
+use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, whole_key};
 
@@ -29,9 +31,9 @@ impl Desk {
         key: Option<&str>,
         name: &str,
         file: &[u8],
-    ) -> Result<Value, Problem> {
+    ) -> Result<api::Document, Problem> {
         let book = self.mirror.book();
-        let space = caller.space(Right::Write, &book, space)?;
+        let space = caller.view(Right::Write, &book, space)?.space();
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(Code::Invalid.because(format!(
                 "a file's name must have 1 to {NAME_BYTES_MAX} bytes, and no control characters"
@@ -42,7 +44,12 @@ impl Desk {
         let destination = Destination::of(space, &keys).map_err(explain)?;
         self.confirm(caller)?;
         let uploaded = documents::upload(&self.entries, &destination, name, file, drop).await;
-        serde_json::to_value(uploaded.map_err(explain)?).map_err(Problem::internal)
+
+        // A document gives out its secret only as JSON.
+        let value = serde_json::to_value(uploaded.map_err(explain)?);
+        value
+            .and_then(serde_json::from_value)
+            .map_err(Problem::internal)
     }
 
     /// Returns the document with the digest `sha256` in a version of a record. Its `name` tells
@@ -57,15 +64,16 @@ impl Desk {
         version: Option<u64>,
     ) -> Result<Document, Problem> {
         let book = self.mirror.book();
-        let key = whole_key(caller.space(Right::Read, &book, space)?, key);
+        let view = caller.view(Right::Read, &book, space)?;
+        let key = whole_key(view.space(), key);
 
         let is_wanted = |document: &Document| {
             document.sha256() == sha256 && name.is_none_or(|name| document.name() == name)
         };
         for entry in self.versions(&key, version, 1).await? {
-            if let Content::Value(value) = &entry.content
-                && let Some(record) = Json::parse(value)
-            {
+            let row = Row::of(entry, view.space());
+            let row = view.of(&row);
+            if let Some(record) = row.object().or_else(|| Json::parse(row.text()?)) {
                 let mut all = documents_in(&record).into_iter();
                 if let Some((_, found)) = all.find(|(_, document)| is_wanted(document)) {
                     return Ok(found);

@@ -6,17 +6,18 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use consortium_crypto::Digest;
 use consortium_util::fs::replace_file;
 use serde_json::{Value, json};
 
 use crate::access::caller::Caller;
 use crate::access::files::{Membership, link_subject};
+use crate::api::Change;
 use crate::config::{CONFIG_FILE, STARTER};
 use crate::desk::Desk;
 use crate::http::Server;
 use crate::problem::Problem;
 use crate::writes::journal::Ticket;
-use crate::writes::plan::Change;
 
 /// The text of the example's rulebook.
 pub const RULEBOOK: &str = include_str!("../../../examples/supply-chain/rulebook.toml");
@@ -208,19 +209,24 @@ impl<'a> Clerk<'a> {
         Box::pin(written).await.map(drop)
     }
 
-    async fn propose(&self, to: &Self, title: &str, changes: Vec<Value>) -> Result<Value, Problem> {
+    async fn propose(
+        &self,
+        to: &Self,
+        title: &str,
+        changes: Vec<Value>,
+    ) -> Result<Digest, Problem> {
         let body = json!({"changes": changes, "parties": [to.desk.company], "title": title});
         let request = serde_json::from_str(&body.to_string()).map_err(Problem::internal)?;
         let proposed = self
             .desk
             .propose(&self.caller, self.ticket(title)?, request);
-        Ok(Box::pin(proposed).await?["id"].take())
+        Ok(Box::pin(proposed).await?.id)
     }
 
-    async fn accept(&self, id: Value) -> Result<(), Problem> {
-        let id = serde_json::from_value(id).map_err(Problem::internal)?;
-        let mut shown = Box::pin(self.desk.agreement(&self.caller, id)).await?;
-        let digest = serde_json::from_value(shown["digest"].take()).map_err(Problem::internal)?;
+    async fn accept(&self, id: Digest) -> Result<(), Problem> {
+        let digest = Box::pin(self.desk.agreement(&self.caller, id))
+            .await?
+            .digest;
         Box::pin(self.desk.accept(&self.caller, id, digest))
             .await
             .map(drop)

@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::access::caller::{Caller, Right};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api::{Changes, FeedItem, FeedKind};
 use crate::desk::Desk;
 use crate::mirror::copy::Item;
 use crate::mirror::steps::Steps;
@@ -35,12 +36,12 @@ impl Desk {
         after: Option<&str>,
         only: Option<&str>,
         wait: Duration,
-    ) -> Result<Value, Problem> {
+    ) -> Result<Changes, Problem> {
         if let Some(name) = only {
-            caller.space(Right::Read, &self.mirror.book(), name)?;
+            caller.view(Right::Read, &self.mirror.book(), name)?;
         }
         let mut next = match after {
-            Some(cursor) => self.sequence_in(cursor)?,
+            Some(cursor) => self.sequence_in(cursor).await?,
             None => return Ok(self.batch(Vec::new(), self.mirror.read().next_sequence, false)),
         };
 
@@ -72,15 +73,27 @@ impl Desk {
         }
     }
 
-    fn sequence_in(&self, cursor: &str) -> Result<u64, Problem> {
-        let latest = self.mirror.read().next_sequence;
-        let digits = cursor.split('-').next().unwrap_or_default();
-        match digits.parse() {
-            Ok(sequence) if self.cursor(sequence) == cursor && sequence <= latest => Ok(sequence),
-            Ok(_) | Err(_) => Err(Code::Invalid.because(
+    async fn sequence_in(&self, cursor: &str) -> Result<u64, Problem> {
+        let foreign = || {
+            Code::Invalid.because(
                 "the cursor is not one of this ledger, so list the records again to get one",
-            )),
+            )
+        };
+        let digits = cursor.split('-').next().unwrap_or_default();
+        let sequence = digits.parse().map_err(|_| foreign())?;
+        if self.cursor(sequence) != cursor {
+            return Err(foreign());
         }
+
+        // The cursor can come from the company's other desk, which may be ahead of this one.
+        let is_ahead = || sequence > self.mirror.read().next_sequence;
+        if is_ahead() && !Box::pin(self.mirror.catch_up(&self.client)).await? {
+            return Err(Code::Unavailable.because("the desk has not reached this cursor yet"));
+        }
+        if is_ahead() {
+            return Err(foreign());
+        }
+        Ok(sequence)
     }
 
     /// Returns remembered changes from the transaction `next`, and advances that.
@@ -131,35 +144,43 @@ impl Desk {
         Ok(items)
     }
 
-    fn show(&self, item: &Item, caller: &Caller, only: Option<&str>) -> Option<Value> {
-        let book = self.mirror.book();
-        let readable = |name: &str| {
-            let is_wanted = only.is_none_or(|only| only == name);
-            if !is_wanted || !caller.may(Right::Read, &book, name) {
-                return None;
-            }
-            book.named(name)
+    fn show(&self, item: &Item, caller: &Caller, only: Option<&str>) -> Option<FeedItem> {
+        let mut shown = FeedItem {
+            kind: FeedKind::Agreement,
+            space: None,
+            erased_key: None,
+            record: None,
+        };
+        let (name, key) = match item {
+            Item::Agreement => return only.is_none().then_some(shown),
+            Item::Reload { space } => (space, None),
+            Item::Erasure { space, key } => (space, Some(key)),
+            Item::Record { space, row } => (space, Some(&row.key)),
         };
 
-        match item {
-            Item::Agreement => only.is_none().then(|| json!({"kind": "agreement"})),
-            Item::Reload { space } => {
-                readable(space).map(|_| json!({"kind": "reload", "space": space}))
-            }
-            Item::Erasure { space, key } => {
-                let found = readable(space).filter(|found| key.starts_with(&found.prefix))?;
-                let key = short_key(found, key);
-                Some(json!({"kind": "reload", "space": space, "erased_key": key}))
-            }
-            Item::Record { space, row } => {
-                let found = readable(space).filter(|found| row.key.starts_with(&found.prefix))?;
-                let record = self.show_row(row, found);
-                Some(json!({"kind": "record", "space": space, "record": record}))
-            }
+        let book = self.mirror.book();
+        let view = caller.view(Right::Read, &book, name).ok()?;
+        let has_moved = key.is_some_and(|key| !key.starts_with(&view.space().prefix));
+        if has_moved || only.is_some_and(|only| only != name) {
+            return None;
         }
+
+        shown.space = Some(name.clone());
+        if let Item::Record { row, .. } = item {
+            shown.kind = FeedKind::Record;
+            shown.record = Some(self.show_row(view.of(row)));
+        } else {
+            shown.kind = FeedKind::Reload;
+            shown.erased_key = key.map(|key| short_key(view.space(), key));
+        }
+        Some(shown)
     }
 
-    fn batch(&self, changes: Vec<Value>, next: u64, has_more: bool) -> Value {
-        json!({"changes": changes, "cursor": self.cursor(next), "has_more": has_more})
+    fn batch(&self, changes: Vec<FeedItem>, next: u64, has_more: bool) -> Changes {
+        Changes {
+            changes,
+            has_more,
+            cursor: self.cursor(next),
+        }
     }
 }

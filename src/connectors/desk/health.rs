@@ -11,7 +11,7 @@ use consortium_health::{Limits, Reading, Task};
 use tokio::time::{Instant, sleep};
 
 use crate::desk::Desk;
-use crate::review::{doubts, replaced_identities, unknown_in_two_people, unreadable};
+use crate::review::{doubts, replaced_identities, unknown_name, unreadable};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// A review asks for the readers of each confidential space, so it is rarer.
@@ -46,7 +46,7 @@ const PROVIDER: Failure = (
 const CERTIFICATE: Failure = ("certificate", "the desk's certificate expires soon");
 const SETTINGS: Failure = (
     "settings",
-    "the settings name a missing space, so no agreement is signed",
+    "the settings name a missing space or field, so some requests are refused",
 );
 const READER: Failure = (
     "reader",
@@ -208,10 +208,7 @@ impl Health {
             (KEY, !readings.has_name),
             (MEMORY, is_cut),
             (DISK, desk.store.has_failed()),
-            (
-                SETTINGS,
-                unknown_in_two_people(&desk.config, &book).is_some(),
-            ),
+            (SETTINGS, unknown_name(&desk.config, &book).is_some()),
             (READER, !readings.is_reader),
             (PARTNER, !readings.unknown_partners.is_empty()),
             (CLOCK, desk.store.is_clock_wrong()),

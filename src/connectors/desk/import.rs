@@ -2,7 +2,8 @@
 //!
 //! `consortium import` keeps its rows in temporary files, which a desk must not do, so this reads
 //! a smaller file in memory. The same [`Judge`] decides about each row. A row is written on the
-//! condition that its record is still as the preview found it, so no row is written twice.
+//! condition that its record is still as the preview found it, so no row is written twice. The ids
+//! of the batches derive from the preview's digest, so all attempts of one import share them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
@@ -16,15 +17,17 @@ use consortium_procedures::import::{self as procedure, Decision, Existing, Judge
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, Locale, OffsetChanges, Options, Reader, UtcOffset};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use serde_json::{Value, json};
 
-use crate::access::caller::{Caller, Right};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api::{self, ImportRow, NewReader, Removal, RowProblem, Verdict};
 use crate::desk::Desk;
-use crate::json::{Json, without_nulls};
+use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, short_key, text_of};
-use crate::writes::plan::{only, signed_by};
-use crate::writes::rejection;
+use crate::store::{now_s, random};
+use crate::writes::journal::{Attempt, Failure};
+use crate::writes::plan::only;
 
 pub(crate) const FILE_BYTES_MAX: usize = 8 << 20;
 const ROWS_MAX: usize = 10_000;
@@ -32,6 +35,8 @@ const ROWS_MAX: usize = 10_000;
 const VALUES_BYTES_MAX: usize = 32 << 20;
 const SHOWN_MAX: usize = 100;
 const READS_AT_ONCE: usize = 16;
+/// A preview's digest begins with random bytes, so that each import has ids of its own.
+const NONCE_BYTES: usize = 8;
 /// The offset of the second half of a preview's digest.
 const DIGEST_MIDDLE: usize = 16;
 /// A batch leaves room in its transaction for encryption and for the parts of private fields.
@@ -55,7 +60,7 @@ struct Sheet {
     /// The reader's assumptions about the file.
     notes: Vec<String>,
     /// Why the other rows are invalid.
-    problems: Vec<Value>,
+    problems: Vec<RowProblem>,
 }
 
 /// What would become of the rows.
@@ -66,10 +71,14 @@ struct Trial {
 }
 
 impl Desk {
-    pub(crate) async fn import(&self, caller: &Caller, import: Import) -> Result<Value, Problem> {
+    pub(crate) async fn import(
+        &self,
+        caller: &Caller,
+        import: Import,
+    ) -> Result<api::Import, Problem> {
         self.mirror.include_own_writes().await;
         let book = self.mirror.book();
-        let space = caller.space(Right::Write, &book, &import.space)?;
+        let space = caller.view(Right::Replace, &book, &import.space)?.space();
 
         let Sheet {
             mut rows,
@@ -114,63 +123,102 @@ impl Desk {
         for (row, decision) in rows.iter().zip(&decisions) {
             if let Some(message) = obstacle(decision) {
                 let key = short_key(space, &row.key);
-                problems.push(json!({"line": row.line, "key": key, "message": message}));
+                problems.push(RowProblem {
+                    line: Some(row.line),
+                    key: Some(key),
+                    field: None,
+                    message,
+                });
             }
         }
         for rejection in rejections {
             problems.push(show_problem(rejection, &rows, space));
         }
 
-        let digest = digest_of(space, &batches, &decisions);
+        problems.extend(self.lack_of_approval(&batches, caller, &book).await?);
+
+        let mut digest = digest_of(space, &batches, &decisions);
+        let nonce = import
+            .previewed
+            .map_or_else(random, |previewed| previewed.0);
+        digest.0[..NONCE_BYTES].copy_from_slice(&nonce[..NONCE_BYTES]);
+
         let is_written = import.previewed.is_some() && problems.is_empty();
-        if is_written {
+        if let Some(previewed) = import.previewed {
             // A repeated request finds nothing left to write, and skips the same rows.
-            let is_repeated = batches.is_empty()
-                && import.previewed.is_some_and(|previewed| {
-                    previewed.0[DIGEST_MIDDLE..] == digest.0[DIGEST_MIDDLE..]
-                });
-            if import.previewed != Some(digest) && !is_repeated {
+            let is_repeated =
+                batches.is_empty() && previewed.0[DIGEST_MIDDLE..] == digest.0[DIGEST_MIDDLE..];
+            if is_written && (previewed == digest || is_repeated) {
+                self.write_batches(batches, previewed, caller, &book)
+                    .await?;
+            } else if self.is_signed(batch_id(previewed, caller, 0), true).await? {
+                return Err(Code::OutcomeUnknown.because(
+                    "an earlier attempt may have imported some or all of the rows, so preview the \
+                     file again",
+                ));
+            } else if is_written {
                 let message = "the records have changed since the preview, so preview it again";
                 return Err(Code::Changed.because(message));
             }
-            self.write_batches(batches, caller, &book).await?;
         }
 
-        let count = |name: &str| {
+        let count = |wanted| {
             decisions
                 .iter()
-                .filter(|found| verdict(found) == name)
+                .filter(|found| verdict(found) == wanted)
                 .count()
         };
-        if import.existing != Existing::Keep && count("keep") > 0 {
+        if import.existing != Existing::Keep && count(Verdict::Keep) > 0 {
             notes.push("rows are skipped if values of their records have been erased".into());
         }
 
         let sample = rows.iter().zip(&decisions).take(SHOWN_MAX);
-        let sample = sample.map(|(row, decision)| {
-            without_nulls(json!({
-                "line": row.line,
-                "key": short_key(space, &row.key),
-                "verdict": verdict(decision),
-                "version": expected_version(decision),
-                "fields": Json::parse_object(&row.value).map(|fields| fields.to_api()),
-            }))
+        let sample = sample.map(|(row, decision)| ImportRow {
+            line: row.line,
+            key: short_key(space, &row.key),
+            verdict: verdict(decision),
+            version: expected_version(decision),
+            fields: Json::parse(&row.value).and_then(|value| value.to_fields()),
         });
         problems.truncate(SHOWN_MAX);
-        Ok(json!({
-            "rows": rows.len(),
-            "created": count("create"),
-            "replaced": count("replace"),
-            "unchanged": count("unchanged"),
-            "kept": count("keep"),
-            "problems": problems,
-            "notes": notes,
-            "removals": removals(&decisions),
-            "new_readers": new_readers(&decisions, &self.company),
-            "sample": Vec::from_iter(sample),
-            "digest": digest,
-            "is_written": is_written,
-        }))
+        Ok(api::Import {
+            rows: rows.len(),
+            created: count(Verdict::Create),
+            replaced: count(Verdict::Replace),
+            unchanged: count(Verdict::Unchanged),
+            kept: count(Verdict::Keep),
+            problems,
+            notes,
+            removals: removals(&decisions),
+            new_readers: new_readers(&decisions, &self.company),
+            sample: sample.collect(),
+            digest,
+            is_written,
+        })
+    }
+
+    /// Returns a problem if the rows together need two people, because an import has no draft.
+    async fn lack_of_approval(
+        &self,
+        batches: &[Update],
+        caller: &Caller,
+        book: &Book,
+    ) -> Result<Option<RowProblem>, Problem> {
+        let mut all = Transaction::default();
+        for batch in batches {
+            all.conditions
+                .extend_from_slice(&batch.transaction.conditions);
+            all.changes.extend_from_slice(&batch.transaction.changes);
+        }
+
+        match self.require_one_person(&only(all), caller, book).await {
+            Ok(()) => Ok(None),
+            Err(problem) if problem.code == Code::NeedsApproval => Ok(Some(RowProblem {
+                message: "two people must approve these rows, so enter them in a form".into(),
+                ..RowProblem::default()
+            })),
+            Err(problem) => Err(problem),
+        }
     }
 
     /// Decides about each row, and tries the writes. It does not read the keys that are missing
@@ -246,26 +294,45 @@ impl Desk {
     async fn write_batches(
         &self,
         batches: Vec<Update>,
+        previewed: Digest,
         caller: &Caller,
         book: &Book,
     ) -> Result<(), Problem> {
         let mut written = 0;
-        for batch in batches {
-            let signed = signed_by(batch.clone(), &caller.identity.person)?;
+        for (index, batch) in batches.iter().enumerate() {
             let stopped = |mut problem: Problem| {
                 let start = format!("the import has stopped after {written} rows: ");
                 problem.message.insert_str(0, &start);
                 problem
             };
 
+            let id = batch_id(previewed, caller, index);
+            let attempt = Attempt {
+                id,
+                begun_s: now_s(),
+                is_repeated: false,
+            };
+
             self.confirm(caller).map_err(stopped)?;
-            if let Err(error) = self.submit(signed, None).await {
-                return Err(stopped(rejection::of_error(error, &batch, book)));
+            match self
+                .sign_write(batch, &caller.identity.person, attempt, book)
+                .await
+            {
+                Ok(_) => {}
+                Err(Failure::Verdict(problem)) => return Err(stopped(problem)),
+                Err(Failure::Local(problem)) => {
+                    return Err(stopped(self.unless_attempted(id, false, problem).await));
+                }
             }
             written += batch.transaction.changes.len();
         }
         Ok(())
     }
+}
+
+fn batch_id(previewed: Digest, caller: &Caller, index: usize) -> Digest {
+    let subject = &caller.identity.subject;
+    sha256(&[format!("import {previewed} {index} {subject}").as_bytes()])
 }
 
 /// Returns the digest of a preview. Its first half covers the writes, and its second half the rows
@@ -297,13 +364,13 @@ fn problem_of(error: procedure::Error) -> Problem {
     }
 }
 
-fn verdict(decision: &Decision) -> &'static str {
+fn verdict(decision: &Decision) -> Verdict {
     match decision.plan {
-        Plan::Write { .. } if decision.has_value => "replace",
-        Plan::Write { .. } => "create",
-        Plan::Unchanged => "unchanged",
-        Plan::Keep => "keep",
-        Plan::Conflict | Plan::Outdated | Plan::Partial | Plan::Refused => "problem",
+        Plan::Write { .. } if decision.has_value => Verdict::Replace,
+        Plan::Write { .. } => Verdict::Create,
+        Plan::Unchanged => Verdict::Unchanged,
+        Plan::Keep => Verdict::Keep,
+        Plan::Conflict | Plan::Outdated | Plan::Partial | Plan::Refused => Verdict::Problem,
     }
 }
 
@@ -343,7 +410,7 @@ fn obstacle(decision: &Decision) -> Option<String> {
 }
 
 /// Counts the records that lose each field.
-fn removals(decisions: &[Decision]) -> Vec<Value> {
+fn removals(decisions: &[Decision]) -> Vec<Removal> {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for field in decisions
         .iter()
@@ -354,12 +421,15 @@ fn removals(decisions: &[Decision]) -> Vec<Value> {
 
     let shown = counts.into_iter().take(SHOWN_MAX);
     shown
-        .map(|(field, records)| json!({"field": field, "records": records}))
+        .map(|(field, records)| Removal {
+            field: field.to_owned(),
+            records,
+        })
         .collect()
 }
 
 /// Counts the records in which each company besides `own` becomes a reader of private fields.
-fn new_readers(decisions: &[Decision], own: &str) -> Vec<Value> {
+fn new_readers(decisions: &[Decision], own: &str) -> Vec<NewReader> {
     let mut companies: BTreeMap<&str, (BTreeSet<&String>, u64)> = BTreeMap::new();
     for (company, fields) in decisions.iter().flat_map(|decision| &decision.new_readers) {
         let (all_fields, records) = companies.entry(company.as_str()).or_default();
@@ -370,7 +440,11 @@ fn new_readers(decisions: &[Decision], own: &str) -> Vec<Value> {
 
     let mut shown = Vec::new();
     for (company, (fields, records)) in companies {
-        shown.push(json!({"company": company, "fields": fields, "records": records}));
+        shown.push(NewReader {
+            company: company.to_owned(),
+            fields: fields.into_iter().cloned().collect(),
+            records,
+        });
     }
     shown
 }
@@ -428,7 +502,11 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
             ),
         };
 
-        problems.push(without_nulls(json!({"line": line, "message": message})));
+        problems.push(RowProblem {
+            line,
+            message,
+            ..RowProblem::default()
+        });
         if problems.len() >= SHOWN_MAX {
             break;
         }
@@ -482,7 +560,7 @@ fn batches(rows: &[Entry], decisions: &[Decision]) -> Vec<Update> {
     batches.into_iter().map(only).collect()
 }
 
-fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> Value {
+fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> RowProblem {
     let place = problem.place;
     if !place.partners.is_empty() {
         let partners = place.partners.join(" and ");
@@ -490,10 +568,10 @@ fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> Value {
     }
 
     let is_named = |row: &&Entry| place.key.as_ref() == Some(&short_key(space, &row.key));
-    without_nulls(json!({
-        "line": rows.iter().find(is_named).map(|row| row.line),
-        "key": place.key,
-        "field": place.field,
-        "message": problem.message,
-    }))
+    RowProblem {
+        line: rows.iter().find(is_named).map(|row| row.line),
+        key: place.key,
+        field: place.field,
+        message: problem.message,
+    }
 }

@@ -137,6 +137,14 @@ impl Json {
         }
     }
 
+    /// Returns the form that the API has for an object.
+    pub(crate) fn to_fields(&self) -> Option<Map<String, Value>> {
+        let Value::Object(fields) = self.to_api() else {
+            return None;
+        };
+        Some(fields)
+    }
+
     /// Returns the form that the API has.
     pub(crate) fn to_api(&self) -> Value {
         match self {
@@ -216,12 +224,4 @@ impl fmt::Display for Json {
 
 pub(crate) fn is_numeric(field: &Field) -> bool {
     matches!(field.kind, Kind::Integer | Kind::Decimal { .. })
-}
-
-/// Removes the properties of `object` that are null, because the API leaves them out.
-pub(crate) fn without_nulls(mut object: Value) -> Value {
-    if let Value::Object(properties) = &mut object {
-        properties.retain(|_, value| !value.is_null());
-    }
-    object
 }

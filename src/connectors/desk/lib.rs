@@ -1,5 +1,5 @@
 //! The desk: a verifying client with one key of a company, behind an HTTP API and a web page.
-//! `docs/use/desk.md` is the guide, and `openapi.json` describes the API.
+//! `docs/use/desk.md` is the guide, and `api` has the types of the API.
 //!
 //! The ledger knows only the desk's key, so the desk decides what each person or program may do
 //! with it (`access`). Lists come from a copy of the rulebook's spaces in memory (`mirror`), while
@@ -8,7 +8,7 @@
 //!
 //! Invariants:
 //! - Every function that returns or changes records takes the `Caller`, and finds their space with
-//!   `Caller::space`. Tested by `rights_bound_all_that_a_caller_reads_tries_and_signs`.
+//!   `Caller::view`. Tested by `rights_bound_all_that_a_caller_reads_tries_and_signs`.
 //! - A request with an idempotency key takes effect at most once. Enforced by `once`.
 //!   Tested by `a_write_takes_effect_once_through_repetitions_and_crashes`.
 //! - No file has a decrypted key or value. Enforced by `Store`, which encrypts all that it saves.
@@ -18,6 +18,7 @@
 
 mod access;
 mod agreements;
+mod api;
 mod compat;
 mod config;
 mod decimal;
@@ -34,6 +35,7 @@ mod mirror;
 mod problem;
 mod records;
 mod review;
+pub mod setup;
 mod spaces;
 mod store;
 mod tasks;
@@ -41,5 +43,5 @@ mod writes;
 
 pub use self::access::files::{Files, LINK_LIFETIME, Token};
 pub use self::config::{CONFIG_FILE, Config, ConfigError};
-pub use self::desk::{Setup, StartError};
-pub use self::http::Server;
+pub use self::desk::{Setup, StartError, is_temporary};
+pub use self::http::{Server, openapi};

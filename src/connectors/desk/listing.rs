@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consortium_blocks::time;
-use consortium_rulebook::{Field, Kind, Space};
-use serde_json::{Value, json};
+use consortium_rulebook::{Field, Kind};
 use unicode_normalization::UnicodeNormalization;
 
-use crate::access::caller::{Caller, Right};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::access::view::{View, Visible};
+use crate::api;
 use crate::decimal::Decimal;
 use crate::desk::Desk;
-use crate::json::{Json, is_numeric, without_nulls};
-use crate::mirror::row::{Body, Row};
+use crate::json::{Json, is_numeric};
 use crate::problem::{Code, Problem};
 use crate::spaces::{short_key, text_of};
 
@@ -30,7 +31,7 @@ const DAY_US: i128 = 86_400_000_000;
 const CYCLE_YEARS: u32 = 2000;
 const CYCLE_DAYS: i128 = 730_485;
 
-/// The parameters of a list, as `openapi.json` describes them.
+/// The parameters of a list, as `http::parameters` describes them.
 pub(crate) struct Selection {
     pub(crate) filters: Vec<String>,
     pub(crate) search: String,
@@ -42,8 +43,7 @@ pub(crate) struct Selection {
 
 #[derive(Clone, Copy)]
 enum Column<'a> {
-    /// The key after a prefix of this length.
-    Key(usize),
+    Key,
     Time,
     Field(&'a Field),
 }
@@ -79,21 +79,22 @@ impl Desk {
         caller: &Caller,
         space: &str,
         selection: &Selection,
-    ) -> Result<Value, Problem> {
+    ) -> Result<api::Records, Problem> {
         let copy = self.mirror.read();
         let book = Arc::clone(&copy.book);
-        let space = caller.space(Right::Read, &book, space)?;
+        let view = &caller.view(Right::Read, &book, space)?;
 
-        let table = copy.tables.get(&space.name);
+        let table = copy.tables.get(space);
         let all = table.iter().flat_map(|table| table.rows()).cloned();
         let (closed, all): (Vec<_>, Vec<_>) = all.partition(|row| row.is_closed_prefix());
         let is_complete = table.is_some_and(|table| table.is_complete());
         let cursor = self.cursor(copy.next_sequence);
         drop(copy);
 
-        let mut rows = select(&all, space, selection)?;
-        let (totals, groups) = add_up(&rows, space, selection.group_by.as_deref())?;
-        sort(&mut rows, space, &selection.sort)?;
+        let visible = all.iter().map(|row| view.of(row));
+        let mut rows = select(visible.collect(), view, selection)?;
+        let (totals, groups) = add_up(&rows, view, selection.group_by.as_deref())?;
+        sort(&mut rows, view, &selection.sort)?;
 
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -102,32 +103,40 @@ impl Desk {
                 break;
             }
             bytes += row.bytes();
-            records.push(self.show_row(row, space));
+            records.push(self.show_row(*row));
         }
 
-        let shown = groups.iter().take(GROUPS_MAX).map(|(value, totals)| {
-            let sums = totals.show(space);
-            without_nulls(json!({"value": value, "count": totals.count, "totals": sums}))
-        });
-        Ok(json!({
-            "records": records,
-            "count": totals.count,
-            "is_complete": is_complete,
-            "closed_prefixes": Vec::from_iter(closed.iter().map(|row| short_key(space, &row.key))),
-            "totals": totals.show(space),
-            "totals_left_out": totals.left_out(space),
-            "groups": Vec::from_iter(shown),
-            "groups_count": groups.len(),
-            "cursor": cursor,
-        }))
+        let groups_count = groups.len();
+        let shown = groups
+            .into_iter()
+            .take(GROUPS_MAX)
+            .map(|(value, totals)| api::Group {
+                value,
+                count: totals.count,
+                totals: totals.show(view),
+            });
+        Ok(api::Records {
+            records,
+            count: totals.count,
+            is_complete,
+            closed_prefixes: closed
+                .iter()
+                .map(|row| short_key(view.space(), &row.key))
+                .collect(),
+            totals: totals.show(view),
+            totals_left_out: totals.left_out(view),
+            groups: shown.collect(),
+            groups_count,
+            cursor,
+        })
     }
 }
 
 fn select<'r>(
-    all: &'r [Arc<Row>],
-    space: &Space,
+    mut rows: Vec<Visible<'r>>,
+    view: &View<'_>,
     selection: &Selection,
-) -> Result<Vec<&'r Row>, Problem> {
+) -> Result<Vec<Visible<'r>>, Problem> {
     let words = Vec::from_iter(selection.search.split_whitespace().map(folded));
     if selection.filters.len().max(words.len()) > TERMS_MAX || selection.limit > ROWS_MAX {
         return Err(Code::Invalid.because(format!(
@@ -135,28 +144,27 @@ fn select<'r>(
         )));
     }
 
-    let mut rows = Vec::from_iter(all.iter().map(|row| &**row));
     for filter in &selection.filters {
-        let (column, test) = parse_filter(filter, space)?;
-        rows.retain(|row| test.holds(column, row));
+        let (column, test) = parse_filter(filter, view)?;
+        rows.retain(|row| test.holds(column, *row));
     }
     for word in &words {
-        rows.retain(|row| mentions(row, space, word));
+        rows.retain(|row| mentions(*row, word));
     }
     Ok(rows)
 }
 
-fn sort(rows: &mut Vec<&Row>, space: &Space, order: &str) -> Result<(), Problem> {
+fn sort(rows: &mut Vec<Visible<'_>>, view: &View<'_>, order: &str) -> Result<(), Problem> {
     let name = order.strip_prefix('-').unwrap_or(order);
-    let column = Column::named(if name.is_empty() { "_key" } else { name }, space)?;
+    let column = Column::named(if name.is_empty() { "_key" } else { name }, view)?;
 
     // The rows are already in the order of their keys, unless a key is shown with escapes.
-    if matches!(column, Column::Key(_)) {
-        if rows.iter().any(|row| str::from_utf8(&row.key).is_err()) {
-            rows.sort_by_cached_key(|row| column.text(row).map(Cow::into_owned));
+    if matches!(column, Column::Key) {
+        if rows.iter().any(|row| str::from_utf8(row.key()).is_err()) {
+            rows.sort_by_cached_key(|&row| column.text(row).map(Cow::into_owned));
         }
     } else {
-        rows.sort_by_cached_key(|row| match column.cell(row) {
+        rows.sort_by_cached_key(|&row| match column.cell(row) {
             Cell::Text(text) => Cell::Text(folded(&text).into_owned().into()),
             Cell::Number(number) => Cell::Number(number),
             Cell::Empty => Cell::Empty,
@@ -172,14 +180,12 @@ type Group = (Option<String>, Totals);
 
 /// Returns the totals of all `rows`, and those of their groups with the largest first.
 fn add_up(
-    rows: &[&Row],
-    space: &Space,
+    rows: &[Visible<'_>],
+    view: &View<'_>,
     group_by: Option<&str>,
 ) -> Result<(Totals, Vec<Group>), Problem> {
-    let column = group_by
-        .map(|name| Column::named(name, space))
-        .transpose()?;
-    let numeric = Vec::from_iter(space.fields.iter().filter(|field| is_numeric(field)));
+    let column = group_by.map(|name| Column::named(name, view)).transpose()?;
+    let numeric = Vec::from_iter(view.fields().filter(|field| is_numeric(field)));
     let zero = Totals {
         count: 0,
         sums: vec![Some(Decimal::default()); numeric.len()],
@@ -187,7 +193,7 @@ fn add_up(
 
     let mut totals = zero.clone();
     let mut groups = BTreeMap::new();
-    for row in rows {
+    for &row in rows {
         totals.add(row, &numeric);
         if let Some(column) = column {
             let first = || (column.text(row).map(Cow::into_owned), zero.clone());
@@ -201,11 +207,11 @@ fn add_up(
     Ok((totals, groups))
 }
 
-fn parse_filter<'a>(text: &'a str, space: &'a Space) -> Result<(Column<'a>, Test<'a>), Problem> {
+fn parse_filter<'a>(text: &'a str, view: &View<'a>) -> Result<(Column<'a>, Test<'a>), Problem> {
     use Ordering::{Equal, Greater, Less};
 
     let mut parts = text.splitn(3, ':');
-    let column = Column::named(parts.next().unwrap_or_default(), space)?;
+    let column = Column::named(parts.next().unwrap_or_default(), view)?;
     let operator = parts.next().unwrap_or_default();
     let value = parts.next().unwrap_or_default();
 
@@ -264,17 +270,19 @@ fn day_of(text: &str) -> Option<i128> {
     Some(time_of(&format!("{text}T00:00:00Z"))? / DAY_US)
 }
 
-fn mentions(row: &Row, space: &Space, word: &str) -> bool {
-    let key = Column::Key(space.prefix.len()).text(row);
-    let mut is_found = key.is_some_and(|key| contains(&key, word));
-    match &row.body {
-        Body::Fields(fields) => fields.walk(&mut |value| {
+fn mentions(row: Visible<'_>, word: &str) -> bool {
+    let mut is_found = Column::Key
+        .text(row)
+        .is_some_and(|key| contains(&key, word));
+    for (_, field) in row.fields() {
+        field.walk(&mut |value| {
             is_found = is_found || value.text().is_some_and(|text| contains(text, word));
-        }),
-        Body::Text(text) => is_found |= contains(&String::from_utf8_lossy(text), word),
-        Body::Lacking(_) => {}
+        });
     }
     is_found
+        || row
+            .text()
+            .is_some_and(|text| contains(&String::from_utf8_lossy(text), word))
 }
 
 /// `word` must be [`folded`].
@@ -296,12 +304,15 @@ fn folded(text: &str) -> Cow<'_, str> {
 }
 
 impl<'a> Column<'a> {
-    fn named(name: &str, space: &'a Space) -> Result<Self, Problem> {
-        match space.fields.iter().find(|field| field.name == name) {
+    fn named(name: &str, view: &View<'a>) -> Result<Self, Problem> {
+        match view.fields().find(|field| field.name == name) {
             Some(field) => Ok(Self::Field(field)),
-            None if name == "_key" => Ok(Self::Key(space.prefix.len())),
+            None if name == "_key" => Ok(Self::Key),
             None if name == "_time" => Ok(Self::Time),
-            None => Err(Code::Invalid.because(format!("'{}' has no field '{name}'", space.name))),
+            None => Err(Code::Invalid.because(format!(
+                "'{}' has no field '{name}' that you may read",
+                view.space().name
+            ))),
         }
     }
 
@@ -335,15 +346,15 @@ impl<'a> Column<'a> {
         }
     }
 
-    fn text(self, row: &Row) -> Option<Cow<'_, str>> {
+    fn text(self, row: Visible<'_>) -> Option<Cow<'_, str>> {
         match self {
-            Self::Key(prefix_bytes) => {
+            Self::Key => {
                 // A caller continues a list after the last key as it was shown.
-                let key = row.key.get(prefix_bytes..)?;
+                let key = row.key();
                 Some(str::from_utf8(key).map_or_else(|_| text_of(key).into(), Cow::Borrowed))
             }
-            Self::Time => Some(time::write(row.time_us?).into()),
-            Self::Field(field) => match row.fields()?.get(&field.name)? {
+            Self::Time => Some(time::write(row.time_us()?).into()),
+            Self::Field(field) => match row.field(&field.name)? {
                 Json::Array(lines) if matches!(field.kind, Kind::Lines(_)) => {
                     Some(lines.len().to_string().into())
                 }
@@ -359,8 +370,8 @@ impl<'a> Column<'a> {
         }
     }
 
-    fn cell(self, row: &Row) -> Cell<'_> {
-        if let (Self::Time, Some(time_us)) = (self, row.time_us) {
+    fn cell(self, row: Visible<'_>) -> Cell<'_> {
+        if let (Self::Time, Some(time_us)) = (self, row.time_us()) {
             return Cell::Number((time_us.into(), 0));
         }
         self.text(row)
@@ -380,7 +391,7 @@ impl<'a> Column<'a> {
 }
 
 impl Test<'_> {
-    fn holds(&self, column: Column<'_>, row: &Row) -> bool {
+    fn holds(&self, column: Column<'_>, row: Visible<'_>) -> bool {
         match self {
             Self::Contains(word) => column.text(row).is_some_and(|text| contains(&text, word)),
             Self::Starts(start) => column
@@ -405,10 +416,10 @@ impl Test<'_> {
 }
 
 impl Totals {
-    fn add(&mut self, row: &Row, numeric: &[&Field]) {
+    fn add(&mut self, row: Visible<'_>, numeric: &[&Field]) {
         self.count += 1;
         for (sum, field) in self.sums.iter_mut().zip(numeric) {
-            match row.fields().and_then(|all| all.get(&field.name)) {
+            match row.field(&field.name) {
                 Some(Json::Number(digits)) => {
                     *sum = sum.and_then(|sum| sum.checked_add(Decimal::parse(digits)?));
                 }
@@ -420,16 +431,16 @@ impl Totals {
     }
 
     /// Returns the fields whose sums have too many digits, or would skip a value of another type.
-    fn left_out<'s>(&self, space: &'s Space) -> Vec<&'s str> {
-        let numeric = space.fields.iter().filter(|field| is_numeric(field));
+    fn left_out(&self, view: &View<'_>) -> Vec<String> {
+        let numeric = view.fields().filter(|field| is_numeric(field));
         let missing = numeric.zip(&self.sums).filter(|(_, sum)| sum.is_none());
-        missing.map(|(field, _)| field.name.as_str()).collect()
+        missing.map(|(field, _)| field.name.clone()).collect()
     }
 
-    fn show(&self, space: &Space) -> Value {
-        let numeric = space.fields.iter().filter(|field| is_numeric(field));
+    fn show(&self, view: &View<'_>) -> BTreeMap<String, String> {
+        let numeric = view.fields().filter(|field| is_numeric(field));
         let sums = numeric.zip(&self.sums);
-        sums.filter_map(|(field, sum)| Some((&field.name, sum.as_ref()?.to_string())))
+        sums.filter_map(|(field, sum)| Some((field.name.clone(), sum.as_ref()?.to_string())))
             .collect()
     }
 }
@@ -439,6 +450,8 @@ mod tests {
     use consortium_rulebook::Rulebook;
 
     use super::*;
+    use crate::mirror::row::Row;
+    use crate::spaces::Book;
 
     const RULEBOOK: &str = r#"
 [spaces.bills]
@@ -452,10 +465,15 @@ sent = "time"
 remark = "text"
 "#;
 
+    fn whole(book: &Book) -> View<'_> {
+        let grant = toml::from_str("read = ['*']").unwrap();
+        View::new(&grant, Right::Read, book, "bills").unwrap()
+    }
+
     #[test]
     fn a_filter_compares_only_with_a_value_of_its_fields_type() {
-        let rulebook = Rulebook::parse(RULEBOOK).unwrap();
-        let space = &rulebook.spaces()[0];
+        let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+        let view = &whole(&book);
         let cases = [
             ("status:eq:due", true),
             ("status:ne:Due", false),
@@ -474,14 +492,14 @@ remark = "text"
             ("remark:eq:yesterday", true),
         ];
         for (filter, is_valid) in cases {
-            assert_eq!(parse_filter(filter, space).is_ok(), is_valid, "{filter}");
+            assert_eq!(parse_filter(filter, view).is_ok(), is_valid, "{filter}");
         }
     }
 
     #[test]
     fn a_filter_finds_old_times_whole_days_and_other_spellings() {
-        let rulebook = Rulebook::parse(RULEBOOK).unwrap();
-        let space = &rulebook.spaces()[0];
+        let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+        let view = &whole(&book);
         let fields = br#"{"sent":"1969-12-31T12:00:00Z","remark":"Mu\u0308ller"}"#;
         let row = Row::with_fields(Json::parse(fields).unwrap());
 
@@ -497,8 +515,8 @@ remark = "text"
             ("remark:starts:MÜ", true),
             ("remark:starts:ller", false),
         ] {
-            let (column, test) = parse_filter(filter, space).unwrap();
-            assert_eq!(test.holds(column, &row), holds, "{filter}");
+            let (column, test) = parse_filter(filter, view).unwrap();
+            assert_eq!(test.holds(column, view.of(&row)), holds, "{filter}");
         }
         assert_eq!(time_of("1969-12-31T23:59:59Z"), Some(-1_000_000));
     }

@@ -5,7 +5,9 @@ use std::io;
 use consortium_client::entries::Error;
 use consortium_client::{ClientError, confidential::ConfidentialError};
 use consortium_procedures::RequestError;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// The stable name of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,28 +26,39 @@ pub(crate) enum Code {
     OutcomeUnknown,
     Rule,
     Rejected,
+    NeedsApproval,
     Busy,
     Unavailable,
     Internal,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Why a request failed.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Problem {
+    /// A stable name: `unauthenticated` (401), `forbidden` or `forgery` (403), `not_found` (404),
+    /// `invalid` (400), `too_large` (413), `media_type` (415), `changed`, `key_reused`, `closed` or
+    /// `outcome_unknown` (409), `rule`, `needs_approval` or `rejected` (422), `busy` (429),
+    /// `unavailable` (503) or `internal` (500). After 429, 500 or 503, repeat the request with the
+    /// same idempotency key.
+    #[schemars(with = "String")]
     pub(crate) code: Code,
+    /// An explanation for people. It can quote a partner's text.
     pub(crate) message: String,
     #[serde(flatten)]
     pub(crate) place: Box<Place>,
 }
 
 /// The place of a write's fault, and the partners whose signatures could correct it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Place {
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The space of the record that is at fault.
     pub(crate) space: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The key without the space's prefix.
     pub(crate) key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The field beside which a form should show the message.
     pub(crate) field: Option<String>,
+    /// Companies whose signatures would satisfy the rules. Propose the same changes to them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) partners: Vec<String>,
 }
@@ -60,7 +73,7 @@ impl Code {
             Self::Changed | Self::KeyReused | Self::Closed | Self::OutcomeUnknown => 409,
             Self::TooLarge => 413,
             Self::MediaType => 415,
-            Self::Rule | Self::Rejected => 422,
+            Self::Rule | Self::Rejected | Self::NeedsApproval => 422,
             Self::Busy => 429,
             Self::Internal => 500,
             Self::Unavailable => 503,
@@ -106,13 +119,7 @@ impl From<ClientError> for Problem {
         let is_final = matches!(&error, ClientError::Refused { problem }
             if matches!(problem.status, 400 | 409 | 413 | 422))
             && !error.is_access_denied();
-        if error == ClientError::Conflict {
-            // An id belongs to one request, so an attempt that was signed differently has used it.
-            Code::OutcomeUnknown.because(
-                "an earlier attempt of this request may have taken effect. Check the records and \
-                 the inbox before you try again",
-            )
-        } else if is_final {
+        if is_final {
             Code::Rejected.because(error)
         } else if matches!(error, ClientError::TooLong { .. }) {
             Code::TooLarge.because(error)

@@ -4,58 +4,64 @@ use consortium_application::records::{Mode, Query, Who};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_client::closing_query;
-use consortium_client::entries::{Entry, HiddenField, QueryOptions};
-use consortium_rulebook::{Field, Kind, Space};
-use serde_json::{Value, json};
+use consortium_client::entries::{Entry, Hidden, HiddenField, QueryOptions};
+use consortium_rulebook::{Field, Kind};
 
-use crate::access::caller::{Caller, Right};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::access::view::{View, Visible};
+use crate::api::{self, FieldType, HiddenReason};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
-use crate::json::{Json, without_nulls};
-use crate::mirror::row::{Body, Row};
+use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::{short_key, text_of, whole_key};
+use crate::spaces::{text_of, whole_key};
 
 const HISTORY_VERSIONS_MAX: u16 = 100;
 
 impl Desk {
-    pub(crate) fn rulebook(&self, caller: &Caller) -> Value {
+    pub(crate) fn rulebook(&self, caller: &Caller) -> api::Rulebook {
         let book = self.mirror.book();
         let writers = [&self.company, &self.signer];
         let is_us = |who: &Who| *who == Who::Everybody || writers.contains(&&who.to_string());
 
         let mut spaces = Vec::new();
         for space in book.spaces() {
-            let may = |right| caller.may(right, &book, &space.name);
-            if !may(Right::Read) {
+            let Ok(view) = caller.view(Right::Read, &book, &space.name) else {
                 continue;
-            }
+            };
 
-            let rules = space.written_rules.iter();
-            let rules =
-                rules.map(|(message, text)| json!({"message": message, "expression": text}));
-            spaces.push(without_nulls(json!({
-                "name": space.name,
-                "prefix": text_of(&space.prefix),
-                "description": space.description,
-                "key_template": space.key.as_ref().map(ToString::to_string),
-                "key_fields": Vec::from_iter(space.key.iter().flat_map(|key| key.fields())),
-                "mode": mode_name(space.settings.mode),
-                "is_confidential": space.readers.is_some(),
-                "fields": Vec::from_iter(space.fields.iter().map(show_field)),
-                "rules": Vec::from_iter(rules),
-                "may_write": may(Right::Write),
-                "is_writer": space.settings.actual_writers().any(is_us),
-                "may_approve": may(Right::Approve),
-                "approvers": if self.needs_two_people(&space.name) { 2 } else { 1 },
-            })));
+            let rules = space.written_rules.iter().cloned();
+            let key_fields = space.key.iter().flat_map(|key| key.fields());
+            spaces.push(api::Space {
+                name: space.name.clone(),
+                prefix: text_of(&space.prefix),
+                description: space.description.clone(),
+                key_template: space.key.as_ref().map(ToString::to_string),
+                key_fields: key_fields.map(str::to_owned).collect(),
+                mode: show_mode(space.settings.mode),
+                is_confidential: space.readers.is_some(),
+                fields: view.fields().map(show_field).collect(),
+                has_hidden_fields: !view.is_whole(),
+                rules: rules
+                    .map(|(message, expression)| api::Rule {
+                        message,
+                        expression,
+                    })
+                    .collect(),
+                may_write: caller.may(Right::Write, &book, &space.name),
+                is_writer: space.settings.actual_writers().any(is_us),
+                may_approve: caller.may(Right::Approve, &book, &space.name),
+                approvers: self.approvers_max(&space.name, &book),
+            });
         }
 
-        without_nulls(json!({
-            "title": book.rulebook.as_ref().and_then(|rulebook| rulebook.title()),
-            "members": Vec::from_iter(book.members()),
-            "spaces": spaces,
-        }))
+        let title = book.rulebook.as_ref().and_then(|rulebook| rulebook.title());
+        api::Rulebook {
+            title: title.map(str::to_owned),
+            members: book.members().cloned().collect(),
+            spaces,
+        }
     }
 
     pub(crate) async fn record(
@@ -63,11 +69,11 @@ impl Desk {
         caller: &Caller,
         space: &str,
         key: &str,
-    ) -> Result<Value, Problem> {
+    ) -> Result<api::Record, Problem> {
         let book = self.mirror.book();
-        let space = caller.space(Right::Read, &book, space)?;
-        let entry = self.read_current(&whole_key(space, key)).await?;
-        Ok(self.show_entry(entry, space))
+        let view = caller.view(Right::Read, &book, space)?;
+        let entry = self.read_current(&whole_key(view.space(), key)).await?;
+        Ok(self.show_entry(entry, &view))
     }
 
     /// Fails if the answer may be out of date, because a caller would overlook a mere note.
@@ -86,11 +92,11 @@ impl Desk {
         space: &str,
         key: &str,
         from: Option<u64>,
-    ) -> Result<Value, Problem> {
+    ) -> Result<api::History, Problem> {
         let book = self.mirror.book();
-        let space = caller.space(Right::Read, &book, space)?;
+        let view = caller.view(Right::Read, &book, space)?;
 
-        let key = whole_key(space, key);
+        let key = whole_key(view.space(), key);
         let mut all = self.versions(&key, from, HISTORY_VERSIONS_MAX + 1).await?;
         let more = all.split_off(all.len().min(HISTORY_VERSIONS_MAX.into()));
         let is_closed = match all.first() {
@@ -98,12 +104,12 @@ impl Desk {
             None => false,
         };
 
-        let versions = all.into_iter().map(|entry| self.show_entry(entry, space));
-        Ok(without_nulls(json!({
-            "versions": Vec::from_iter(versions),
-            "next": more.first().and_then(|entry| entry.version),
-            "is_closed": is_closed.then_some(true),
-        })))
+        let versions = all.into_iter().map(|entry| self.show_entry(entry, &view));
+        Ok(api::History {
+            versions: versions.collect(),
+            next: more.first().and_then(|entry| entry.version),
+            is_closed: is_closed.then_some(true),
+        })
     }
 
     /// Returns whether a closing has frozen the key of `entry`. A ledger that cannot be asked about
@@ -150,10 +156,10 @@ impl Desk {
         key: &str,
     ) -> Result<String, Problem> {
         let book = self.mirror.book();
-        let space = caller.space(Right::Read, &book, space)?;
+        let space = caller.view(Right::Prove, &book, space)?.space();
         let key = whole_key(space, key);
 
-        if caller.may(Right::Read, &book, ALL_SPACES) {
+        if caller.may(Right::Prove, &book, ALL_SPACES) {
             return Ok(self.entries.prove(&key).await?.file);
         }
 
@@ -178,97 +184,108 @@ impl Desk {
         Ok(proof.to_json())
     }
 
-    fn show_entry(&self, entry: Entry, space: &Space) -> Value {
+    fn show_entry(&self, entry: Entry, view: &View<'_>) -> api::Record {
         let version = entry.version;
-        let mut shown = self.show_row(&Row::of(entry, space), space);
-        shown["version"] = version.into();
-        without_nulls(shown)
+        let row = Row::of(entry, view.space());
+        api::Record {
+            version,
+            ..self.show_row(view.of(&row))
+        }
     }
 
-    pub(crate) fn show_row(&self, row: &Row, space: &Space) -> Value {
-        let (state, text) = match &row.body {
-            Body::Fields(_) => ("present", None),
-            Body::Text(text) => ("present", Some(text_of(text))),
-            Body::Lacking(state) => (*state, None),
-        };
-        let signers = row.signers.iter().enumerate().map(|(index, name)| {
-            let person = row.people.get(index).and_then(Option::as_deref);
-            self.show_signer(name, person)
-        });
-
-        without_nulls(json!({
-            "key": short_key(space, &row.key),
-            "state": state,
-            "fields": row.fields().map(Json::to_api),
-            "text": text,
-            "height": row.height,
-            "time": row.time_us.map(time::write),
-            "signers": Vec::from_iter(signers),
-            "hidden_fields": Vec::from_iter(row.hidden_fields.iter().map(show_hidden)),
-            "breach": row.breach,
-        }))
+    pub(crate) fn show_row(&self, row: Visible<'_>) -> api::Record {
+        let signers = row
+            .signers()
+            .map(|(name, person)| self.show_signer(name, person));
+        api::Record {
+            key: text_of(row.key()),
+            state: row.state(),
+            fields: row.object().and_then(|object| object.to_fields()),
+            text: row.text().map(|text| text_of(text)),
+            version: None,
+            height: row.height(),
+            time: row.time_us().map(time::write),
+            signers: signers.collect(),
+            hidden_fields: row.unreadable_fields().map(show_hidden).collect(),
+            breach: row.breach().cloned(),
+        }
     }
 
-    pub(crate) fn show_signer(&self, name: &str, person: Option<&str>) -> Value {
+    pub(crate) fn show_signer(&self, name: &str, person: Option<&str>) -> api::Signer {
         // Any other key could state one of our pseudonyms, and would get that person's name shown.
         let own = if name == self.signer { person } else { None };
-        without_nulls(json!({
-            "name": name,
-            "person": person,
-            "person_name": own.and_then(|person| self.files.resolve(person)),
-        }))
+        api::Signer {
+            name: name.to_owned(),
+            person: person.map(str::to_owned),
+            person_name: own.and_then(|person| self.files.resolve(person)),
+        }
     }
 }
 
-pub(crate) fn show_hidden(field: &HiddenField) -> Value {
-    json!({"name": field.name, "reason": field.reason.name()})
+pub(crate) fn show_hidden(field: &HiddenField) -> api::HiddenField {
+    let reason = match field.reason {
+        Hidden::NotParty => HiddenReason::NotParty,
+        Hidden::NoKey => HiddenReason::NoKey,
+        Hidden::Forgotten => HiddenReason::Forgotten,
+        Hidden::Withheld => HiddenReason::Withheld,
+        Hidden::Unavailable => HiddenReason::Unavailable,
+        Hidden::Unreadable | _ => HiddenReason::Unreadable,
+    };
+    api::HiddenField {
+        name: field.name.clone(),
+        reason,
+    }
 }
 
-fn mode_name(mode: Mode) -> &'static str {
+fn show_mode(mode: Mode) -> api::Mode {
     if mode == Mode::Once {
-        "once"
+        api::Mode::Once
     } else if mode == Mode::Grow {
-        "append-only"
+        api::Mode::AppendOnly
     } else {
-        "changeable"
+        api::Mode::Changeable
     }
 }
 
-fn show_field(field: &Field) -> Value {
-    let mut shown = json!({
-        "name": field.name,
-        "description": field.description,
-        "is_optional": field.is_optional,
-        "is_fixed": field.is_fixed,
-        "readers": field.readers,
-        "is_erasable": field.is_erasable,
-    });
+fn show_field(field: &Field) -> api::Field {
+    let mut shown = api::Field {
+        name: field.name.clone(),
+        kind: FieldType::Text,
+        description: field.description.clone(),
+        is_optional: field.is_optional,
+        is_fixed: field.is_fixed,
+        readers: field.readers.clone(),
+        is_erasable: field.is_erasable,
+        places: None,
+        choices: None,
+        refers_to: None,
+        lines: None,
+    };
 
-    let name = match &field.kind {
-        Kind::Integer => "integer",
-        Kind::Boolean => "boolean",
-        Kind::Date => "date",
-        Kind::Time => "time",
-        Kind::Member => "member",
-        Kind::Document => "document",
+    shown.kind = match &field.kind {
+        Kind::Integer => FieldType::Integer,
+        Kind::Boolean => FieldType::Boolean,
+        Kind::Date => FieldType::Date,
+        Kind::Time => FieldType::Time,
+        Kind::Member => FieldType::Member,
+        Kind::Document => FieldType::Document,
         Kind::Decimal { places } => {
-            shown["places"] = json!(places);
-            "decimal"
+            shown.places = *places;
+            FieldType::Decimal
         }
         Kind::Choice(choices) => {
-            shown["choices"] = json!(choices);
-            "choice"
+            shown.choices = Some(choices.clone());
+            FieldType::Choice
         }
         Kind::Reference { space } => {
-            shown["refers_to"] = json!(space);
-            "reference"
+            shown.refers_to = Some(space.clone());
+            FieldType::Reference
         }
         Kind::Lines(inner) => {
-            shown["lines"] = inner.iter().map(show_field).collect();
-            "lines"
+            shown.lines = Some(inner.iter().map(show_field).collect());
+            FieldType::Lines
         }
-        Kind::Text | _ => "text",
+        Kind::Text | _ => FieldType::Text,
     };
-    shown["type"] = name.into();
-    without_nulls(shown)
+    shown
 }

@@ -5,23 +5,48 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_application::records::Who;
 use consortium_client::confidential::{ConfidentialError, Keyring};
+use consortium_rulebook::Space;
 
-use crate::config::{ALL_SPACES, Config, covers};
+use crate::access::rights::{Denial, Right};
+use crate::config::{ALL_SPACES, Config};
 use crate::desk::Desk;
+use crate::json::is_numeric;
 use crate::problem::Problem;
 use crate::spaces::Book;
 
-/// Returns a name in `two_people` that is no space. A renamed space would otherwise lose its rule.
-pub(crate) fn unknown_in_two_people<'c>(config: &'c Config, book: &Book) -> Option<&'c String> {
-    let mut names = config.two_people.iter();
+/// Returns a space or field that the settings protect, but that does not fit the rulebook.
+pub(crate) fn unknown_name<'c>(config: &'c Config, book: &Book) -> Option<&'c String> {
+    let unhideable = config
+        .groups
+        .values()
+        .find_map(|grant| grant.unhideable(book));
+    unknown_space(config.two_people_names(), book).or(unhideable)
+}
+
+pub(crate) fn unknown_space<'c>(
+    mut names: impl Iterator<Item = &'c String>,
+    book: &Book,
+) -> Option<&'c String> {
     names.find(|name| is_unknown(name, book))
 }
 
 /// Returns a sentence for each setting that does not do what it seems to.
 pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
     let mut doubts = BTreeSet::new();
-    if let Some(name) = unknown_in_two_people(config, book) {
+    if let Some(name) = unknown_space(config.two_people_names(), book) {
         doubts.insert(format!("two_people names '{name}', which is not a space"));
+    }
+    for (name, threshold) in &config.two_people_for {
+        if let (Some(space), Some(amount)) = (book.named(name), &threshold.field)
+            && !space
+                .fields
+                .iter()
+                .any(|field| field.name == *amount && is_numeric(field))
+        {
+            doubts.insert(format!(
+                "'{name}' has no number '{amount}', so all its changes need two people"
+            ));
+        }
     }
     if config.lacks_provider_groups() {
         doubts.insert(format!(
@@ -39,15 +64,28 @@ pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
             ));
         }
 
+        if let Some(path) = grant.unhideable(book) {
+            doubts.insert(format!(
+                "the group {group} has no rights, because it hides '{path}', which is not a \
+                 SPACE.FIELD of the rulebook, or is part of a key"
+            ));
+        }
+
         for name in book.spaces().iter().map(|space| &space.name) {
-            let is_granted = covers(&grant.write, name) || covers(&grant.approve, name);
-            let mut consulted = book.consulted_by(name);
-            let unread = consulted.find(|other| !grant.reads(other));
-            if is_granted && let Some(other) = unread {
-                doubts.insert(format!(
-                    "the group {group} cannot write or approve in '{name}' unless it may also read \
-                     '{other}'"
-                ));
+            for right in [Right::Write, Right::Approve] {
+                if let Err(Denial::Rules { input, .. } | Denial::Hidden(input)) =
+                    grant.decide(right, book, name)
+                {
+                    let verb = if right == Right::Write {
+                        "write"
+                    } else {
+                        "approve"
+                    };
+                    doubts.insert(format!(
+                        "the group {group} cannot {verb} in '{name}' unless it may also read \
+                         '{input}'"
+                    ));
+                }
             }
         }
     }
@@ -59,26 +97,39 @@ pub(crate) async fn unreadable(
     desk: &Desk,
     book: &Book,
 ) -> Result<BTreeSet<String>, ConfidentialError> {
+    unreadable_among(desk, &Vec::from_iter(book.spaces())).await
+}
+
+/// Like [`unreadable`], for some of the spaces.
+pub(crate) async fn unreadable_among(
+    desk: &Desk,
+    spaces: &[&Space],
+) -> Result<BTreeSet<String>, ConfidentialError> {
+    let client = desk.signer.rsplit('/').next().unwrap_or_default();
+    let lack = |what: &str| {
+        format!(
+            "the desk's key is not a reader of {what}, so its operator must run `consortium desk \
+             setup --client {client}` on the member's machine"
+        )
+    };
+
     let keyring = Keyring::new(&desk.client, Some(desk.keystore.clone()));
     let mut found = BTreeSet::new();
 
-    if book.spaces().iter().any(|space| space.has_private_fields()) {
+    if spaces.iter().any(|space| space.has_private_fields()) {
         let readers = keyring.company_readers(&desk.company).await?;
         if !readers.iter().any(|who| who.to_string() == desk.signer) {
-            found.insert("the desk's key is not a reader of the private fields".to_owned());
+            found.insert(lack("the private fields"));
         }
     }
 
-    for space in book.spaces() {
+    for space in spaces {
         let is_ours = |who: &Who| desk.answers_for(who);
         if space.readers.iter().flatten().any(is_ours)
             && let Some(stored) = keyring.space(&space.prefix).await?
             && !stored.readers.contains_key(&desk.client.public())
         {
-            found.insert(format!(
-                "the desk's key is not a reader of '{}'",
-                space.name
-            ));
+            found.insert(lack(&format!("'{}'", space.name)));
         }
     }
     Ok(found)

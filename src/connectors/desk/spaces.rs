@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_rulebook::{Field, Kind, Rulebook, Space};
-use consortium_rules::{Revision, RuleSet};
+use consortium_rulebook::{Rulebook, Space};
 
+use crate::access::rule_inputs::{Input, inputs_of};
 use crate::config::ALL_SPACES;
 use crate::problem::Problem;
 
@@ -14,16 +14,16 @@ use crate::problem::Problem;
 pub(crate) struct Book {
     pub(crate) rulebook: Option<Rulebook>,
     pub(crate) text: Bytes,
-    /// For each space, the others whose records its rules and references look at.
-    consulted: BTreeMap<String, BTreeSet<String>>,
+    /// For each space, what its rules look at.
+    inputs: BTreeMap<String, BTreeSet<Input>>,
 }
 
 impl Book {
     pub(crate) fn new(rulebook: Rulebook, text: Bytes) -> Self {
         let spaces = rulebook.spaces().iter();
-        let consulted = spaces.map(|space| (space.name.clone(), consulted(&rulebook, space)));
+        let inputs = spaces.map(|space| (space.name.clone(), inputs_of(&rulebook, space)));
         Self {
-            consulted: consulted.collect(),
+            inputs: inputs.collect(),
             rulebook: Some(rulebook),
             text,
         }
@@ -50,9 +50,8 @@ impl Book {
         self.space_of(key).map_or(ALL_SPACES, |space| &space.name)
     }
 
-    pub(crate) fn consulted_by(&self, name: &str) -> impl Iterator<Item = &str> {
-        let others = self.consulted.get(name).into_iter().flatten();
-        others.map(String::as_str)
+    pub(crate) fn inputs_of(&self, name: &str) -> impl Iterator<Item = &Input> {
+        self.inputs.get(name).into_iter().flatten()
     }
 
     /// Adds the space and the key of a record to `problem`.
@@ -78,34 +77,5 @@ pub(crate) fn text_of(bytes: &[u8]) -> String {
     match str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => bytes.escape_ascii().to_string(),
-    }
-}
-
-fn consulted(rulebook: &Rulebook, space: &Space) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    add_referred(&space.fields, &mut names);
-
-    // The stored rules lack the private ones, so each written rule is compiled again.
-    for (message, expression) in &space.written_rules {
-        let mut rules = RuleSet::large(Revision::Second);
-        if rules.add(message, expression).is_err() {
-            names.insert(ALL_SPACES.to_owned());
-        }
-
-        for read in rules.reads(&space.prefix) {
-            let name = rulebook.space_of(&read.prefix).map(|other| &*other.name);
-            names.insert(name.unwrap_or(ALL_SPACES).to_owned());
-        }
-    }
-    names
-}
-
-fn add_referred(fields: &[Field], names: &mut BTreeSet<String>) {
-    for field in fields {
-        if let Kind::Reference { space } = &field.kind {
-            names.insert(space.clone());
-        } else if let Kind::Lines(inner) = &field.kind {
-            add_referred(inner, names);
-        }
     }
 }

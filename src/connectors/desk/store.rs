@@ -48,8 +48,7 @@ pub(crate) enum Shelf {
     Draft = 5,
     DecidedDraft = 6,
     TwoPeople = 7,
-    Origin = 8,
-    Loss = 9,
+    // Release 0.5.0 has used 8 and 9.
 }
 
 /// The value that is stored under a key.

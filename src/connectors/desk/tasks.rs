@@ -7,8 +7,8 @@ use consortium_blocks::time;
 use consortium_committee::MemberId;
 use consortium_procedures::RequestError;
 use consortium_procedures::pending::{self, Matter, Pending};
-use serde_json::{Value, json};
 
+use crate::api::{Task, TaskKind};
 use crate::desk::Desk;
 use crate::spaces::text_of;
 
@@ -17,7 +17,7 @@ const OVERVIEW: &str = "consortium member pending";
 
 impl Desk {
     /// Returns the tasks, and adds the sources that cannot be read to `problems`.
-    pub(crate) async fn tasks(&self, problems: &mut BTreeSet<String>) -> Vec<Value> {
+    pub(crate) async fn tasks(&self, problems: &mut BTreeSet<String>) -> Vec<Task> {
         let pending = match Box::pin(self.pending()).await {
             Ok(pending) => pending,
             Err(error) => {
@@ -38,7 +38,7 @@ impl Desk {
     }
 }
 
-fn task(matter: Matter) -> Option<Value> {
+fn task(matter: Matter) -> Option<Task> {
     let until = |time_us| format!("Open until {}", time::write(time_us));
     let mut details = Vec::new();
 
@@ -47,43 +47,56 @@ fn task(matter: Matter) -> Option<Value> {
         Matter::Ballot(ballot) => {
             details.extend(ballot.proposer.map(|by| format!("Proposed by {}", by.name)));
             let command = format!("consortium ballot approve {}", ballot.id);
-            ("ballot", format!("Vote: {}", ballot.description), command)
+            (
+                TaskKind::Ballot,
+                format!("Vote: {}", ballot.description),
+                command,
+            )
         }
         Matter::Upgrade { to, .. } => {
             let options = format!("--format {} --revision {}", to.format(), to.revision());
             let command = format!("consortium upgrade consent {options}");
-            ("upgrade", format!("Upgrade the ledger to {to}"), command)
+            (
+                TaskKind::Upgrade,
+                format!("Upgrade the ledger to {to}"),
+                command,
+            )
         }
         Matter::Rulebook { proposed, .. } => {
             details.push(format!("Proposed by {}", proposed.open.proposer));
             details.push(until(proposed.open.deadline_us));
             let command = format!("consortium rulebook approve {}", proposed.open.id);
-            ("rulebook", "Approve a new rulebook".into(), command)
+            (TaskKind::Rulebook, "Approve a new rulebook".into(), command)
         }
         Matter::UngrantedReaders { prefix, .. } => {
             let title = format!("Give the new readers the secrets of {}", text_of(&prefix));
-            ("rulebook", title, OVERVIEW.into())
+            (TaskKind::Rulebook, title, OVERVIEW.into())
         }
         Matter::ClosingRequest(request) => {
             details.push(until(request.expires_us));
             let title = format!("Agree to close {}", text_of(&request.prefix));
-            ("closing", title, closing_command(&request.prefix))
+            (TaskKind::Closing, title, closing_command(&request.prefix))
         }
         Matter::Closing(closing) => {
             let title = format!("Confirm the closing of {}", text_of(&closing.prefix));
-            ("closing", title, closing_command(&closing.prefix))
+            (TaskKind::Closing, title, closing_command(&closing.prefix))
         }
         Matter::OwnerRequest { prefix, asked_by } => {
             details.push(format!("Asked by {}", asked_by.join(", ")));
             let title = format!("Change the jointly owned space {}", text_of(&prefix));
-            ("space", title, OVERVIEW.into())
+            (TaskKind::Space, title, OVERVIEW.into())
         }
         Matter::BlockedSpace(_) => {
             let title = "Repair a confidential space that nobody can write to".into();
-            ("space", title, OVERVIEW.into())
+            (TaskKind::Space, title, OVERVIEW.into())
         }
     };
-    Some(json!({"kind": kind, "title": title, "details": details, "command": command}))
+    Some(Task {
+        kind,
+        title,
+        details,
+        command,
+    })
 }
 
 /// A partner chooses the prefix, and an administrator pastes the command into a shell.

@@ -11,5 +11,7 @@ mod once;
 mod programs;
 mod records;
 mod rights;
+mod routes;
 mod sign_in;
+mod two_people;
 mod world;

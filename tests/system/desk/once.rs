@@ -1,6 +1,7 @@
 //! A request with an idempotency key takes effect once.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 
 use consortium_testing::tiered;
 use futures_util::future::join_all;
@@ -8,7 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::world::{Caller, World, pack, problem, put, set};
+use super::world::{Caller, Desk, World, pack, problem, put, set};
 
 const EACH_KIND: usize = 4;
 
@@ -146,10 +147,92 @@ async fn a_write_takes_effect_once_through_repetitions_and_crashes() {
     desk.restart();
     erp.url.clone_from(&desk.url);
 
-    let repeated_put = keyed(&erp, 0, 0).post(path, body).await;
-    assert_eq!(problem(repeated_put), "outcome_unknown");
+    keyed(&erp, 0, 0).post(path, body).await.unwrap();
     let (path, body) = &requests(0)[3];
     keyed(&erp, 0, 3).post(path, body).await.unwrap();
     let counter = erp.get("/v1/spaces/notes/record?key=counter-0").await;
     assert_eq!(counter.unwrap()["fields"]["text"], "corrected");
+
+    Box::pin(two_desks_agree(&world, &desk, &erp, rounds + 1)).await;
+}
+
+async fn two_desks_agree(world: &World, first: &Desk<'_>, erp: &Caller, round: usize) {
+    let home = world.place.path("second/home");
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&home)
+        .unwrap();
+    fs::copy(
+        world.place.path("alice/home/desk.key"),
+        home.join("desk.key"),
+    )
+    .unwrap();
+    let second = world.desk("second", "");
+    let twin = second.program("erp --write * --approve *");
+
+    let mut requests = requests(round);
+    requests.truncate(2 * requests.len() / EACH_KIND);
+    let person = put("people", "1", 0, json!({"name": "Ada"}));
+    requests.push(("/v1/writes", json!({"changes": [person]})));
+    for (index, (path, body)) in requests.iter().enumerate() {
+        let [here, there] = [erp, &twin].map(|caller| keyed(caller, round, index));
+        if index < requests.len() / 2 {
+            let (one, other) = tokio::join!(here.post(path, body), there.post(path, body));
+            assert_eq!(one.unwrap(), other.unwrap(), "{body}");
+            continue;
+        }
+
+        let result = here.post(path, body).await.unwrap();
+        let another = there.write(&[pack("never")]).await;
+        assert_eq!(problem(another), "key_reused", "{body}");
+        assert_eq!(there.post(path, body).await, Ok(result), "{body}");
+    }
+
+    // A repetition neither restores an erased value, nor is told that nothing was written.
+    let visit = [put(
+        "visits",
+        "erased",
+        0,
+        json!({"host": "alice", "guest": "x"}),
+    )];
+    erp.with("idempotency-key", "visit")
+        .write(&visit)
+        .await
+        .unwrap();
+    world.run("alice", "forget visits/erased --as alice");
+    if let Err(refusal) = twin.with("idempotency-key", "visit").write(&visit).await {
+        assert_eq!(refusal["code"], "outcome_unknown");
+    }
+    let erased = twin
+        .get("/v1/spaces/visits/record?key=erased")
+        .await
+        .unwrap();
+    assert_eq!(erased["fields"], json!({"host": "alice"}));
+
+    // The second desk's own refusal does not deny what the first one has done.
+    let reader = second
+        .program("erp --read *")
+        .with("idempotency-key", "pack");
+    erp.with("idempotency-key", "pack")
+        .write(&[pack("2")])
+        .await
+        .unwrap();
+    assert_eq!(problem(reader.write(&[pack("2")]).await), "outcome_unknown");
+
+    // Each desk has a draft of one request, but only one of them is sent.
+    let hand_over = [set("packs", &["2"], json!({"holder": "bob"}))];
+    let mut id = Value::Null;
+    for desk in [first, &second] {
+        let clerk = desk
+            .program("clerk --write *")
+            .with("idempotency-key", "draft");
+        id = clerk.propose("bob", &hand_over).await.unwrap()["id"].take();
+    }
+    assert_eq!(erp.decide(&id, "accept").await.unwrap()["state"], "open");
+    let other = second.program("other --approve *");
+    assert_eq!(
+        problem(other.decide(&id, "accept").await),
+        "outcome_unknown"
+    );
 }

@@ -53,7 +53,7 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
     let rights = Vec::from_iter(spaces.map(|space| json!([space["name"], space["may_write"]])));
     assert_eq!(
         json!(rights),
-        json!([["replies", false], ["salaries", false], ["packs", true]])
+        json!([["replies", true], ["salaries", false], ["packs", true]])
     );
 
     let paths = [
@@ -81,13 +81,12 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
     let feed = packer.get(&feed).await.unwrap().to_string();
     assert!(feed.contains("packs") && !feed.contains("notes"), "{feed}");
 
-    // The verdict on a reference would tell whether a note exists.
+    // A reference needs no right to read its record.
+    let reply = put("replies", "1", 0, json!({"note": "takeover"}));
+    packer.write(&[reply]).await.unwrap();
+
     let refused = [
         (put("notes", "3", 0, json!({"text": ""})), "not_found"),
-        (
-            put("replies", "1", 0, json!({"note": "takeover"})),
-            "forbidden",
-        ),
         (
             set("salaries", &["dispatcher"], json!({"cents": 2})),
             "forbidden",
@@ -213,7 +212,7 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
 async fn a_desk_that_does_not_fit_the_rulebook_says_so() {
     let world = World::new();
     world.run("alice", "client readers --remove desk --as alice");
-    let settings = "two_people = ['pakcs']\n[groups.repliers]\nwrite = ['replies']";
+    let settings = "two_people = ['pakcs']\n[groups.few]\nwrite = ['*']\nhide = ['notes.amount']";
     let desk = world.desk("alice", settings);
 
     let erp = desk.program("erp --write * --approve *");
@@ -226,7 +225,7 @@ async fn a_desk_that_does_not_fit_the_rulebook_says_so() {
     let warns = || {
         std::fs::read_to_string(&log)
             .ok()?
-            .find("also read 'notes'")
+            .find("also read 'notes.amount'")
     };
     world.place.until("a warning about the group", warns);
     let response = erp.request(Method::GET, "/health").send().await.unwrap();
@@ -241,6 +240,18 @@ async fn a_desk_that_does_not_fit_the_rulebook_says_so() {
         warning.contains("'ntoes'") && !warning.contains("'packs'"),
         "{warning}"
     );
+
+    // The advice for a desk that is no reader leads to an agreement that it can accept.
+    let delivery = r#"{"sender":"bob","receiver":"alice","price":1}"#;
+    let propose = format!("agreement propose --as bob --with alice put deliveries/1 {delivery}");
+    let path = format!("/v1/agreements/{}", world.run("bob", &propose));
+    let shown = erp.until(&path, "/may_decide", false.into()).await;
+    assert!(
+        text(&shown["obstacle"]).contains("desk setup --client desk"),
+        "{shown}"
+    );
+    world.run("alice", "desk setup --client desk --as alice");
+    erp.until(&path, "/may_decide", true.into()).await;
 
     drop(desk);
     a_desk_waits_for_its_members(world);

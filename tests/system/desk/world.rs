@@ -1,7 +1,6 @@
 //! A ledger with the tests' rulebook, the desks of its companies, and their callers.
 
 use std::fs::{self, File};
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use consortium_testing::until_async;
@@ -13,7 +12,6 @@ use crate::support::{Dev, Place, Running, code, err};
 use crate::wrong_clock::WrongClock;
 
 const RULEBOOK: &str = include_str!("rulebook.toml");
-const DESCRIPTION: &str = include_str!("../../../src/connectors/desk/openapi.json");
 
 const GROUPS: &str = r#"
 [groups]
@@ -56,14 +54,8 @@ impl World {
         world.run("alice", "rulebook propose rulebook.toml --as alice");
         world.run("bob", "rulebook approve rulebook.toml --as bob");
         for company in ["alice", "bob"] {
-            world.run(company, &format!("client add desk --as {company}"));
-            world.run(
-                company,
-                &format!("client readers --add desk --as {company}"),
-            );
+            world.run(company, &format!("desk setup --as {company}"));
         }
-        let salaries = "space change _private/alice/salaries/ --add-readers alice/desk --as alice";
-        world.run("alice", salaries);
         world
     }
 
@@ -251,21 +243,21 @@ async fn checked(request: RequestBuilder) -> Result<Value, Value> {
     let is_success = response.status().is_success();
     let body: Value = response.json().await.unwrap();
 
-    static API: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(DESCRIPTION).unwrap());
+    let api = consortium_desk::openapi();
     let fits = |template: &str| {
         let mut pairs = template.split('/').zip(path.split('/'));
         template.split('/').count() == path.split('/').count()
             && pairs.all(|(wanted, given)| wanted == given || wanted.starts_with('{'))
     };
-    let mut routes = API["paths"].as_object().unwrap().iter();
+    let mut routes = api["paths"].as_object().unwrap().iter();
     let (_, route) = routes.find(|(template, _)| fits(template)).expect(&path);
 
     if !is_success {
-        assert_fits(&body, &API["components"]["schemas"]["Problem"], &API);
+        assert_fits(&body, &api["components"]["schemas"]["Problem"], api);
         return Err(body);
     }
     let content = &route[&method]["responses"]["200"]["content"];
-    assert_fits(&body, &content["application/json"]["schema"], &API);
+    assert_fits(&body, &content["application/json"]["schema"], api);
     Ok(body)
 }
 

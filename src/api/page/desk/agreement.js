@@ -50,12 +50,14 @@ function standing(it) {
   const missing = it.parties.filter((party) => !party.accepted_by).map((party) => party.name);
   switch (it.state) {
     case "draft":
+      if (it.parties.length === 0) return "The desk writes this once two people have approved it.";
       return "The desk sends this proposal once enough people of your company have approved it.";
     case "open": {
       const verb = missing.length === 1 ? " accepts." : " accept.";
       return el("span", {}, "These changes take effect together when ", listed(missing), verb);
     }
     case "executed":
+      if (it.parties.length === 0) return "It was approved, and the changes took effect.";
       return "All parties have accepted, and the changes took effect.";
     case "rejected": {
       const by = it.closed_by && [" by ", signer(it.closed_by)];
@@ -197,8 +199,9 @@ class AgreementView {
     else toast("You have signed it.");
     readInbox().catch(() => {});
 
-    // A draft gets a new id when it is sent, and is gone when it is withdrawn.
-    if (it.state === "draft" && verb === "reject") location.assign(to("inbox"));
+    // A draft gets a new id when it is sent, and is gone when it is withdrawn or written.
+    const isGone = it.state === "draft" && ["rejected", "executed"].includes(decided.state);
+    if (isGone) location.assign(to("inbox"));
     else if (decided.id !== it.id) location.replace(to("agreement", decided.id));
     else await this.load();
   }

@@ -11,7 +11,7 @@ import { ApiError, request } from "./api.js";
 import { labelOf, recordAddress } from "./cells.js";
 import { action, choice, Dialog, messageOf, warning } from "./controls.js";
 import { Draft, termOf } from "./draft.js";
-import { showReview } from "./review.js";
+import { approvalNote, showReview } from "./review.js";
 import { onChange, readSession, session, spaceNamed } from "./session.js";
 import { withStoredFiles } from "./uploads.js";
 import { inTurns, Latest, TYPING_MS } from "./waiting.js";
@@ -243,6 +243,10 @@ class Form {
       this.#dialog.alert(note("plain", "This needs the signature of", rest));
       return undefined;
     }
+    if (problem.code === "needs_approval") {
+      this.#dialog.alert(approvalNote());
+      return undefined;
+    }
     if (problem.code === "too_large" && this.#drafts[0].rows.length > 1) {
       this.#dialog.alert(warning("The selection is too large.", TOO_LARGE));
       return undefined;
@@ -304,7 +308,8 @@ class Form {
     }
 
     const { problem, planned } = await tryDrafts([...this.#drafts]);
-    if (problem && !problem.partners?.length) {
+    const needsApproval = problem?.code === "needs_approval";
+    if (problem && !problem.partners?.length && !needsApproval) {
       this.#showProblem(problem, planned)?.input.control.focus();
       return;
     }
@@ -315,6 +320,7 @@ class Form {
       changes,
       terms: changes.map((change, i) => termOf(change, planned[i].rows, planned[i].key)),
       partners: problem?.partners ?? [],
+      needsApproval,
       onBack: (refusal) => {
         this.show();
         if (refusal) this.#showProblem(refusal, planned);

@@ -137,23 +137,27 @@ async function tryDeletion(space, row, signal) {
 /** Asks the desk, because `deletable = false` is a rule that the page does not get. */
 async function mayDelete(/** @type {Space} */ space, /** @type {Row} */ row) {
   if (!mayChange(space) || space.mode !== "changeable" || row.state !== "present") return false;
+  if (space.has_hidden_fields) return false;
 
   // If there is no answer, the button stays and reports what is wrong.
   const trial = await tryDeletion(space, row, AbortSignal.timeout(TRIAL_MS)).catch(() => null);
   const problem = trial?.problem;
-  return !problem || problem.code === "changed" || Boolean(problem.partners?.length);
+  if (!problem) return true;
+  return ["changed", "needs_approval"].includes(problem.code) || Boolean(problem.partners?.length);
 }
 
 /** @param {Space} space @param {Row} row @param {() => void} onDone */
 async function reviewDeletion(space, row, onDone) {
   const { change, problem } = await tryDeletion(space, row);
-  if (problem && !problem.partners?.length) throw new Error(problem.message);
+  const needsApproval = problem?.code === "needs_approval";
+  if (problem && !problem.partners?.length && !needsApproval) throw new Error(problem.message);
 
   const terms = [termOf(change, [row], row.key)];
   showReview(new Dialog("panel"), {
     changes: [change],
     terms,
     partners: problem?.partners ?? [],
+    needsApproval,
     onDone,
   });
 }
@@ -175,7 +179,7 @@ function page(space, row, history, isDeletable, reload) {
   const isEditable = mayChange(space) && row.state === "present" && !history.is_closed;
   const buttons = [
     isDeletable && action("Delete", () => reviewDeletion(space, row, reload), { look: "quiet" }),
-    action("Download proof", saveProof, { picture: "download" }),
+    !space.has_hidden_fields && action("Download proof", saveProof, { picture: "download" }),
     isEditable &&
       action("Edit", () => openForm(space, [row], reload), { look: "primary", picture: "edit" }),
   ];

@@ -1,13 +1,13 @@
 // @ts-check
 // The last step before a signature: it shows the changes, and sends exactly those.
 
-import { el, link, remark } from "../dom.js";
+import { el, link, note, remark } from "../dom.js";
 import { to } from "../places.js";
 import { words } from "../shown.js";
-import { ApiError } from "./api.js";
+import { ApiError, hasCode } from "./api.js";
 import { company } from "./cells.js";
 import { action, messageOf, toast, uniqueId, warning } from "./controls.js";
-import { readInbox, session } from "./session.js";
+import { readInbox, session, spaceNamed } from "./session.js";
 import { Signing } from "./signing.js";
 import { shownTerms } from "./terms.js";
 
@@ -18,6 +18,7 @@ import { shownTerms } from "./terms.js";
  * @property {Change[]} changes
  * @property {Term[]} terms The same changes, for people.
  * @property {string[]} partners The companies whose signatures the rules require.
+ * @property {boolean} [needsApproval] Whether two people must approve it, even without a partner.
  * @property {(refusal?: Problem) => void} [onBack] Returns to the form.
  * @property {() => void} onDone Called after a write, but not after a proposal.
  */
@@ -40,16 +41,21 @@ const signedEarlier = (id) =>
     id && link(to("agreement", id), "See the earlier proposal"),
   );
 
-/** @param {Decided} decided */
-function showProposal(decided) {
+/** Says why a write becomes a draft. */
+export const approvalNote = () =>
+  note("plain", "Two people must approve this.", "It waits in the inbox until they have.");
+
+/** @param {Decided} decided @param {Change[]} changes */
+function showProposal(decided, changes) {
   const isDraft = decided.state === "draft";
   toast(isDraft ? "A colleague must approve it before it is sent." : "You have sent the proposal.");
   readInbox().catch(() => {});
-  location.assign(to("agreement", decided.id));
+  const isHidden = changes.some((change) => spaceNamed(change.space)?.has_hidden_fields);
+  if (!isHidden) location.assign(to("agreement", decided.id));
 }
 
 /** @param {Dialog} dialog @param {Review} review */
-export function showReview(dialog, { changes, terms, partners, onBack, onDone }) {
+export function showReview(dialog, { changes, terms, partners, needsApproval, onBack, onDone }) {
   const boxes = furtherParties(partners);
   const parties = () => [
     ...partners,
@@ -89,7 +95,7 @@ export function showReview(dialog, { changes, terms, partners, onBack, onDone })
     settings.disabled = back.disabled = true;
     dialog.alert(null);
     try {
-      const isProposal = parties().length > 0;
+      const isProposal = parties().length > 0 || needsApproval;
       const proposal = { changes, parties: parties(), title: title.value.trim() || undefined };
       const { result, isReplay } = isProposal
         ? await signing.send("v1/proposals", proposal)
@@ -102,7 +108,7 @@ export function showReview(dialog, { changes, terms, partners, onBack, onDone })
         return;
       }
 
-      if (isProposal) showProposal(result);
+      if (isProposal && result.state !== "executed") showProposal(result, changes);
       else {
         toast("You have signed and saved it.");
         onDone();
@@ -117,7 +123,11 @@ export function showReview(dialog, { changes, terms, partners, onBack, onDone })
         error instanceof ApiError && ["changed", "rule"].includes(error.problem.code);
 
       if (dialog.signal.aborted) toast([lead, " ", messageOf(error)], "warning");
-      else if (isAboutRecord && onBack) onBack(error.problem);
+      else if (hasCode(error, "needs_approval")) {
+        needsApproval = true;
+        update();
+        dialog.alert(approvalNote());
+      } else if (isAboutRecord && onBack) onBack(error.problem);
       else dialog.alert(warning(lead, isOpen && again, messageOf(error)));
     }
   };
@@ -125,7 +135,8 @@ export function showReview(dialog, { changes, terms, partners, onBack, onDone })
   const label = el("span", {});
   const update = () => {
     titleField.hidden = parties().length === 0;
-    label.textContent = parties().length > 0 ? "Sign and propose" : "Sign and save";
+    const alone = needsApproval ? "Ask for approval" : "Sign and save";
+    label.textContent = parties().length > 0 ? "Sign and propose" : alone;
   };
   settings.onchange = update;
   update();

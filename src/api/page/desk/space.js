@@ -72,7 +72,8 @@ class SpaceView {
     const { space } = this;
     const refresh = () => this.refresh();
     const buttons = mayCreate(space) && [
-      action("Import", () => chooseSpreadsheet(space, refresh), { picture: "upload" }),
+      !space.has_hidden_fields &&
+        action("Import", () => chooseSpreadsheet(space, refresh), { picture: "upload" }),
       action("New record", () => openForm(space, [], refresh), {
         look: "primary",
         picture: "plus",
@@ -335,7 +336,8 @@ export async function space({ subject, options, signal }) {
   const view = new SpaceView(found, new Query(found.name, options), signal);
   const element = view.build();
   onChange(`space ${found.name}`, signal, () => view.refresh());
-  if (mayCreate(found)) acceptSpreadsheets(found, signal, () => view.refresh());
+  if (mayCreate(found) && !found.has_hidden_fields)
+    acceptSpreadsheets(found, signal, () => view.refresh());
   await view.load();
   return [element];
 }

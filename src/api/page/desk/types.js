@@ -1,5 +1,5 @@
 // @ts-check
-// The JSON types of the desk's API, as `src/connectors/desk/openapi.json` describes them.
+// The JSON types of the desk's API, as `src/connectors/desk/api` defines them.
 
 /** @typedef {Record<string, unknown>} Values Fields by name. Numbers are strings of digits. */
 /**
@@ -34,6 +34,7 @@
  * @property {boolean} is_confidential
  * @property {Field[]} fields
  * @property {{message: string, expression: string}[]} rules
+ * @property {boolean} has_hidden_fields
  * @property {boolean} may_write
  * @property {boolean} is_writer
  * @property {number} approvers

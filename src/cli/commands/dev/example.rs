@@ -106,17 +106,15 @@ impl Example {
                 .await?;
         }
 
-        try_join_all(COMPANIES.map(async |(company, _)| {
-            self.command(company, &["client", "add", KEY]).await?;
-            self.command(company, &["client", "readers", "--add", KEY])
-                .await
-        }))
+        try_join_all(
+            COMPANIES.map(async |(company, _)| self.command(company, &["desk", "setup"]).await),
+        )
         .await?;
 
-        let (prefix, readers) = PRICES;
-        let desks = readers.map(|company| format!("{company}/{KEY}")).join(",");
-        let change = ["space", "change", prefix, "--add-readers", &desks];
-        self.command(readers[0], &change).await
+        let (prefix, [owner, partner]) = PRICES;
+        let desk = format!("{partner}/{KEY}");
+        let change = ["space", "change", prefix, "--add-readers", &desk];
+        self.command(owner, &change).await
     }
 
     /// Runs a command with the identity key of `company`.

@@ -1,24 +1,11 @@
-//! A person or a program, with its rights.
-//!
-//! Writing in a space, or approving there, includes reading it. It also needs the right to read
-//! every space that its rules look at, because a rule's verdict tells what that space contains.
+//! A person or a program, whose rights `rights` decides.
 
 use std::collections::BTreeSet;
 
-use consortium_rulebook::Space;
 use serde::{Deserialize, Serialize};
 
 use super::sessions::Session;
-use crate::config::{Grant, covers};
-use crate::problem::{Code, Problem};
-use crate::spaces::Book;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Right {
-    Read,
-    Write,
-    Approve,
-}
+use crate::config::Grant;
 
 /// Names a person or a program. It has no rights in it, so it can be stored.
 #[derive(Clone, Serialize, Deserialize)]
@@ -78,52 +65,6 @@ impl Caller {
 
     pub(crate) fn is_administrator(&self) -> bool {
         self.grant.administer
-    }
-
-    /// Returns whether the caller has `right` in the space `name`. For the keys outside the
-    /// rulebook, pass [`crate::config::ALL_SPACES`].
-    pub(crate) fn may(&self, right: Right, book: &Book, name: &str) -> bool {
-        let granted = match right {
-            Right::Read => return self.grant.reads(name),
-            Right::Write => &self.grant.write,
-            Right::Approve => &self.grant.approve,
-        };
-        covers(granted, name) && self.reads_consulted(book, name)
-    }
-
-    /// Returns whether the caller may read everything that the rules of the space `name` read.
-    /// Otherwise their verdict could reveal it.
-    pub(crate) fn reads_consulted(&self, book: &Book, name: &str) -> bool {
-        book.consulted_by(name).all(|other| self.grant.reads(other))
-    }
-
-    /// Returns the space `name`, if the caller has `right` there.
-    pub(crate) fn space<'b>(
-        &self,
-        right: Right,
-        book: &'b Book,
-        name: &str,
-    ) -> Result<&'b Space, Problem> {
-        let Some(space) = book
-            .named(name)
-            .filter(|space| self.grant.reads(&space.name))
-        else {
-            let message = format!("the rulebook has no space '{name}' that you may read");
-            return Err(Code::NotFound.because(message));
-        };
-        if self.may(right, book, name) {
-            return Ok(space);
-        }
-
-        let unread = book
-            .consulted_by(name)
-            .find(|other| !self.grant.reads(other));
-        Err(Code::Forbidden.because(match unread {
-            Some(other) if covers(&self.grant.write, name) => {
-                format!("the rules of '{name}' look at '{other}', which you may not read")
-            }
-            Some(_) | None => format!("you may not change records in '{name}'"),
-        }))
     }
 }
 

@@ -73,6 +73,9 @@ pub struct Token {
     pub write: BTreeSet<String>,
     /// The spaces whose agreements it may approve.
     pub approve: BTreeSet<String>,
+    /// The fields that it may not see, each as `SPACE.FIELD`.
+    #[serde(default)]
+    pub hide: BTreeSet<String>,
     /// When it stops working, in seconds since the Unix epoch.
     pub expires_s: Option<u64>,
 }
@@ -209,6 +212,9 @@ impl Files {
     /// Fails if the ledger could not record its name.
     pub fn add_token(&self, token: &Token) -> io::Result<String> {
         check_public_name(&token.name)?;
+        if token.hide.iter().any(|path| !path.contains('.')) {
+            return Err(invalid("a hidden field must be written as SPACE.FIELD"));
+        }
 
         // The name stays taken after the token is removed, because its writes stay on the ledger.
         let holder = Person {
@@ -354,6 +360,17 @@ impl Files {
         write(&self.path_of(MEMBERSHIPS, subject), membership)
     }
 
+    /// Deletes the groups of the people whose files the operator has deleted.
+    pub(crate) fn remove_erased_memberships(&self) -> io::Result<()> {
+        // A person's file is written before their membership, so this order spares a new person.
+        let memberships = self.all::<Membership>(MEMBERSHIPS)?;
+        let mut orphans = BTreeSet::from_iter(memberships.into_iter().map(|(path, _)| path));
+        for (_, person) in self.all::<Person>(PEOPLE)? {
+            orphans.remove(&self.path_of(MEMBERSHIPS, &person.subject));
+        }
+        orphans.into_iter().try_for_each(fs::remove_file)
+    }
+
     /// Returns how the subjects of the people of `issuer` begin. Pseudonyms derive from subjects,
     /// so these keep their spelling if the issuer gains or loses a trailing slash.
     pub(crate) fn subject_start(&self, issuer: &str) -> io::Result<String> {
@@ -457,6 +474,7 @@ impl Files {
             read: token.read,
             write: token.write,
             approve: token.approve,
+            hide: token.hide,
             administer: false,
         };
         Ok(Some(Caller {

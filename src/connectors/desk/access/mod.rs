@@ -7,9 +7,12 @@
 pub(crate) mod caller;
 pub(crate) mod files;
 pub(crate) mod provider;
+pub(crate) mod rights;
+pub(crate) mod rule_inputs;
 pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
+pub(crate) mod view;
 
 use self::caller::{Caller, Credential};
 use self::sessions::Sessions;

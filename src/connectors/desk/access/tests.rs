@@ -235,3 +235,20 @@ fn a_link_needs_a_name_and_a_short_lifetime() {
         assert_eq!(link.is_ok(), is_valid, "'{name}' for {days} days");
     }
 }
+
+#[test]
+fn an_erased_person_loses_their_groups() {
+    let desk = Fixture::new();
+    let erased = desk.identify("buyer", "buyers");
+    let other = desk.identify("seller", "staff");
+    fs::remove_file(
+        desk.dir
+            .path()
+            .join(format!("people/{}.json", erased.person)),
+    )
+    .unwrap();
+
+    desk.files.remove_erased_memberships().unwrap();
+    assert!(desk.files.membership(&erased.subject).unwrap().is_none());
+    assert!(desk.files.membership(&other.subject).unwrap().is_some());
+}

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::case::RETENTION;
+use super::case::{RETENTION, may};
 use crate::access::caller::{Caller, Identity};
+use crate::access::rights::Right;
 use crate::desk::Desk;
 use crate::problem::Problem;
 use crate::spaces::Book;
@@ -58,7 +59,7 @@ impl Desk {
         for identity in &saved.by {
             if let Some(sign_outs) = saved.sign_outs.get(&identity.subject)
                 && let Some(approver) = self.files.person(identity, *sign_outs, &self.config)?
-                && self.may_approve(&approver, book, spaces)
+                && may(&approver, Right::Approve, book, spaces)
             {
                 by.push(approver);
             }

@@ -2,7 +2,7 @@
 //!
 //! A draft is our own proposal before the desk has signed it. A proposal carries the company's
 //! signature, so it needs the same approvals as an acceptance. Otherwise a clerk could accept a
-//! partner's terms by proposing them back.
+//! partner's terms by proposing them back. A draft without parties is a write that waits for them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,12 +19,15 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::present::READS_AT_ONCE;
-use crate::access::caller::{Caller, Identity, Right};
+use crate::access::caller::{Caller, Identity};
+use crate::access::rights::Right;
+use crate::api::AgreementState as State;
 use crate::desk::Desk;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 use crate::store::Shelf;
+use crate::writes::journal::outcome_unknown;
 
 /// This is as long as an agreement can stay open.
 pub(super) const RETENTION: Duration = Duration::from_secs(90 * 86_400);
@@ -43,14 +46,23 @@ pub(crate) struct Draft {
     pub(crate) author: Identity,
     pub(crate) created_s: u64,
     pub(crate) stage: Stage,
-    /// How often the ledger has refused it. Each new attempt to send it needs an id of its own.
+    /// How often sending it has failed. The journal keeps the outcome of each attempt.
     pub(crate) refusals: u32,
+    /// The id for the ledger, which the same request has at every desk. Release 0.5.0 had none.
+    #[serde(default)]
+    pub(crate) ledger_id: Option<Digest>,
+    /// Whether it has no parties. `operation` then names our company, because it needs one.
+    #[serde(default)]
+    pub(crate) is_write: bool,
+    /// Whether `[two_people_for]` has applied to its author.
+    #[serde(default)]
+    pub(crate) needs_two_people: bool,
     /// Those of its records that had erased values when it was made.
     pub(crate) erased: BTreeSet<Digest>,
     /// The records for which it may have erasable values, as they were when it was made.
     #[serde(default)]
     pub(crate) erasable: Vec<Seen>,
-    /// Whether an erasure has deleted its terms. `operation` then only names the spaces.
+    /// Whether its terms have been deleted. `operation` then only names the spaces.
     #[serde(default)]
     pub(crate) is_purged: bool,
 }
@@ -89,7 +101,10 @@ pub(crate) enum Stage {
     Sent {
         id: Digest,
     },
+    Written,
     Rejected,
+    /// It may have been signed, for example by another desk, so it must never be sent again.
+    Unknown,
 }
 
 pub(crate) struct Case {
@@ -105,6 +120,10 @@ pub(crate) struct Case {
 }
 
 impl Draft {
+    pub(super) fn ledger_id(&self) -> Digest {
+        self.ledger_id.unwrap_or(self.id)
+    }
+
     pub(crate) fn proposal(&self) -> Result<Proposal, Problem> {
         let bytes = hex::decode(&self.operation).map_err(Problem::internal)?;
         match Operation::from_bytes(&bytes) {
@@ -152,13 +171,14 @@ impl Seen {
 }
 
 impl Case {
-    /// Returns the state's name in the API.
-    pub(crate) fn state(&self) -> &'static str {
-        let state = self.sealed.state_at(self.now_s * 1_000_000);
-        match self.draft.as_ref().map(|draft| &draft.stage) {
-            Some(Stage::Rejected) => AgreementState::Rejected.name(),
-            Some(_) if state == AgreementState::Open => "draft",
-            Some(_) | None => state.name(),
+    pub(crate) fn state(&self) -> State {
+        let stage = self.draft.as_ref().map(|draft| &draft.stage);
+        match (stage, self.sealed.state_at(self.now_s * 1_000_000)) {
+            (Some(Stage::Rejected), _) | (_, AgreementState::Rejected) => State::Rejected,
+            (Some(Stage::Written), _) | (_, AgreementState::Executed) => State::Executed,
+            (Some(_), AgreementState::Open) => State::Draft,
+            (None, AgreementState::Open) => State::Open,
+            (_, _) => State::Expired,
         }
     }
 
@@ -169,7 +189,7 @@ impl Case {
     }
 
     pub(crate) fn is_undecided(&self) -> bool {
-        matches!(self.state(), "draft" | "open")
+        matches!(self.state(), State::Draft | State::Open)
     }
 }
 
@@ -178,12 +198,29 @@ pub(crate) fn may(caller: &Caller, right: Right, book: &Book, spaces: &BTreeSet<
     spaces.iter().all(|name| caller.may(right, book, name))
 }
 
+/// Returns whether `caller` can be one of the `needed` approvers.
+pub(super) fn may_approve(
+    caller: &Caller,
+    book: &Book,
+    spaces: &BTreeSet<String>,
+    needed: usize,
+) -> bool {
+    (caller.is_person() || needed == 1) && may(caller, Right::Approve, book, spaces)
+}
+
+/// Returns whether `caller` could add to the approvals. Once they are complete, anybody can make
+/// the desk try again to sign.
+pub(super) fn awaits_approval_of(caller: &Caller, approved: &[Caller], needed: usize) -> bool {
+    let is_other = |approver: &Caller| approver.identity.subject != caller.identity.subject;
+    approved.len() >= needed || approved.iter().all(is_other)
+}
+
 impl Desk {
-    /// Returns the agreement or the draft `id`, if the caller may read all of its spaces.
+    /// Returns the agreement or the draft `id`, if the caller may see all fields of its spaces.
     pub(crate) async fn case(&self, caller: &Caller, id: Digest) -> Result<Case, Problem> {
         let book = self.mirror.book();
         let found = self.load(id, &book).await?;
-        let readable = found.filter(|case| may(caller, Right::Read, &book, &case.spaces));
+        let readable = found.filter(|case| may(caller, Right::ReadWhole, &book, &case.spaces));
         readable
             .ok_or_else(|| Code::NotFound.because("there is no such agreement that you may read"))
     }
@@ -192,7 +229,8 @@ impl Desk {
         if let Some(draft) = self.draft(&id)? {
             match draft.stage {
                 Stage::Sent { id: sent } => id = sent,
-                Stage::Waiting | Stage::Sending { .. } | Stage::Rejected => {
+                Stage::Unknown => return Err(outcome_unknown()),
+                Stage::Waiting | Stage::Sending { .. } | Stage::Written | Stage::Rejected => {
                     let mut case = self.case_of_draft(draft, book)?;
                     Box::pin(self.hide_if_erased(&mut case, book)).await?;
                     return Ok(Some(case));
@@ -246,6 +284,9 @@ impl Desk {
             draft.created_s * 1_000_000,
         );
         agreement.proposer.person = Some(draft.author.person.clone());
+        if draft.is_write {
+            agreement.parties.clear();
+        }
 
         // The draft may have a copy of the erased value, and signing it would restore that.
         let opened = if !draft.is_purged && self.erased_among(&agreement).is_subset(&draft.erased) {
@@ -416,7 +457,8 @@ impl Desk {
                 return store.put(Shelf::Draft, &draft.id, draft, RETENTION).await;
             }
             // The terms may have a value that is erased later.
-            Stage::Sent { .. } => decided.operation.clear(),
+            Stage::Sent { .. } | Stage::Unknown => decided.operation.clear(),
+            Stage::Written => self.drop_terms(&mut decided)?,
             Stage::Rejected => {}
         }
 
@@ -424,33 +466,6 @@ impl Desk {
             .put(Shelf::DecidedDraft, &draft.id, &decided, DECIDED_RETENTION)
             .await?;
         store.remove(Shelf::Draft, &draft.id).await
-    }
-
-    /// Returns how many different people must approve an agreement in these spaces.
-    pub(crate) fn approvers_needed(&self, spaces: &BTreeSet<String>) -> usize {
-        1 + usize::from(spaces.iter().any(|name| self.needs_two_people(name)))
-    }
-
-    pub(crate) fn may_approve(
-        &self,
-        caller: &Caller,
-        book: &Book,
-        spaces: &BTreeSet<String>,
-    ) -> bool {
-        let counts = caller.is_person() || self.approvers_needed(spaces) == 1;
-        counts && may(caller, Right::Approve, book, spaces)
-    }
-
-    /// Returns whether `caller` could add to the approvals. Once they are complete, anybody can
-    /// make the desk try again to sign.
-    pub(crate) fn awaits_approval_of(
-        &self,
-        caller: &Caller,
-        approved: &[Caller],
-        spaces: &BTreeSet<String>,
-    ) -> bool {
-        let is_other = |approver: &Caller| approver.identity.subject != caller.identity.subject;
-        approved.len() >= self.approvers_needed(spaces) || approved.iter().all(is_other)
     }
 
     /// Returns whether the desk's key can answer for `party`.

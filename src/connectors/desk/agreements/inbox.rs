@@ -3,7 +3,7 @@
 //! An agreement's terms never change, so each is decrypted and summarised once. The ledger limits
 //! the open proposals of each partner, which bounds both the list and the cache.
 //!
-//! A partner chooses how many records its terms name, so the list reads no record's history. It
+//! A partner chooses how many records its terms name, so the list searches no history. It
 //! omits a summary if the desk's copy cannot rule out an erasure. The full check takes place when
 //! somebody opens or approves the agreement.
 
@@ -20,13 +20,13 @@ use consortium_client::confidential::is_private;
 use consortium_crypto::Digest;
 use consortium_procedures::agreements::query;
 use futures_util::{StreamExt, stream};
-use serde_json::{Value, json};
 
-use super::case::{Case, Draft, may};
+use super::case::{Case, Draft, awaits_approval_of, may, may_approve};
 use super::terms::outline;
-use crate::access::caller::{Caller, Right};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api::{self, AgreementSummary, Inbox, Signer};
 use crate::desk::Desk;
-use crate::json::without_nulls;
 use crate::problem::Problem;
 use crate::spaces::Book;
 use crate::store::Shelf;
@@ -40,6 +40,8 @@ const LINE_CHARS_MAX: usize = 200;
 /// The summary of an agreement's terms in a list.
 struct Gist {
     spaces: BTreeSet<String>,
+    state: api::AgreementState,
+    approvers: usize,
     lines: Vec<String>,
     /// Whether the terms cannot be shown, in which case they cannot be approved either.
     is_hidden: bool,
@@ -59,7 +61,7 @@ struct Cached {
 }
 
 impl Gist {
-    fn of(case: &Case, book: &Book) -> Self {
+    fn of(case: &Case, approvers: usize, book: &Book) -> Self {
         let lines = match &case.opened {
             Ok(opened) => outline(opened, book),
             Err(_) => vec!["The terms cannot be shown".into()],
@@ -70,6 +72,8 @@ impl Gist {
         let rest = (more > 0).then(|| format!("and {more} more"));
         Self {
             spaces: case.spaces.clone(),
+            state: case.state(),
+            approvers,
             lines: first.chain(rest).collect(),
             is_hidden: case.opened.is_err(),
             copied_keys: copied_keys(case, book),
@@ -105,7 +109,7 @@ impl Gists {
 }
 
 impl Desk {
-    pub(crate) async fn inbox(&self, caller: &Caller, cache: &Gists) -> Result<Value, Problem> {
+    pub(crate) async fn inbox(&self, caller: &Caller, cache: &Gists) -> Result<Inbox, Problem> {
         let book = self.mirror.book();
         let open = self.open_agreements().await?;
         let known = cache.retain(&open, &book);
@@ -118,7 +122,8 @@ impl Desk {
                 return Ok(None);
             };
 
-            let gist = Arc::new(Gist::of(&case, &book));
+            let approvers = self.approvers_needed(&case, &book).await?;
+            let gist = Arc::new(Gist::of(&case, approvers, &book));
             cache.insert(id, &gist, &book);
             Ok::<_, Problem>(Some(gist))
         };
@@ -131,10 +136,10 @@ impl Desk {
         for (agreement, gist) in open.iter().zip(gists) {
             match gist {
                 Ok(Some(gist)) if self.is_awaited(agreement) => {
-                    waiting.extend(self.list_item(caller, &book, agreement, &gist, "open", true)?);
+                    waiting.extend(self.list_item(caller, &book, agreement, &gist, true)?);
                 }
                 Ok(Some(gist)) => {
-                    sent.extend(self.list_item(caller, &book, agreement, &gist, "open", false)?);
+                    sent.extend(self.list_item(caller, &book, agreement, &gist, false)?);
                 }
                 Ok(None) => {}
                 Err(problem) => drop(problems.insert(problem.message)),
@@ -147,15 +152,21 @@ impl Desk {
                 continue;
             }
 
-            let gist = Gist::of(&case, &book);
-            waiting.extend(self.list_item(caller, &book, &case.sealed, &gist, "draft", true)?);
+            let approvers = self.approvers_needed(&case, &book).await?;
+            let gist = Gist::of(&case, approvers, &book);
+            waiting.extend(self.list_item(caller, &book, &case.sealed, &gist, true)?);
         }
 
         let mut tasks = Vec::new();
         if caller.is_administrator() {
             tasks = self.tasks(&mut problems).await;
         }
-        Ok(json!({"agreements": waiting, "sent": sent, "tasks": tasks, "problems": problems}))
+        Ok(Inbox {
+            agreements: waiting,
+            sent,
+            tasks,
+            problems,
+        })
     }
 
     pub(crate) fn open_drafts(&self, book: &Book) -> Result<Vec<Case>, Problem> {
@@ -177,7 +188,7 @@ impl Desk {
         Ok(cases)
     }
 
-    pub(crate) fn show_stamp(&self, stamp: &Stamp) -> Value {
+    pub(crate) fn show_stamp(&self, stamp: &Stamp) -> Signer {
         let name = stamp.signer.as_deref().unwrap_or_default();
         self.show_signer(name, stamp.person.as_deref())
     }
@@ -203,10 +214,10 @@ impl Desk {
         book: &Book,
         agreement: &Agreement,
         gist: &Gist,
-        state: &str,
+
         is_our_turn: bool,
-    ) -> Result<Option<Value>, Problem> {
-        if !may(caller, Right::Read, book, &gist.spaces) {
+    ) -> Result<Option<AgreementSummary>, Problem> {
+        if !may(caller, Right::ReadWhole, book, &gist.spaces) {
             return Ok(None);
         }
 
@@ -225,21 +236,21 @@ impl Desk {
         let approved = self.approvals(&agreement.id, book, &gist.spaces)?.by;
         let may_decide = is_our_turn
             && !gist.is_hidden
-            && self.may_approve(caller, book, &gist.spaces)
-            && self.awaits_approval_of(caller, &approved, &gist.spaces);
-        Ok(Some(without_nulls(json!({
-            "id": agreement.id,
-            "state": state,
-            "title": agreement.title(),
-            "proposer": self.show_stamp(&agreement.proposer),
-            "proposed": time::write(agreement.proposer.time_us),
-            "deadline": time::write(agreement.deadline_us),
-            "spaces": gist.spaces,
-            "summary": summary,
-            "waiting_for": Vec::from_iter(agreement.missing().map(Who::to_string)),
-            "may_decide": may_decide,
-            "approved_by": Vec::from_iter(approved.iter().map(|approver| &approver.name)),
-        }))))
+            && may_approve(caller, book, &gist.spaces, gist.approvers)
+            && awaits_approval_of(caller, &approved, gist.approvers);
+        Ok(Some(AgreementSummary {
+            id: agreement.id,
+            state: gist.state,
+            title: agreement.title().map(str::to_owned),
+            proposer: self.show_stamp(&agreement.proposer),
+            proposed: time::write(agreement.proposer.time_us),
+            deadline: time::write(agreement.deadline_us),
+            spaces: gist.spaces.clone(),
+            summary,
+            waiting_for: agreement.missing().map(Who::to_string).collect(),
+            may_decide,
+            approved_by: approved.into_iter().map(|approver| approver.name).collect(),
+        }))
     }
 }
 

@@ -4,8 +4,10 @@
 //! - The desk signs an acceptance or a proposal only after enough different people have approved
 //!   one digest. Enforced by `approve`. Tested by `two_different_people_approve_what_they_saw`.
 
+mod amounts;
 mod approvals;
 mod case;
+mod drafts;
 pub(crate) mod inbox;
 mod present;
 mod purge;
@@ -14,46 +16,35 @@ pub(crate) mod two_people;
 
 use std::collections::BTreeSet;
 
-use consortium_api::{Submitted, Wait};
-use consortium_application::records::{Agreement, Operation, Proposal, Query, Update, Who};
+use consortium_application::records::{Agreement, Operation, Query, Update, Who};
 use consortium_blocks::time;
 use consortium_committee::Height;
-use consortium_crypto::{Digest, sha256};
+use consortium_crypto::Digest;
 use consortium_documents::Document;
 use consortium_procedures::prospects::Prospects;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use self::approvals::Approvals;
-use self::case::{Case, Draft, Stage};
+use self::case::{Case, Stage, awaits_approval_of, may, may_approve};
+use self::two_people::require_known;
 use crate::access::caller::Caller;
 use crate::access::files::PEOPLE_JOINT;
+use crate::access::rights::Right;
+use crate::api::{self, AgreementState as State, Decided};
 use crate::desk::Desk;
-use crate::json::without_nulls;
 use crate::problem::{Code, Problem};
-use crate::review::unknown_in_two_people;
+use crate::review::unreadable_among;
 use crate::spaces::Book;
-use crate::writes::journal::{Attempt, Ticket};
-use crate::writes::plan::{Change, check_types, encode, only, proposal_of, signed_by};
+use crate::writes::journal::Failure;
+use crate::writes::plan::{check_types, encode, proposal_of, terms_of};
 use crate::writes::rejection::{self, PROPOSE_AGAIN};
 use crate::writes::trial::TRIAL_SECONDS;
 
-const LIFETIME_DEFAULT_S: u32 = 7 * 86_400;
-/// The most drafts of one person or token that wait for approval.
-const DRAFTS_MAX: usize = 256;
-
-/// The body of a proposal, as `openapi.json` describes it.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Proposing {
-    changes: Vec<Change>,
-    parties: BTreeSet<Who>,
-    title: Option<String>,
-    lifetime_s: Option<u32>,
-}
-
 impl Desk {
-    pub(crate) async fn agreement(&self, caller: &Caller, id: Digest) -> Result<Value, Problem> {
+    pub(crate) async fn agreement(
+        &self,
+        caller: &Caller,
+        id: Digest,
+    ) -> Result<api::Agreement, Problem> {
         self.mirror.include_own_writes().await;
         let book = self.mirror.book();
         let case = self.case(caller, id).await?;
@@ -68,11 +59,15 @@ impl Desk {
         }
 
         let is_our_turn = self.is_our_turn(&case);
-        let reads_consulted = |name: &String| caller.reads_consulted(&book, name);
-        let may_see_verdicts = case.spaces.iter().all(reads_consulted);
+        let needed = self.approvers_needed(&case, &book).await?;
+        let may_see_verdicts = may(caller, Right::SeeVerdicts, &book, &case.spaces);
 
-        let mut obstacle = case.opened.as_ref().err().cloned();
-        if is_our_turn && may_see_verdicts && obstacle.is_none() {
+        // A draft loses its terms when it is written, which is no obstacle.
+        let mut obstacle = None;
+        if case.draft.is_none() || case.state() != State::Executed {
+            obstacle = case.opened.as_ref().err().cloned();
+        }
+        if is_our_turn && may_see_verdicts {
             obstacle = self
                 .check_acceptable(&case)
                 .await
@@ -81,44 +76,48 @@ impl Desk {
         }
         let may_decide = is_our_turn
             && obstacle.is_none()
-            && self.may_approve(caller, &book, &case.spaces)
-            && self.awaits_approval_of(caller, &approvals.by, &case.spaces);
+            && may_approve(caller, &book, &case.spaces, needed)
+            && awaits_approval_of(caller, &approvals.by, needed);
 
-        if obstacle.is_none() && case.state() == "open" {
+        if obstacle.is_none() && case.state() == State::Open {
             obstacle = self.why_futile(&case).await;
         }
-        if may_see_verdicts && obstacle.is_none() && case.state() == "open" {
+        if may_see_verdicts && obstacle.is_none() && case.state() == State::Open {
             obstacle = Box::pin(self.why_failing(&case.sealed, &book)).await;
         }
 
-        let parties = agreement.parties.iter().map(|party| {
-            let accepted_by = party
+        let parties = agreement.parties.iter().map(|party| api::Party {
+            name: party.who.to_string(),
+            accepted_by: party
                 .acceptance
                 .as_ref()
-                .map(|stamp| self.show_stamp(stamp));
-            without_nulls(json!({"name": party.who.to_string(), "accepted_by": accepted_by}))
+                .map(|stamp| self.show_stamp(stamp)),
         });
-        let mut shown = json!({
-            "id": agreement.id,
-            "state": case.state(),
-            "title": agreement.title(),
-            "proposer": self.show_stamp(&agreement.proposer),
-            "proposed": time::write(agreement.proposer.time_us),
-            "deadline": time::write(agreement.deadline_us),
-            "parties": Vec::from_iter(parties),
-            "closed_by": agreement.closed_by.as_ref().map(|stamp| self.show_stamp(stamp)),
-            "digest": terms.digest,
-            "approvers": self.approvers_needed(&case.spaces),
-            "approved_by": Vec::from_iter(approvals.by.iter().map(|approver| &approver.name)),
-            "lapsed_approvals": approvals.lapsed,
-            "may_decide": may_decide,
-            "may_reject": case.is_undecided() && self.may_reject(caller, &book, &case),
-            "obstacle": obstacle,
-        });
-        if let (Value::Object(shown), Value::Object(terms)) = (&mut shown, terms.shown) {
-            shown.extend(terms);
-        }
-        Ok(without_nulls(shown))
+        Ok(api::Agreement {
+            id: agreement.id,
+            state: case.state(),
+            title: agreement.title().map(str::to_owned),
+            proposer: self.show_stamp(&agreement.proposer),
+            proposed: time::write(agreement.proposer.time_us),
+            deadline: time::write(agreement.deadline_us),
+            parties: parties.collect(),
+            closed_by: agreement
+                .closed_by
+                .as_ref()
+                .map(|stamp| self.show_stamp(stamp)),
+            digest: terms.digest,
+            approvers: needed,
+            approved_by: approvals
+                .by
+                .into_iter()
+                .map(|approver| approver.name)
+                .collect(),
+            lapsed_approvals: approvals.lapsed,
+            may_decide,
+            may_reject: case.is_undecided() && self.may_reject(caller, &book, &case),
+            obstacle,
+            terms: terms.shown,
+        })
     }
 
     pub(crate) async fn proposed_document(
@@ -133,127 +132,59 @@ impl Desk {
         found.ok_or_else(|| Code::NotFound.because("the agreement has no such document"))
     }
 
-    pub(crate) async fn propose(
-        &self,
-        caller: &Caller,
-        ticket: Ticket,
-        request: Proposing,
-    ) -> Result<Value, Problem> {
-        let book = self.mirror.book();
-        let terms = match self.plan(&request.changes, caller, &book).await {
-            Ok(plan) => plan.terms,
-            Err(problem) => return self.refuse(ticket, problem).await,
-        };
-
-        let seconds = request.lifetime_s.unwrap_or(LIFETIME_DEFAULT_S);
-        let mut proposal = proposal_of(terms.clone(), request.parties, seconds);
-        if let Some(title) = request.title.filter(|title| !title.is_empty()) {
-            let titled = proposal.with_title(&title);
-            proposal = titled.map_err(|error| Code::Invalid.because(error))?;
-        }
-        let operation = encode(&Operation::Propose(proposal.clone()))?;
-
-        self.once(ticket, async |attempt| {
-            let _turn = self.lock_case(&attempt.id).await;
-            let draft = match self.draft(&attempt.id)? {
-                Some(draft) => draft,
-                None => {
-                    self.check_secret_sets(&terms, &book).await?;
-                    self.try_terms(&terms, &proposal.parties, &book).await?;
-                    let mut draft = Draft {
-                        id: attempt.id,
-                        operation: hex::encode(operation),
-                        author: caller.identity.clone(),
-                        created_s: attempt.begun_s,
-                        stage: Stage::Waiting,
-                        refusals: 0,
-                        erased: BTreeSet::new(),
-                        erasable: Vec::new(),
-                        is_purged: false,
-                    };
-                    Box::pin(self.watch_erasable(&mut draft, &book)).await?;
-                    draft
-                }
-            };
-            self.submit_draft(caller, draft, &book).await
-        })
-        .await
-    }
-
-    /// Saves a new draft with its author's approval, if they may give one.
-    async fn submit_draft(
-        &self,
-        author: &Caller,
-        draft: Draft,
-        book: &Book,
-    ) -> Result<Value, Problem> {
-        if let Stage::Sent { id } = draft.stage {
-            return Ok(decided(id, "open", 0));
-        }
-        let case = self.case_of_draft(draft.clone(), book)?;
-        if !case.is_undecided() {
-            return Ok(decided(draft.id, case.state(), 0));
-        }
-        if draft.stage == Stage::Waiting
-            && let Err(reason) = &case.opened
-        {
-            return Err(Code::Rejected.because(reason));
-        }
-
-        let needed = self.approvers_needed(&case.spaces);
-        let may_approve = self.may_approve(author, book, &case.spaces);
-        if needed > usize::from(may_approve) {
-            let mut all = self.open_drafts(book)?;
-            let subject = &author.identity.subject;
-            all.retain(|case| {
-                case.draft
-                    .iter()
-                    .any(|other| other.author.subject == *subject)
-            });
-            if all.len() >= DRAFTS_MAX {
-                let message = format!("{DRAFTS_MAX} of your proposals already wait for approval");
-                return Err(Code::Busy.because(message));
-            }
-            self.confirm(author)?;
-            self.save_draft(&draft).await?;
-        }
-
-        if !may_approve {
-            return Ok(decided(draft.id, "draft", needed));
-        }
-        self.approve(author, &case, None, book).await
-    }
-
     pub(crate) async fn accept(
         &self,
         caller: &Caller,
         id: Digest,
         digest: Digest,
-    ) -> Result<Value, Problem> {
+    ) -> Result<Decided, Problem> {
         let _turn = self.lock_case(&id).await;
         let book = self.mirror.book();
         let case = self.case(caller, id).await?;
-        if !self.may_approve(caller, &book, &case.spaces) {
+        let needed = self.approvers_needed(&case, &book).await?;
+        if !may_approve(caller, &book, &case.spaces, needed) {
             return Err(Code::Forbidden.because("you may not approve this agreement"));
         }
 
+        if let Some(draft) = &case.draft
+            && self.is_on_its_way(draft).await?
+        {
+            return Ok(Box::pin(self.send_draft(draft.clone(), &[], None, &book)).await?);
+        }
         if !self.is_our_turn(&case) {
-            let agreement = &case.sealed;
-            let acceptances = agreement.parties.iter().flat_map(|party| &party.acceptance);
-            let mut stamps = acceptances.chain([&agreement.proposer]);
-            let has_signed = stamps.any(|stamp| stamp.client == self.client.public());
-            return match case.state() {
-                state @ ("open" | "executed") if has_signed => Ok(decided(agreement.id, state, 0)),
-                state => Err(closed(state)),
-            };
+            return self
+                .acceptance_of(&case)
+                .ok_or_else(|| closed(case.state()));
         }
 
-        self.require_shown(&case, digest, &book).await?;
-        self.check_acceptable(&case).await?;
-        if let Ok(opened) = &case.opened {
-            self.check_documents(opened).await?;
+        let approval = async {
+            self.require_shown(&case, digest, &book).await?;
+            self.check_acceptable(&case).await?;
+            if let Ok(opened) = &case.opened {
+                self.check_documents(opened).await?;
+            }
+            self.approve(caller, &case, needed, Some(digest), &book)
+                .await
+        };
+        match Box::pin(approval).await.map_err(Problem::from) {
+            // An attempt before a crash, or at another desk, may have arrived meanwhile.
+            Err(problem) if case.draft.is_none() && !problem.code.is_inconclusive() => {
+                let case = self.case(caller, id).await?;
+                self.acceptance_of(&case).ok_or(problem)
+            }
+            outcome => outcome,
         }
-        self.approve(caller, &case, Some(digest), &book).await
+    }
+
+    /// Returns the response to an acceptance, if the agreement already has the desk's signature.
+    fn acceptance_of(&self, case: &Case) -> Option<Decided> {
+        let agreement = &case.sealed;
+        let acceptances = agreement.parties.iter().flat_map(|party| &party.acceptance);
+        let mut stamps = acceptances.chain([&agreement.proposer]);
+        let has_signed = stamps.any(|stamp| stamp.client == self.client.public());
+
+        let is_in_force = matches!(case.state(), State::Open | State::Executed);
+        (has_signed && is_in_force).then(|| decided(agreement.id, case.state(), 0))
     }
 
     pub(crate) async fn reject(
@@ -261,7 +192,7 @@ impl Desk {
         caller: &Caller,
         id: Digest,
         digest: Digest,
-    ) -> Result<Value, Problem> {
+    ) -> Result<Decided, Problem> {
         let _turn = self.lock_case(&id).await;
         let book = self.mirror.book();
         let case = self.case(caller, id).await?;
@@ -271,14 +202,15 @@ impl Desk {
 
         let id = case.sealed.id;
         match case.state() {
-            "rejected" => return Ok(decided(id, "rejected", 0)),
-            state if !case.is_undecided() => return Err(closed(state)),
-            _ => self.require_shown(&case, digest, &book).await?,
+            State::Rejected => return Ok(decided(id, State::Rejected, 0)),
+            state @ (State::Executed | State::Expired) => return Err(closed(state)),
+            State::Draft | State::Open => self.require_shown(&case, digest, &book).await?,
         }
 
         self.confirm(caller)?;
         match case.draft {
             Some(mut draft) if draft.stage == Stage::Waiting => {
+                self.require_unsent(&draft).await?;
                 draft.stage = Stage::Rejected;
                 self.save_draft(&draft).await?;
             }
@@ -288,16 +220,18 @@ impl Desk {
                      then withdraw it",
                 ));
             }
-            None => drop(result_of(
-                &self.client.reject(id).await?,
-                &Update::default(),
-                &book,
-            )?),
+            None => {
+                if let Err(problem) = self.sign_rejection(id, &book).await
+                    && self.case(caller, id).await?.state() != State::Rejected
+                {
+                    return Err(problem);
+                }
+            }
         }
 
         // A rejection has no room for a person on the ledger.
         tracing::info!(agreement = %id, person = caller.identity.person, "rejected an agreement");
-        Ok(decided(id, "rejected", 0))
+        Ok(decided(id, State::Rejected, 0))
     }
 
     fn is_our_turn(&self, case: &Case) -> bool {
@@ -345,8 +279,7 @@ impl Desk {
         others.extend(agreement.parties.iter().map(|party| party.who.clone()));
         others.retain(|party| !self.answers_for(party));
 
-        let terms = agreement.update.clone();
-        let mut terms = terms.unwrap_or(only(agreement.transaction.clone()));
+        let mut terms = terms_of(agreement);
         terms.transaction = terms.transaction.without_title().without_people();
         let proposal = proposal_of(terms.clone(), others, TRIAL_SECONDS);
         let operation = encode(&Operation::Propose(proposal)).ok()?;
@@ -366,8 +299,24 @@ impl Desk {
         Some(format!("it would fail now, because {reason}"))
     }
 
-    /// Fails if the terms cannot be decrypted, or break a rule that only their readers can check.
+    /// Like [`Desk::check_terms`], but does not blame the proposer for what the desk cannot read.
     async fn check_acceptable(&self, case: &Case) -> Result<(), Problem> {
+        let mut problem = match Box::pin(self.check_terms(case)).await {
+            Err(problem) if case.draft.is_none() && !problem.code.is_inconclusive() => problem,
+            outcome => return outcome,
+        };
+
+        let book = self.mirror.book();
+        let spaces = Vec::from_iter(case.spaces.iter().filter_map(|name| book.named(name)));
+        let unreadable = Box::pin(unreadable_among(self, &spaces)).await;
+        if let Some(advice) = unreadable.unwrap_or_default().pop_first() {
+            problem.message = advice;
+        }
+        Err(problem)
+    }
+
+    /// Fails if the terms cannot be decrypted, or break a rule that only their readers can check.
+    async fn check_terms(&self, case: &Case) -> Result<(), Problem> {
         let opened = case.opened.as_ref();
         let opened = opened.map_err(|reason| Code::Rejected.because(reason))?;
         if case.draft.is_some() {
@@ -401,18 +350,12 @@ impl Desk {
         &self,
         caller: &Caller,
         case: &Case,
+        needed: usize,
         digest: Option<Digest>,
         book: &Book,
-    ) -> Result<Value, Problem> {
-        if let Some(name) = unknown_in_two_people(&self.config, book) {
-            return Err(Code::Unavailable.because(format!(
-                "the desk signs no agreement until its operator has corrected `two_people`, \
-                 because the rulebook has no space '{name}'"
-            )));
-        }
-
+    ) -> Result<Decided, Failure> {
+        require_known(self.config.two_people_names(), book)?;
         let id = case.sealed.id;
-        let needed = self.approvers_needed(&case.spaces);
 
         self.confirm(caller)?;
         let mut approvals = Approvals::default();
@@ -423,9 +366,7 @@ impl Desk {
             approvals.keep_only_for(digest);
         }
 
-        if approvals.by.len() < needed
-            && self.awaits_approval_of(caller, &approvals.by, &case.spaces)
-        {
+        if approvals.by.len() < needed && awaits_approval_of(caller, &approvals.by, needed) {
             // The person with a link may be the one who has approved through the provider.
             let is_comparable =
                 |earlier: &Caller| earlier.identity.is_comparable_with(&caller.identity);
@@ -452,151 +393,14 @@ impl Desk {
                     .await
             }
             None => {
-                self.send_acceptance(case, &people_of(&approvals.by), book)
-                    .await
+                let opened = case.opened.as_ref().unwrap_or(&case.sealed);
+                let people = people_of(&approvals.by);
+                let state = self
+                    .sign_acceptance(&case.sealed, opened, &people, book)
+                    .await?;
+                Ok(decided(id, state, 0))
             }
         }
-    }
-
-    async fn send_acceptance(
-        &self,
-        case: &Case,
-        people: &str,
-        book: &Book,
-    ) -> Result<Value, Problem> {
-        let agreement = &case.sealed;
-        let terms = agreement.update.clone();
-        let terms = signed_by(terms.unwrap_or(only(agreement.transaction.clone())), people)?;
-        let named = if agreement.update.is_some() {
-            Operation::AcceptUpdate(agreement.id, terms)
-        } else {
-            Operation::Accept(agreement.id, terms.transaction)
-        };
-
-        // A signature without its person would defeat an inspection, so it is not sent instead.
-        let operation = encode(&named).map_err(|_| {
-            Code::TooLarge.because(
-                "the terms leave no room for the name of the person who accepts, so ask the \
-                 proposer to split them",
-            )
-        })?;
-        let submitted = self.client.submit(operation, Wait::Durable).await?;
-
-        let opened = case.opened.as_ref().unwrap_or(agreement);
-        let plain = opened.update.clone();
-        let plain = plain.unwrap_or(only(opened.transaction.clone()));
-        if !result_of(&submitted, &plain, book)?.starts_with("executed") {
-            return Ok(decided(agreement.id, "open", 0));
-        }
-
-        self.entries.include(submitted.height);
-        self.mirror.note_own_write(submitted.height.0);
-        Ok(decided(agreement.id, "executed", 0))
-    }
-
-    /// `seconds_left` is given if the draft has waited in the inbox.
-    async fn send_draft(
-        &self,
-        mut draft: Draft,
-        approvers: &[Caller],
-        seconds_left: Option<u32>,
-        book: &Book,
-    ) -> Result<Value, Problem> {
-        let is_in_inbox = seconds_left.is_some();
-
-        // A repetition must sign the same bytes.
-        let (people, seconds_left) = match draft.stage.clone() {
-            Stage::Sending {
-                people,
-                seconds_left,
-            } => (people, seconds_left),
-            Stage::Waiting | Stage::Sent { .. } | Stage::Rejected => {
-                let people = people_of(approvers);
-                draft.stage = Stage::Sending {
-                    people: people.clone(),
-                    seconds_left,
-                };
-                self.save_draft(&draft).await?;
-                (people, seconds_left)
-            }
-        };
-
-        let mut proposal = draft.proposal()?;
-        if let Some(seconds_left) = seconds_left {
-            proposal.seconds = proposal.seconds.min(seconds_left);
-        }
-        let id = sha256(&[
-            b"draft\0",
-            draft.id.as_bytes(),
-            &draft.refusals.to_be_bytes(),
-        ]);
-        let sent = self.once(Ticket { id, request: id }, async |attempt| {
-            attempt.require_remembered_id()?;
-            self.send_proposal(proposal, &people, approvers, attempt, book)
-                .await
-        });
-        let sent = sent.await.and_then(|id| {
-            let id = serde_json::from_value(id);
-            id.map_err(Problem::internal)
-        });
-
-        draft.stage = match &sent {
-            Ok(id) => Stage::Sent { id: *id },
-            Err(problem) if problem.code.is_inconclusive() => return Err(problem.clone()),
-            // The cause may be temporary, such as a full quota, so the draft is kept.
-            Err(problem) if is_in_inbox && problem.code != Code::OutcomeUnknown => {
-                draft.refusals += 1;
-                Stage::Waiting
-            }
-            Err(_) => Stage::Rejected,
-        };
-        self.save_draft(&draft).await?;
-        Ok(decided(sent?, "open", 0))
-    }
-
-    /// Returns the agreement's id.
-    async fn send_proposal(
-        &self,
-        proposal: Proposal,
-        people: &str,
-        approvers: &[Caller],
-        attempt: Attempt,
-        book: &Book,
-    ) -> Result<Value, Problem> {
-        let title = proposal.title().map(str::to_owned);
-        let mut plain = proposal.update.unwrap_or(only(proposal.transaction));
-        plain.transaction = plain.transaction.without_title();
-        let explain = |error| attempt.doubt(rejection::of_error(error, &plain, book));
-
-        let id = attempt.id.to_string();
-        let mut terms = signed_by(plain.clone(), people)?;
-        if !terms.sets.is_empty() {
-            let merged = self.entries.without_secret_sets(terms, Some(&id)).await;
-            terms = merged.map_err(explain)?;
-        }
-
-        let mut proposal = proposal_of(terms, proposal.parties, proposal.seconds);
-        if let Some(title) = title {
-            proposal = proposal.with_title(&title).map_err(Problem::internal)?;
-        }
-        let operation = encode(&Operation::Propose(proposal))?;
-
-        self.client.expire_spaces();
-        let checked = self.entries.check(operation).await.map_err(explain)?;
-
-        // If nothing has been sent, the refusal is final, so that the draft forgets these people.
-        let confirmed = approvers
-            .iter()
-            .try_for_each(|approver| self.confirm(approver));
-        if confirmed.is_err() && !attempt.is_repeated {
-            let message = "an approver's access has just ended or changed, so nothing was signed";
-            return Err(Code::Forbidden.because(message));
-        }
-        confirmed?;
-
-        let named = Some((&self.keystore, id.as_str()));
-        let submitted = self.entries.submit(&checked, named, Wait::Durable).await;
-        Ok(result_of(&submitted.map_err(explain)?, &plain, book)?.into())
     }
 }
 
@@ -606,23 +410,16 @@ fn people_of(approvers: &[Caller]) -> String {
     Vec::from_iter(people).join(PEOPLE_JOINT)
 }
 
-/// Returns the text of a successful result.
-fn result_of(submitted: &Submitted, terms: &Update, book: &Book) -> Result<String, Problem> {
-    match &submitted.result {
-        Some(outcome) if outcome.code == 0 => {
-            let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();
-            Ok(String::from_utf8_lossy(&bytes).into_owned())
-        }
-        Some(outcome) => Err(rejection::of_outcome(outcome, terms, None, book)),
-        None => Err(Code::Unavailable.because("the members have not sent the result")),
+fn decided(id: Digest, state: State, approvals_missing: usize) -> Decided {
+    Decided {
+        id,
+        state,
+        approvals_missing,
     }
 }
 
-fn decided(id: Digest, state: &str, approvals_missing: usize) -> Value {
-    json!({"id": id, "state": state, "approvals_missing": approvals_missing})
-}
-
-fn closed(state: &str) -> Problem {
+fn closed(state: State) -> Problem {
+    let state = format!("{state:?}").to_lowercase();
     Code::Closed.because(format!(
         "the agreement is {state}, and does not wait for this desk"
     ))

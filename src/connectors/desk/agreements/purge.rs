@@ -74,6 +74,14 @@ impl Desk {
             return Ok(());
         }
 
+        self.drop_terms(&mut draft)?;
+        self.save_draft(&draft).await
+    }
+
+    pub(super) fn drop_terms(&self, draft: &mut Draft) -> Result<(), Problem> {
+        let book = self.mirror.book();
+        let case = self.case_of_draft(draft.clone(), &book)?;
+
         // The spaces must stay known, because they decide who may see and reject the draft.
         let mut prefixes = BTreeSet::new();
         for (key, _) in &case.sealed.outline().changes {
@@ -93,6 +101,6 @@ impl Desk {
         draft.operation = hex::encode(encode(&Operation::Propose(proposal))?);
         draft.erasable.clear();
         draft.is_purged = true;
-        self.save_draft(&draft).await
+        Ok(())
     }
 }

@@ -16,20 +16,19 @@ use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
 use consortium_procedures::terms::{Group, groups_with};
 use consortium_rulebook::Space;
-use serde_json::{Value, json};
 
 use super::case::Case;
+use crate::api::{self, Action, AgreementDocument, Fields, Summary, Term};
 use crate::desk::Desk;
 use crate::documents::documents_in;
-use crate::json::{Json, without_nulls};
+use crate::json::Json;
 use crate::problem::Problem;
 use crate::records::show_hidden;
 use crate::spaces::{Book, short_key, text_of};
 
 /// An agreement's terms as a person sees them.
 pub(crate) struct Terms {
-    /// An object with `summary`, `terms`, `conditions`, `documents` and `records_changed`.
-    pub(crate) shown: Value,
+    pub(crate) shown: api::Terms,
     pub(crate) digest: Digest,
     pub(crate) documents: Vec<Document>,
 }
@@ -43,7 +42,7 @@ struct Old {
 
 impl Desk {
     pub(crate) async fn terms(&self, case: &Case, book: &Book) -> Result<Terms, Problem> {
-        let mut shown = json!({"summary": [], "terms": [], "conditions": [], "documents": []});
+        let mut shown = api::Terms::default();
         let mut documents = Vec::new();
         let mut states = Vec::new();
 
@@ -53,7 +52,7 @@ impl Desk {
             if case.is_undecided() {
                 let records = Box::pin(self.present_records(opened, book)).await?;
                 let changed = records.values().filter(|record| record.is_newer_than(case));
-                shown["records_changed"] = changed.count().into();
+                shown.records_changed = Some(changed.count());
 
                 for (key, record) in records {
                     // The height tells of hidden changes, and the value of two in one block.
@@ -69,27 +68,27 @@ impl Desk {
                 }
             }
 
-            shown["terms"] = self.changes_of(case, opened, &old, book).await.into();
-            shown["conditions"] = conditions(opened).into();
-            shown["summary"] = summary(opened, old, book).into();
+            shown.terms = self.changes_of(case, opened, &old, book).await;
+            shown.conditions = conditions(opened);
+            shown.summary = summary(opened, old, book);
 
-            let mut listed = Vec::new();
             for (key, field, document) in proposed_documents(opened) {
-                listed.push(without_nulls(json!({
-                    "index": documents.len(),
-                    "key": key_in(book.space_of(&key), &key),
-                    "field": field,
-                    "name": document.name(),
-                    "size": document.size(),
-                    "sha256": document.sha256(),
-                })));
+                shown.documents.push(AgreementDocument {
+                    index: documents.len(),
+                    key: key_in(book.space_of(&key), &key),
+                    field,
+                    name: document.name().to_owned(),
+                    size: document.size(),
+                    sha256: document.sha256(),
+                });
                 documents.push(document);
             }
-            shown["documents"] = listed.into();
         }
 
         // The id commits to the title, the parties and the signed bytes.
-        let text = shown.to_string();
+        let text = serde_json::to_value(&shown)
+            .map_err(Problem::internal)?
+            .to_string();
         let digest = sha256(&[case.sealed.id.as_bytes(), text.as_bytes(), &states]);
         Ok(Terms {
             shown,
@@ -104,7 +103,7 @@ impl Desk {
         opened: &Agreement,
         old: &Old,
         book: &Book,
-    ) -> Vec<Value> {
+    ) -> Vec<Term> {
         let mut hidden = Vec::new();
         if case.draft.is_none() {
             hidden = self
@@ -114,36 +113,40 @@ impl Desk {
                 .unwrap_or_default();
         }
 
-        let term = |action: &str, keys: &[&Bytes]| {
+        let term = |action: Action, keys: &[&Bytes]| {
             let space = book.space_of(keys[0]);
             let hidden = hidden.iter().filter(|(key, _)| keys.contains(&key));
             let only = match keys {
                 [key] => old.values.get(*key),
                 _ => None,
             };
-            json!({
-                "action": action,
-                "space": space.map(|space| &space.name),
-                "keys": Vec::from_iter(keys.iter().map(|key| key_in(space, key))),
-                "old": only.and_then(|value| Json::parse(value)).map(|old| old.to_api()),
-                "hidden_fields": Vec::from_iter(hidden.map(|(_, field)| show_hidden(field))),
-            })
+            Term {
+                action,
+                space: space.map(|space| space.name.clone()),
+                keys: keys.iter().map(|key| key_in(space, key)).collect(),
+                old: only.and_then(|value| Json::parse(value)?.to_fields()),
+                hidden_fields: hidden.map(|(_, field)| show_hidden(field)).collect(),
+                fields: None,
+                text: None,
+                expected: None,
+                old_hidden_fields: None,
+            }
         };
 
         let mut terms = Vec::new();
         for (key, value) in &opened.ordinary_terms().changes {
             let Some(value) = value else {
-                terms.push(term("delete", &[key]));
+                terms.push(term(Action::Delete, &[key]));
                 continue;
             };
 
-            let mut put = term("put", &[key]);
+            let mut put = term(Action::Put, &[key]);
             match typed(value, book.space_of(key), false) {
-                Some(fields) => put["fields"] = fields,
-                None => put["text"] = text_of(value).into(),
+                Some(fields) => put.fields = Some(fields),
+                None => put.text = Some(text_of(value)),
             }
             if let Some(fields) = old.hidden.get(key) {
-                put["old_hidden_fields"] = fields.iter().map(show_hidden).collect::<Value>();
+                put.old_hidden_fields = Some(fields.iter().map(show_hidden).collect());
             }
             terms.push(put);
         }
@@ -151,16 +154,19 @@ impl Desk {
         for set in opened.update.iter().flat_map(|update| &update.sets) {
             for keys in by_space(set, book) {
                 let space = book.space_of(keys[0]);
-                let mut shown = term("set", &keys);
+                let mut shown = term(Action::Set, &keys);
                 let fields = typed(set.fields.as_bytes(), space, true);
                 match fields.zip(typed(set.expected.as_bytes(), space, false)) {
-                    Some(both) => (shown["fields"], shown["expected"]) = both,
-                    None => shown["text"] = format!("{} if {}", set.fields, set.expected).into(),
+                    Some((fields, expected)) => {
+                        shown.fields = Some(fields);
+                        shown.expected = Some(expected);
+                    }
+                    None => shown.text = Some(format!("{} if {}", set.fields, set.expected)),
                 }
                 terms.push(shown);
             }
         }
-        terms.into_iter().map(without_nulls).collect()
+        terms
     }
 }
 
@@ -189,7 +195,7 @@ pub(crate) fn outline(agreement: &Agreement, book: &Book) -> Vec<String> {
     lines
 }
 
-fn summary(agreement: &Agreement, old: Old, book: &Book) -> Vec<Value> {
+fn summary(agreement: &Agreement, old: Old, book: &Book) -> Vec<Summary> {
     let mut hidden = BTreeMap::new();
     for (key, fields) in old.hidden {
         let names = fields.into_iter().map(|field| field.name);
@@ -198,12 +204,15 @@ fn summary(agreement: &Agreement, old: Old, book: &Book) -> Vec<Value> {
 
     let has_no_document = |line: &&String| !line.contains("\"secret\":");
     let groups = groups_with(agreement, old.values, hidden).into_iter();
-    let shown = groups.map(|group| {
-        json!({
-            "line": line_of(&group, book),
-            "present_values": Vec::from_iter(group.present_values.iter().filter(has_no_document)),
-            "count": group.changes.keys.len(),
-        })
+    let shown = groups.map(|group| Summary {
+        line: line_of(&group, book),
+        present_values: group
+            .present_values
+            .iter()
+            .filter(has_no_document)
+            .cloned()
+            .collect(),
+        count: group.changes.keys.len(),
     });
     shown.collect()
 }
@@ -297,15 +306,15 @@ fn proposed_documents(agreement: &Agreement) -> Vec<(Bytes, Option<String>, Docu
 }
 
 /// Returns the API's form of `value`, unless it could be mistaken for another value in that form.
-fn typed(value: &[u8], space: Option<&Space>, may_remove: bool) -> Option<Value> {
+fn typed(value: &[u8], space: Option<&Space>, may_remove: bool) -> Option<Fields> {
     let space = space.filter(|space| !space.fields.is_empty())?;
     let object = Json::parse_object(value)?;
     if object.unknown_field(&space.fields, may_remove).is_some() {
         return None;
     }
 
-    let shown = object.to_api();
-    let mut restored = Json::parse(shown.to_string().as_bytes())?;
+    let shown = object.to_fields()?;
+    let mut restored = Json::parse(&serde_json::to_vec(&shown).ok()?)?;
     restored.restore_numbers(&space.fields);
     restored.has_same_values(&object).then_some(shown)
 }

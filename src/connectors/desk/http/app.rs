@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
+use super::replies::Attachment;
 use crate::access::provider::Provider;
 use crate::agreements::inbox::Gists;
 use crate::desk::Desk;
@@ -120,7 +121,7 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
 }
 
 /// Returns a file that a browser saves and never shows. Its `name` can come from a partner.
-pub(crate) fn attachment(name: &str, file: impl Into<Body>) -> Response {
+pub(super) fn attachment(name: &str, file: impl Into<Body>) -> Attachment {
     let name = safe_file_name(name);
     let encoded = utf8_percent_encode(&name, NON_ALPHANUMERIC);
     let ascii = name.replace(|letter: char| !letter.is_ascii(), "_");
@@ -129,7 +130,7 @@ pub(crate) fn attachment(name: &str, file: impl Into<Body>) -> Response {
         (CONTENT_TYPE, "application/octet-stream"),
         (CONTENT_DISPOSITION, &disposition),
     ];
-    (headers, file.into()).into_response()
+    Attachment((headers, file.into()).into_response())
 }
 
 fn safe_file_name(name: &str) -> String {

@@ -2,6 +2,10 @@
 
 mod app;
 mod guard;
+mod handlers;
+mod openapi;
+mod parameters;
+mod replies;
 mod routes;
 mod sign_in;
 mod sign_out;
@@ -25,6 +29,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::app::App;
+pub use self::routes::openapi;
 use crate::access::provider::Provider;
 use crate::config::TlsFiles;
 use crate::desk::{Desk, Setup, StartError};
@@ -116,6 +121,7 @@ impl Server {
             never = self.app.health.keep_probing(&self.app.desk) => never,
             never = self.app.health.keep_reviewing(&self.app.desk) => never,
             never = self.app.desk.keep_purging_drafts() => never,
+            never = self.app.desk.keep_settling_drafts() => never,
             never = self.keep_up() => never,
             Some(Err(error)) = follower.join_next() => resume_unwind(error.into_panic()),
         }
@@ -164,6 +170,10 @@ impl Server {
                 .as_ref()
                 .map(|tls| tls.info().renewal_time());
             app.health.readings().certificate_renewal = renewal;
+
+            if let Err(error) = app.desk.files.remove_erased_memberships() {
+                tracing::warn!(%error, "cannot delete the groups of erased people");
+            }
 
             if let Some(provider) = &app.provider {
                 let outcome = provider.check().await;

@@ -1,501 +1,249 @@
-//! The routes of `openapi.json`. Each handler parses its request, and passes it to the desk.
+//! The table of routes, from which both the router and `/openapi.json` are built.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, LazyLock};
 
-use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::Method;
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
+use axum::routing::{get, post};
 use axum::{Json, Router};
-use bytes::Bytes;
-use consortium_api::page;
-use consortium_crypto::{Digest, sha256};
-use consortium_documents::Document;
-use consortium_procedures::import::Existing;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
 
-use super::app::{App, JSON_BYTES_MAX, Parameters, attachment, parse, read_body};
-use super::guard::{Known, protect, text};
-use super::{sign_in, sign_out};
-use crate::access::caller::{Caller, Right};
-use crate::documents::DOCUMENT_BYTES_MAX;
-use crate::import::{FILE_BYTES_MAX, Import};
-use crate::listing::{ROWS_DEFAULT, Selection};
-use crate::problem::{Code, Problem};
-use crate::writes::journal::Ticket;
-use crate::writes::plan::Change;
-
-const OPENAPI: &str = include_str!("../openapi.json");
-const TRANSFER_WAIT: Duration = Duration::from_secs(20);
-/// One caller's share of the transfers, which leaves room for the others.
-const CALLER_TRANSFERS_MAX: usize = 2;
-
-type Shared = State<Arc<App>>;
-type Answer = Result<Json<Value>, Problem>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Write {
-    changes: Vec<Change>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Decision {
-    digest: Digest,
-}
-
-/// A place among the caller's transfers, and among those of the whole desk.
-struct Permit {
-    _of_caller: OwnedSemaphorePermit,
-    _of_desk: OwnedSemaphorePermit,
-}
-
-/// The bytes of a download, which count as a transfer until they have been sent.
-struct Transfer {
-    file: Vec<u8>,
-    _permit: Permit,
-}
-
-impl AsRef<[u8]> for Transfer {
-    fn as_ref(&self) -> &[u8] {
-        &self.file
-    }
-}
+use super::app::App;
+use super::guard::protect;
+use super::openapi::{Route, describe};
+use super::parameters::{
+    AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FILTER, FROM, FUTURE_KEY,
+    GROUP_BY, IDEMPOTENCY_KEY, INDEX, KEY, LIMIT, LOCALE, NEXT, OFFSET, OFFSET_CHANGES, ONLY_SPACE,
+    SEARCH, SESSION, SHA256, SORT, SPACE, UTC_OFFSET, VERSION, WAIT_S,
+};
+use super::replies::Attachment;
+use super::{handlers, sign_in, sign_out};
+use crate::api;
 
 pub(crate) fn router(app: Arc<App>) -> Router {
-    let session = post(sign_in::use_link).delete(sign_out::end_current);
-    Router::new()
-        .route("/", get(entry_page))
-        .route("/page/{*name}", get(page_file))
-        .route("/openapi.json", get(openapi))
-        .route("/health", get(health))
-        .route("/metrics", get(metrics))
-        .route("/sign-in", get(sign_in::begin))
+    // Only browsers and the provider call these, so the description leaves them out.
+    let mut router = Router::new()
+        .route("/", get(handlers::entry_page))
+        .route("/page/{*name}", get(handlers::page_file))
         .route(sign_in::CALLBACK, get(sign_in::finish))
-        .route("/sign-out/back-channel", post(sign_out::end_for_provider))
-        .route("/v1/session", session)
-        .route("/v1/sessions", get(sign_out::list))
-        .route("/v1/sessions/{id}", delete(sign_out::end_other))
-        .route("/v1/me", get(sign_in::me))
-        .route("/v1/rulebook", get(rulebook))
-        .route("/v1/genesis", get(genesis))
-        .route("/v1/spaces/{space}/records", get(records))
-        .route("/v1/spaces/{space}/record", get(record))
-        .route("/v1/spaces/{space}/history", get(history))
-        .route("/v1/spaces/{space}/proof", get(proof))
-        .route("/v1/spaces/{space}/document", get(document))
-        .route("/v1/spaces/{space}/documents", post(upload))
-        .route("/v1/spaces/{space}/import-previews", post(import))
-        .route("/v1/spaces/{space}/imports", post(import))
-        .route("/v1/dry-runs", post(dry_run))
-        .route("/v1/writes", post(write))
-        .route("/v1/proposals", post(propose))
-        .route("/v1/inbox", get(inbox))
-        .route("/v1/agreements/{id}", get(agreement))
-        .route(
-            "/v1/agreements/{id}/documents/{index}",
-            get(proposed_document),
-        )
-        .route("/v1/agreements/{id}/accept", post(accept))
-        .route("/v1/agreements/{id}/reject", post(reject))
-        .route("/v1/changes", get(changes))
-        .fallback(async || no_route())
+        .route("/sign-out/back-channel", post(sign_out::end_for_provider));
+
+    for route in all() {
+        router = route.add_to(router);
+    }
+    router
+        .route("/openapi.json", get(async || Json(openapi())))
+        .fallback(async || handlers::no_route())
         .layer(from_fn_with_state(Arc::clone(&app), protect))
         .with_state(app)
 }
 
-fn no_route() -> Problem {
-    Code::NotFound.because("there is no such route. /openapi.json lists them")
+/// Returns the OpenAPI description of the desk's API.
+pub fn openapi() -> &'static serde_json::Value {
+    static DESCRIPTION: LazyLock<serde_json::Value> = LazyLock::new(|| describe(all()));
+    &DESCRIPTION
 }
 
-async fn entry_page() -> Response {
-    let headers = [
-        (CONTENT_TYPE, "text/html; charset=utf-8"),
-        (CONTENT_SECURITY_POLICY, page::DESK_POLICY),
-    ];
-    (headers, page::DESK_ENTRY).into_response()
+fn all() -> impl Iterator<Item = Route> {
+    [callers(), records(), writes(), agreements()]
+        .into_iter()
+        .flatten()
 }
 
-async fn page_file(Path(name): Path<String>) -> Result<Response, Problem> {
-    let file = page::file(&name).ok_or_else(no_route)?;
-    Ok(([(CONTENT_TYPE, file.media_type)], file.text).into_response())
+fn callers() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/health", handlers::health)
+            .named("getStatus", "Check the desk's health")
+            .public(),
+        Route::new(Method::GET, "/metrics", handlers::metrics)
+            .named("getMetrics", "Get the metrics for Prometheus")
+            .explained("Any token or session may read them."),
+        Route::new(Method::GET, "/sign-in", sign_in::begin)
+            .named("signIn", "Go to the company's OpenID Connect provider")
+            .explained(
+                "The provider sends the browser to `/sign-in/callback`, which redirects to \
+                 `/#NEXT`, or to `/#sign-in-failed=REASON` with the reason `expired`, `provider` \
+                 or `no_rights`. A browser that comes from another site is sent to the desk's \
+                 page instead. The provider itself can end sessions by posting an OpenID Connect \
+                 logout token to `/sign-out/back-channel`.",
+            )
+            .parameters(&[NEXT])
+            .public(),
+        Route::new(Method::POST, "/v1/session", sign_in::use_link)
+            .named("useLink", "Sign in with a one-time link")
+            .explained(
+                "The operator's link has the form `/#sign-in=CODE`. The response sets the \
+                 session's cookie.",
+            )
+            .body::<Json<api::Link>>()
+            .public(),
+        Route::new(Method::DELETE, "/v1/session", sign_out::end_current)
+            .named("signOut", "End the session"),
+        Route::new(Method::GET, "/v1/sessions", sign_out::list)
+            .named("listSessions", "List the caller's sessions"),
+        Route::new(Method::DELETE, "/v1/sessions/{id}", sign_out::end_other)
+            .named("endSession", "End one of the caller's sessions")
+            .explained("The caller must have signed in within the last five minutes.")
+            .parameters(&[SESSION]),
+        Route::new(Method::GET, "/v1/me", sign_in::me)
+            .named("getMe", "Get the caller's name and the state of the desk"),
+    ]
 }
 
-async fn openapi() -> Response {
-    ([(CONTENT_TYPE, "application/json")], OPENAPI).into_response()
+fn records() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/v1/rulebook", handlers::rulebook).named(
+            "getRulebook",
+            "Get the spaces, their fields and the caller's rights",
+        ),
+        Route::new(Method::GET, "/v1/spaces/{space}/records", handlers::records)
+            .named("listRecords", "List, search and total records")
+            .parameters(&[SPACE, FILTER, SEARCH, SORT, GROUP_BY, OFFSET, LIMIT]),
+        Route::new(Method::GET, "/v1/spaces/{space}/record", handlers::record)
+            .named("getRecord", "Read the current version of a record")
+            .explained("A missing record has the state `absent`.")
+            .parameters(&[SPACE, KEY]),
+        Route::new(Method::GET, "/v1/spaces/{space}/history", handlers::history)
+            .named("getHistory", "List up to 100 versions of a record")
+            .parameters(&[SPACE, KEY, FROM]),
+        Route::new(Method::GET, "/v1/spaces/{space}/proof", handlers::proof)
+            .named(
+                "getProof",
+                "Download a record's proof for `consortium verify`",
+            )
+            .explained(
+                "The file contains the plain value. A proof also shows the entries that the \
+                 ledger stores next to the key, so a caller who may not read `*` gets a proof of \
+                 only the public value, or none if that is missing, confidential or forgettable. \
+                 A proof that could reveal a hidden field is refused.",
+            )
+            .parameters(&[SPACE, KEY]),
+        Route::new(Method::GET, "/v1/genesis", handlers::genesis).named(
+            "getGenesis",
+            "Download the genesis file, against which proofs verify",
+        ),
+        Route::new(
+            Method::GET,
+            "/v1/spaces/{space}/document",
+            handlers::document,
+        )
+        .named("getDocument", "Download a record's document")
+        .explained("The response is always an attachment that a browser cannot run.")
+        .parameters(&[SPACE, KEY, SHA256, DOCUMENT_NAME, VERSION]),
+        Route::new(Method::GET, "/v1/changes", handlers::changes)
+            .named(
+                "getChanges",
+                "Wait for changes in the spaces that the caller may read",
+            )
+            .parameters(&[AFTER, ONLY_SPACE, WAIT_S]),
+    ]
 }
 
-async fn health(State(app): Shared) -> Response {
-    let failures = app.health.failures(&app.desk);
-    let status = if failures.is_empty() {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
-    };
-
-    let body = json!({
-        "company": app.desk.company,
-        "has_provider": app.provider.is_some(),
-        "is_healthy": failures.is_empty(),
-        "problems": Vec::from_iter(failures.iter().map(|(name, _)| name)),
-    });
-    (status, Json(body)).into_response()
+fn writes() -> Vec<Route> {
+    vec![
+        Route::new(
+            Method::POST,
+            "/v1/spaces/{space}/documents",
+            handlers::upload,
+        )
+        .named("uploadDocument", "Encrypt and store a file of up to 64 MiB")
+        .explained("Put the result into a field of a write or proposal.")
+        .parameters(&[SPACE, FILE_NAME, FUTURE_KEY])
+        .body::<Attachment>(),
+        Route::new(
+            Method::POST,
+            "/v1/spaces/{space}/import-previews",
+            handlers::import,
+        )
+        .named(
+            "previewImport",
+            "Show what importing a spreadsheet would do",
+        )
+        .explained("The file is CSV, XLSX or ODS, with at most 8 MiB and 10,000 rows.")
+        .parameters(&[
+            SPACE,
+            FILE_NAME,
+            EXISTING,
+            LOCALE,
+            UTC_OFFSET,
+            OFFSET_CHANGES,
+        ])
+        .body::<Attachment>(),
+        Route::new(Method::POST, "/v1/spaces/{space}/imports", handlers::import)
+            .named("importRows", "Import a spreadsheet")
+            .explained(
+                "Rows are written in batches, each on the condition of its version, so no row is \
+                 written twice. After an interruption, preview the file again to import the rest.",
+            )
+            .parameters(&[
+                SPACE,
+                FILE_NAME,
+                EXISTING,
+                LOCALE,
+                DIGEST,
+                UTC_OFFSET,
+                OFFSET_CHANGES,
+            ])
+            .body::<Attachment>(),
+        Route::new(Method::POST, "/v1/dry-runs", handlers::dry_run)
+            .named("tryWrite", "Try changes without signing them")
+            .explained(
+                "A broken rule or a changed record is not an error here, but the `problem` of the \
+                 result.",
+            )
+            .body::<Json<api::Write>>(),
+        Route::new(Method::POST, "/v1/writes", handlers::write)
+            .named("write", "Sign and write changes")
+            .explained(
+                "If two people must approve the changes, the response is 422 `needs_approval`. \
+                 Send them to `/v1/proposals` instead, with an empty list of parties.",
+            )
+            .parameters(&[IDEMPOTENCY_KEY])
+            .body::<Json<api::Write>>(),
+    ]
 }
 
-async fn metrics(State(app): Shared, _: Known) -> Response {
-    let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (headers, app.health.metrics(&app.desk)).into_response()
-}
-
-async fn rulebook(State(app): Shared, Known(caller): Known) -> Json<Value> {
-    Json(app.desk.rulebook(&caller))
-}
-
-async fn genesis(State(app): Shared, _: Known) -> Result<Response, Problem> {
-    let genesis = app.desk.ledger.need_genesis()?;
-    Ok(attachment("genesis.json", genesis.to_json()))
-}
-
-async fn records(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Answer {
-    let known = ["filter", "search", "sort", "group_by", "offset", "limit"];
-    let parameters = Parameters::only(&uri, &known)?;
-    let selection = Selection {
-        filters: parameters.all("filter"),
-        search: parameters.optional("search")?.unwrap_or_default(),
-        sort: parameters.optional("sort")?.unwrap_or_default(),
-        group_by: parameters.optional("group_by")?,
-        offset: parameters.optional("offset")?.unwrap_or(0),
-        limit: parameters.optional("limit")?.unwrap_or(ROWS_DEFAULT),
-    };
-
-    app.desk.mirror.include_own_writes().await;
-    let list = app
-        .desk
-        .search(move |desk| desk.list(&caller, &space, &selection));
-    list.await.map(Json)
-}
-
-async fn record(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Answer {
-    let key: String = Parameters::only(&uri, &["key"])?.required("key")?;
-    app.desk.record(&caller, &space, &key).await.map(Json)
-}
-
-async fn history(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Answer {
-    let parameters = Parameters::only(&uri, &["key", "from"])?;
-    let key: String = parameters.required("key")?;
-    let from = parameters.optional("from")?;
-    app.desk
-        .history(&caller, &space, &key, from)
-        .await
-        .map(Json)
-}
-
-async fn proof(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Result<Response, Problem> {
-    let key: String = Parameters::only(&uri, &["key"])?.required("key")?;
-    let name = format!("{space}-{key}.proof");
-    let file = app
-        .desk
-        .on_thread(async move |desk| desk.proof(&caller, &space, &key).await);
-    Ok(attachment(&name, file.await?))
-}
-
-async fn document(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Result<Response, Problem> {
-    let parameters = Parameters::only(&uri, &["key", "sha256", "name", "version"])?;
-    let key: String = parameters.required("key")?;
-    let sha256: String = parameters.required("sha256")?;
-    let name: Option<String> = parameters.optional("name")?;
-    let version = parameters.optional("version")?;
-
-    let found = app
-        .desk
-        .stored_document(&caller, &space, &key, &sha256, name.as_deref(), version);
-    download(&app, &caller, found.await?).await
-}
-
-async fn proposed_document(
-    State(app): Shared,
-    Known(caller): Known,
-    Path((id, index)): Path<(String, String)>,
-) -> Result<Response, Problem> {
-    let id = agreement_id(&id)?;
-    let index = index.parse().map_err(|_| no_route())?;
-    let reader = caller.clone();
-    let found = app
-        .desk
-        .on_thread(async move |desk| desk.proposed_document(&reader, id, index).await);
-    download(&app, &caller, found.await?).await
-}
-
-async fn download(app: &App, caller: &Caller, document: Document) -> Result<Response, Problem> {
-    let name = document.name().to_owned();
-    let _permit = begin_transfer(app, caller).await?;
-    let file = app
-        .desk
-        .on_thread(async move |desk| desk.download(&document).await);
-    let file = file.await?;
-    Ok(attachment(
-        &name,
-        Bytes::from_owner(Transfer { file, _permit }),
-    ))
-}
-
-async fn upload(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
-    let parameters = Parameters::only(&uri, &["name", "key"])?;
-    let name: String = parameters.required("name")?;
-    let key: Option<String> = parameters.optional("key")?;
-
-    let (file, permit) = receive(&app, &caller, &space, &headers, body, DOCUMENT_BYTES_MAX).await?;
-    let uploaded = app.desk.on_thread(async move |desk| {
-        let _permit = permit;
-        desk.upload(&caller, &space, key.as_deref(), &name, &file)
-            .await
-    });
-    uploaded.await.map(Json)
-}
-
-async fn import(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
-    let known = [
-        "name",
-        "existing",
-        "locale",
-        "utc_offset",
-        "offset_changes",
-        "digest",
-    ];
-    let parameters = Parameters::only(&uri, &known)?;
-    let existing = match parameters.optional::<String>("existing")?.as_deref() {
-        None | Some("stop") => Existing::Stop,
-        Some("keep") => Existing::Keep,
-        Some("replace") => Existing::Replace,
-        Some("update") => Existing::Update,
-        Some(_) => {
-            return Err(Code::Invalid.because("'existing' must be stop, keep, update or replace"));
-        }
-    };
-    let mut previewed = None;
-    if uri.path().ends_with("/imports") {
-        previewed = Some(parameters.required("digest")?);
-    }
-
-    let locale = parameters.optional("locale")?;
-    let utc_offset = parameters.optional("utc_offset")?;
-    let offset_changes = parameters.optional("offset_changes")?.unwrap_or_default();
-    let (file, permit) = receive(&app, &caller, &space, &headers, body, FILE_BYTES_MAX).await?;
-    let import = Import {
-        space,
-        file,
-        existing,
-        locale,
-        utc_offset,
-        offset_changes,
-        previewed,
-    };
-    let imported = app.desk.on_thread(async move |desk| {
-        let _permit = permit;
-        desk.import(&caller, import).await
-    });
-    imported.await.map(Json)
-}
-
-/// Reads a file for `space`. A caller who may not write there takes no memory.
-async fn receive(
-    app: &App,
-    caller: &Caller,
-    space: &str,
-    headers: &HeaderMap,
-    body: Body,
-    bytes_max: usize,
-) -> Result<(Bytes, Permit), Problem> {
-    caller.space(Right::Write, &app.desk.mirror.book(), space)?;
-
-    // The envelope of a form would be taken for a part of the file.
-    let media_type = text(headers, "content-type").unwrap_or_default();
-    if media_type
-        .to_ascii_lowercase()
-        .starts_with("multipart/form-data")
-    {
-        return Err(Code::MediaType.because(
-            "the body must be the file itself and not a form, so send it as \
-             application/octet-stream, for example with `curl --data-binary @FILE`",
-        ));
-    }
-
-    // The compressed bytes would be stored, with another digest than the file has.
-    let encoding = text(headers, "content-encoding").unwrap_or_default();
-    if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity") {
-        return Err(Code::MediaType.because(
-            "the desk does not decompress a body, so send the file without Content-Encoding",
-        ));
-    }
-
-    let permit = begin_transfer(app, caller).await?;
-    Ok((read_body(body, bytes_max).await?, permit))
-}
-
-async fn begin_transfer(app: &App, caller: &Caller) -> Result<Permit, Problem> {
-    let id = sha256(&[b"transfer\0", caller.identity.subject.as_bytes()]);
-    let wait = async {
-        Some(Permit {
-            _of_caller: app.desk.share(id, CALLER_TRANSFERS_MAX).await,
-            _of_desk: Arc::clone(&app.transfers).acquire_owned().await.ok()?,
-        })
-    };
-
-    let permit = timeout(TRANSFER_WAIT, wait).await.ok().flatten();
-    permit.ok_or_else(|| Code::Busy.because("too many files are being transferred"))
-}
-
-async fn dry_run(State(app): Shared, Known(caller): Known, body: Body) -> Answer {
-    let request: Write = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
-    app.desk.dry_run(&caller, &request.changes).await.map(Json)
-}
-
-async fn write(State(app): Shared, Known(caller): Known, headers: HeaderMap, body: Body) -> Answer {
-    let body = read_body(body, JSON_BYTES_MAX).await?;
-    let ticket = ticket(&caller, &headers, "write", &body)?;
-    let request: Write = parse(&body)?;
-
-    // A task finishes even if the caller disconnects, so a repetition finds its outcome.
-    let task = tokio::spawn(async move { app.desk.write(&caller, ticket, &request.changes).await });
-    task.await.map_err(Problem::internal)?.map(Json)
-}
-
-async fn propose(
-    State(app): Shared,
-    Known(caller): Known,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
-    let body = read_body(body, JSON_BYTES_MAX).await?;
-    let ticket = ticket(&caller, &headers, "propose", &body)?;
-    let request = parse(&body)?;
-    let proposed = app
-        .desk
-        .on_thread(async move |desk| desk.propose(&caller, ticket, request).await);
-    proposed.await.map(Json)
-}
-
-fn ticket(
-    caller: &Caller,
-    headers: &HeaderMap,
-    route: &str,
-    body: &[u8],
-) -> Result<Ticket, Problem> {
-    // A caller who sends a condition must not believe that it was checked.
-    for name in ["if-match", "if-none-match", "if-unmodified-since"] {
-        if headers.contains_key(name) {
-            return Err(Code::Invalid.because(format!(
-                "the header {name} is not supported, so give each change a 'version' instead"
-            )));
-        }
-    }
-
-    let key = text(headers, "idempotency-key").unwrap_or_default();
-    Ticket::new(caller, key, route, body)
-}
-
-async fn inbox(State(app): Shared, Known(caller): Known) -> Answer {
-    let desk = Arc::clone(&app.desk);
-    let inbox = desk.on_thread(async move |desk| desk.inbox(&caller, &app.gists).await);
-    inbox.await.map(Json)
-}
-
-async fn agreement(State(app): Shared, Known(caller): Known, Path(id): Path<String>) -> Answer {
-    let id = agreement_id(&id)?;
-    let shown = app
-        .desk
-        .on_thread(async move |desk| desk.agreement(&caller, id).await);
-    shown.await.map(Json)
-}
-
-async fn accept(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(id): Path<String>,
-    body: Body,
-) -> Answer {
-    let id = agreement_id(&id)?;
-    let Decision { digest } = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
-    let decided = app
-        .desk
-        .on_thread(async move |desk| desk.accept(&caller, id, digest).await);
-    decided.await.map(Json)
-}
-
-async fn reject(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(id): Path<String>,
-    body: Body,
-) -> Answer {
-    let id = agreement_id(&id)?;
-    let Decision { digest } = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
-    let decided = app
-        .desk
-        .on_thread(async move |desk| desk.reject(&caller, id, digest).await);
-    decided.await.map(Json)
-}
-
-fn agreement_id(text: &str) -> Result<Digest, Problem> {
-    let parsed = text.parse();
-    parsed.map_err(|_| Code::NotFound.because("an agreement's id has 64 hex digits"))
-}
-
-async fn changes(State(app): Shared, Known(caller): Known, uri: Uri) -> Answer {
-    let parameters = Parameters::only(&uri, &["after", "space", "wait_s"])?;
-    let after: Option<String> = parameters.optional("after")?;
-    let space: Option<String> = parameters.optional("space")?;
-    let wait = Duration::from_secs(parameters.optional("wait_s")?.unwrap_or(0));
-
-    let changes = app
-        .desk
-        .changes(&caller, after.as_deref(), space.as_deref(), wait);
-    changes.await.map(Json)
+fn agreements() -> Vec<Route> {
+    vec![
+        Route::new(Method::POST, "/v1/proposals", handlers::propose)
+            .named("propose", "Propose changes to partners")
+            .explained(
+                "A proposal carries the company's signature. If the caller may not approve it, or \
+                 one of its spaces needs two approvers, it becomes a draft that waits for a \
+                 colleague.",
+            )
+            .parameters(&[IDEMPOTENCY_KEY])
+            .body::<Json<api::Proposal>>(),
+        Route::new(Method::GET, "/v1/inbox", handlers::inbox)
+            .named("getInbox", "List what waits for the caller"),
+        Route::new(Method::GET, "/v1/agreements/{id}", handlers::agreement)
+            .named("getAgreement", "Read an agreement's terms")
+            .parameters(&[AGREEMENT]),
+        Route::new(
+            Method::GET,
+            "/v1/agreements/{id}/documents/{index}",
+            handlers::proposed_document,
+        )
+        .named(
+            "getAgreementDocument",
+            "Download a document of an agreement",
+        )
+        .explained("The response is always an attachment that a browser cannot run.")
+        .parameters(&[AGREEMENT, INDEX]),
+        Route::new(Method::POST, "/v1/agreements/{id}/accept", handlers::accept)
+            .named("accept", "Approve an agreement")
+            .explained(
+                "The desk signs once enough different people have approved the same digest. \
+                 Repeating the request is harmless.",
+            )
+            .parameters(&[AGREEMENT])
+            .body::<Json<api::Decision>>(),
+        Route::new(Method::POST, "/v1/agreements/{id}/reject", handlers::reject)
+            .named("reject", "Reject or withdraw an agreement")
+            .explained(
+                "This needs the right to approve, or for a draft the right to write. Repeating \
+                 the request is harmless.",
+            )
+            .parameters(&[AGREEMENT])
+            .body::<Json<api::Decision>>(),
+    ]
 }

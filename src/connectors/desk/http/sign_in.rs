@@ -6,19 +6,19 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, SET_COOKIE, USER_AGENT};
-use axum::http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, HeaderName, Uri};
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::app::{App, Parameters, parse, read_body};
 use super::guard::{Known, SESSION_COOKIE, cookie, is_foreign, session_in, set_cookie, text};
+use super::replies::{Answer, SeeOther};
 use crate::access::caller::{Caller, Identity};
 use crate::access::files::Membership;
 use crate::access::provider::{ATTEMPT_LIFETIME, Attempt, ProviderSession};
 use crate::access::sessions::Session;
-use crate::json::without_nulls;
+use crate::api::{Ledger, Link, Me};
 use crate::problem::{Code, Problem};
 use crate::store::{Found, now_s};
 
@@ -44,16 +44,11 @@ struct Pending {
     expiry_s: u64,
 }
 
-#[derive(Deserialize)]
-struct Link {
-    code: String,
-}
-
-pub(crate) async fn begin(
+pub(super) async fn begin(
     State(app): State<Arc<App>>,
     uri: Uri,
     headers: HeaderMap,
-) -> Result<Response, Problem> {
+) -> Result<SeeOther, Problem> {
     let Some(provider) = &app.provider else {
         let message = "this desk has no provider, so ask its operator for a link";
         return Err(Code::NotFound.because(message));
@@ -66,13 +61,13 @@ pub(crate) async fn begin(
 
     // The provider may not ask the person anything, so another site must not begin a session.
     if is_foreign(&app, &headers) {
-        return Ok(to_page(&app, &next).into_response());
+        return Ok(SeeOther(to_page(&app, &next).into_response()));
     }
 
     let has_signed_out = cookie(&app, &headers, SIGNED_OUT_COOKIE).is_some_and(|mark| mark == "1");
     let (url, attempt) = match provider.begin(has_signed_out).await {
         Ok(begun) => begun,
-        Err(reason) => return Ok(failed(&app, "provider", &reason)),
+        Err(reason) => return Ok(SeeOther(failed(&app, "provider", &reason))),
     };
 
     let mut attempts = attempts_in(&app, &headers);
@@ -83,10 +78,12 @@ pub(crate) async fn begin(
     });
 
     let cookie = attempts_cookie(&app, &attempts);
-    Ok(([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
+    Ok(SeeOther(
+        ([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response(),
+    ))
 }
 
-pub(crate) async fn finish(
+pub(super) async fn finish(
     State(app): State<Arc<App>>,
     uri: Uri,
     headers: HeaderMap,
@@ -164,11 +161,11 @@ pub(crate) async fn finish(
     Ok((cookies, to_page(&app, &pending.next)).into_response())
 }
 
-pub(crate) async fn use_link(
+pub(super) async fn use_link(
     State(app): State<Arc<App>>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Problem> {
+) -> Result<([(HeaderName, String); 1], Json<Me>), Problem> {
     // A form on another site cannot have this type.
     let media_type = text(&headers, CONTENT_TYPE.as_str()).unwrap_or_default();
     if !media_type.starts_with("application/json") {
@@ -187,40 +184,37 @@ pub(crate) async fn use_link(
 
     let (session, caller) = start(&app, &headers, &identity, ProviderSession::default()).await?;
     let cookie = set_cookie(&app, SESSION_COOKIE, &session.0);
-    Ok(([(SET_COOKIE, cookie)], me(State(app), Known(caller)).await?).into_response())
+    Ok(([(SET_COOKIE, cookie)], me(State(app), Known(caller)).await?))
 }
 
-pub(crate) async fn me(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-) -> Result<Json<Value>, Problem> {
+pub(super) async fn me(State(app): State<Arc<App>>, Known(caller): Known) -> Answer<Me> {
     let desk = &app.desk;
     let failures = app.health.failures(desk);
     let mut failures = failures
         .iter()
         .filter(|(name, _)| !matches!(*name, "provider" | "certificate"));
     let height = app.health.readings().height;
-    let ledger = without_nulls(json!({
-        "chain": desk.chain,
-        "height": height.max(*desk.mirror.subscribe().borrow()),
-        "problem": failures.next().map(|failure| app.health.explain(*failure)),
-    }));
+    let ledger = Ledger {
+        chain: desk.chain,
+        height: height.max(*desk.mirror.subscribe().borrow()),
+        problem: failures.next().map(|failure| app.health.explain(*failure)),
+    };
 
     let sign_out_url = match caller.session() {
         Some(session) => desk.sessions().sign_out_url(session)?,
         None => None,
     };
-    Ok(Json(without_nulls(json!({
-        "name": caller.name,
-        "person": caller.identity.person,
-        "company": desk.company,
-        "signer": desk.signer,
-        "groups": caller.groups,
-        "is_administrator": caller.is_administrator(),
-        "csrf_token": caller.session().map(Session::csrf_token),
-        "sign_out_url": sign_out_url,
-        "ledger": ledger,
-    }))))
+    Ok(Json(Me {
+        name: caller.name.clone(),
+        person: caller.identity.person.clone(),
+        company: desk.company.clone(),
+        signer: desk.signer.clone(),
+        groups: caller.groups.clone(),
+        is_administrator: caller.is_administrator(),
+        csrf_token: caller.session().map(Session::csrf_token),
+        sign_out_url,
+        ledger,
+    }))
 }
 
 /// Returns the `Set-Cookie` header's value after which the provider must authenticate again.

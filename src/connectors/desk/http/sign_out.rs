@@ -5,16 +5,16 @@ use std::sync::Arc;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::HeaderName;
 use axum::http::header::SET_COOKIE;
-use axum::response::{AppendHeaders, IntoResponse, Response};
+use axum::response::{AppendHeaders, NoContent};
 use consortium_blocks::time;
-use serde_json::{Value, json};
 
 use super::app::{App, Parameters, read_body};
 use super::guard::{Known, SESSION_COOKIE, set_cookie};
 use super::sign_in::{ATTEMPT_COOKIE, signed_out_cookie};
 use crate::access::sessions::{Session, no_such_session};
+use crate::api;
 use crate::problem::{Code, Problem};
 
 const LOGOUT_BYTES_MAX: usize = 16 << 10;
@@ -22,7 +22,7 @@ const LOGOUT_BYTES_MAX: usize = 16 << 10;
 pub(crate) async fn list(
     State(app): State<Arc<App>>,
     Known(caller): Known,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<api::Sessions>, Problem> {
     let current = caller.session().map(Session::id);
     let listed = app
         .desk
@@ -30,20 +30,20 @@ pub(crate) async fn list(
 
     let mut sessions = Vec::new();
     for session in listed.await? {
-        sessions.push(json!({
-            "id": session.id,
-            "browser": session.browser,
-            "used": time::write(session.used_s * 1_000_000),
-            "is_current": current == Some(session.id),
-        }));
+        sessions.push(api::Session {
+            id: session.id,
+            browser: session.browser,
+            used: time::write(session.used_s * 1_000_000),
+            is_current: current == Some(session.id),
+        });
     }
-    Ok(Json(json!({"sessions": sessions})))
+    Ok(Json(api::Sessions { sessions }))
 }
 
 pub(crate) async fn end_current(
     State(app): State<Arc<App>>,
     Known(caller): Known,
-) -> Result<Response, Problem> {
+) -> Result<(AppendHeaders<[(HeaderName, String); 3]>, NoContent), Problem> {
     if let Some(session) = caller.session() {
         app.desk.sessions().end(&session.id()).await?;
     }
@@ -54,18 +54,18 @@ pub(crate) async fn end_current(
         (SET_COOKIE, set_cookie(&app, ATTEMPT_COOKIE, "")),
         (SET_COOKIE, signed_out_cookie(&app)),
     ]);
-    Ok((StatusCode::NO_CONTENT, cookies).into_response())
+    Ok((cookies, NoContent))
 }
 
 pub(crate) async fn end_other(
     State(app): State<Arc<App>>,
     Known(caller): Known,
     Path(id): Path<String>,
-) -> Result<StatusCode, Problem> {
+) -> Result<NoContent, Problem> {
     let own = caller.session().ok_or_else(no_such_session)?;
     let id = id.parse().map_err(|_| no_such_session())?;
     app.desk.sessions().end_other(own, &id).await?;
-    Ok(StatusCode::NO_CONTENT)
+    Ok(NoContent)
 }
 
 /// Receives the provider's back-channel logout.

@@ -324,7 +324,7 @@ async fn read_book(client: &Client, floor: u64) -> Result<Book, Problem> {
     book_in(page)
 }
 
-fn book_in(page: Page) -> Result<Book, Problem> {
+pub(crate) fn book_in(page: Page) -> Result<Book, Problem> {
     let mut entries = page.answer.entries.into_iter();
     let Some(text) = entries.find_map(|entry| entry.version?.value) else {
         return Ok(Book::default());

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use consortium_client::entries::{Content, Entry, Hidden, HiddenField, Unreadable};
 use consortium_rulebook::Space;
 
+use crate::api::RecordState;
 use crate::json::Json;
 
 /// The memory that a row and each of its values take, besides their text.
@@ -33,13 +34,13 @@ pub(crate) enum Body {
     Fields(Json),
     /// The value of a space without fields, or one that is not a JSON object.
     Text(Bytes),
-    /// There is no value. This is the state's name in the API.
-    Lacking(&'static str),
+    /// There is no value.
+    Lacking(RecordState),
 }
 
-pub(crate) const ABSENT: &str = "absent";
-const CLOSED: &str = "closed";
-const FORGOTTEN: &str = "forgotten";
+pub(crate) const ABSENT: RecordState = RecordState::Absent;
+const CLOSED: RecordState = RecordState::Closed;
+const FORGOTTEN: RecordState = RecordState::Forgotten;
 
 impl Row {
     pub(crate) fn of(entry: Entry, space: &Space) -> Self {
@@ -57,8 +58,8 @@ impl Row {
             Content::Absent => Body::Lacking(ABSENT),
             Content::Forgotten => Body::Lacking(FORGOTTEN),
             Content::Closed => Body::Lacking(CLOSED),
-            Content::Withheld => Body::Lacking("withheld"),
-            Content::Unreadable(_) | _ => Body::Lacking("unreadable"),
+            Content::Withheld => Body::Lacking(RecordState::Withheld),
+            Content::Unreadable(_) | _ => Body::Lacking(RecordState::Unreadable),
         };
 
         let hidden = entry.hidden_fields.iter();

@@ -1,16 +1,18 @@
 //! Makes a request with an idempotency key take effect at most once.
 //!
-//! The desk saves that the request has begun before it signs anything, and saves the outcome before
-//! it responds. If a repetition finds a request that has begun but has no outcome, the work runs
-//! again and is told so, because only it knows how to find out what the first attempt did.
+//! The ledger decides that: a request's id there depends only on its caller and its key, so every
+//! attempt at every desk of the company has the same one. The journal adds what the ledger lacks.
+//! It keeps results for longer, and knows when an attempt is too old to be repeated safely.
 //!
-//! The id on the ledger depends only on the request, so the ledger recognises a repetition even if
-//! the journal has been lost. A write without an id then fails its condition on the version.
+//! Invariants:
+//! - A refusal reaches the caller only if it is the ledger's verdict on the id, or if no attempt is
+//!   known to have used the id. Enforced by `Failure` and `unless_attempted`.
 
 use std::time::Duration;
 
 use consortium_crypto::{Digest, sha256};
 use consortium_machine::business_mutants::Bug;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -18,14 +20,11 @@ use crate::access::caller::Caller;
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::{Code, Problem};
-use crate::store::{Found, Shelf, Store, now_s};
+use crate::store::{Found, Shelf, now_s};
 
 const RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// The ledger remembers a transaction's id for 24 hours. The rest is a margin for the clocks.
 const LEDGER_MEMORY_S: u64 = 23 * 3600;
-/// For how long after the loss of the journal a request is taken for a possible repetition.
-const DOUBT_AFTER_LOSS: Duration = Duration::from_secs(86_400);
-const ORIGIN_RETENTION: Duration = Duration::from_secs(100 * 365 * 86_400);
 const KEY_BYTES_MAX: usize = 128;
 
 /// Identifies a request and its contents.
@@ -33,6 +32,7 @@ const KEY_BYTES_MAX: usize = 128;
 pub(crate) struct Ticket {
     pub(crate) id: Digest,
     pub(crate) request: Digest,
+    pub(crate) ledger_id: Digest,
 }
 
 /// The record of a request's earlier attempts.
@@ -44,6 +44,14 @@ pub(crate) struct Attempt {
     pub(crate) is_repeated: bool,
 }
 
+/// The reason why an attempt has not succeeded.
+pub(crate) enum Failure {
+    /// The ledger has answered for the id, which settles all attempts.
+    Verdict(Problem),
+    /// This says nothing about other attempts. It may even be the result of one that succeeded.
+    Local(Problem),
+}
+
 #[derive(Serialize, Deserialize)]
 struct Note {
     /// The ledger to which the request went. A restore founds another, which may lack its effect.
@@ -51,6 +59,12 @@ struct Note {
     request: Digest,
     begun_s: u64,
     outcome: Option<Result<Value, Problem>>,
+    /// Whether the outcome is a [`Failure::Verdict`].
+    #[serde(default)]
+    is_verdict: bool,
+    /// Release 0.5.0 gave a request another id on the ledger, or none.
+    #[serde(default)]
+    has_ledger_id: bool,
 }
 
 impl Ticket {
@@ -73,116 +87,188 @@ impl Ticket {
         let body = sorted.as_ref().map_or(body, String::as_bytes);
 
         let subject = caller.identity.subject.as_bytes();
+        let id = sha256(&[b"key\0", key.as_bytes(), b"\0", subject]);
         Ok(Self {
-            id: sha256(&[b"key\0", key.as_bytes(), b"\0", subject]),
+            id,
+            ledger_id: id,
             request: sha256(&[route.as_bytes(), b"\0", body]),
         })
     }
 }
 
-impl Attempt {
-    /// Fails if the ledger may have forgotten the id, and would execute the transaction again.
-    pub(crate) fn require_remembered_id(self) -> Result<(), Problem> {
-        // If the attempt seems to lie ahead, the clock was wrong, and its age is unknown.
-        if now_s().abs_diff(self.begun_s) > LEDGER_MEMORY_S {
-            return Err(outcome_unknown());
-        }
-        Ok(())
+impl Failure {
+    pub(crate) fn problem(&self) -> &Problem {
+        let (Self::Verdict(problem) | Self::Local(problem)) = self;
+        problem
     }
+}
 
-    /// Converts an error that says nothing about an earlier attempt, which may have succeeded.
-    pub(crate) fn doubt(self, problem: Problem) -> Problem {
-        if self.is_repeated && !problem.code.is_inconclusive() {
-            return outcome_unknown();
-        }
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        Self::Local(problem)
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        let (Failure::Verdict(problem) | Failure::Local(problem)) = failure;
         problem
     }
 }
 
 impl Desk {
     /// Returns the saved outcome of the request, or else runs `work` and saves its outcome.
-    pub(crate) async fn once<F: Future<Output = Result<Value, Problem>>>(
+    pub(crate) async fn once<T, F>(
         &self,
         ticket: Ticket,
         work: impl FnOnce(Attempt) -> F,
-    ) -> Result<Value, Problem> {
+    ) -> Result<T, Failure>
+    where
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<T, Failure>>,
+    {
         let _turn = self.lock(ticket.id).await;
-        let (mut note, is_repeated) = match self
-            .store
-            .find_unswept::<Note>(Shelf::Journal, &ticket.id)?
-        {
-            Found::Unreadable => return Err(of_former_key()),
-            Found::Value(note) if note.request != ticket.request => {
-                let message = "another request has this idempotency key, so nothing was written";
-                return Err(Code::KeyReused.because(message));
-            }
-            Found::Value(note) if note.chain != self.chain => return Err(of_other_ledger()),
-            Found::Value(Note {
-                outcome: Some(outcome),
-                ..
-            }) => return outcome,
-            Found::Value(note) => (note, true),
-            Found::Nothing => {
-                let note = Note {
-                    chain: self.chain,
-                    request: ticket.request,
-                    begun_s: now_s(),
-                    outcome: None,
-                };
-                self.save(ticket, &note).await?;
-                (note, false)
-            }
-        };
+        let found = self.note_of(ticket)?;
+        let is_repeated = found.is_some();
+        let mut note = found.unwrap_or_else(|| Note {
+            chain: self.chain,
+            request: ticket.request,
+            begun_s: now_s(),
+            outcome: None,
+            is_verdict: false,
+            has_ledger_id: true,
+        });
+        if note.outcome.is_some() {
+            return self.replay(ticket, note).await;
+        }
+        if !is_repeated {
+            self.save(ticket, &note).await?;
+        }
 
-        let has_lost_notes = self.store.get::<bool>(Shelf::Loss, &store_id())?.is_some();
         let id = if Bug::IdFromClock.is_planted() {
-            sha256(&[ticket.id.as_bytes(), &note.begun_s.to_be_bytes()])
+            sha256(&[ticket.ledger_id.as_bytes(), &note.begun_s.to_be_bytes()])
         } else {
-            sha256(&[ticket.id.as_bytes(), ticket.request.as_bytes()])
+            ticket.ledger_id
         };
-        let outcome = work(Attempt {
+        let attempt = Attempt {
             id,
             begun_s: note.begun_s,
             is_repeated,
-        })
-        .await;
-
-        // The record may have been changed by an attempt that only the lost journal knew.
-        let outcome = match outcome {
-            Err(problem) if has_lost_notes && problem.code == Code::Changed => Err(Problem {
-                place: problem.place,
-                ..after_loss()
-            }),
+        };
+        let outcome = match Box::pin(work(attempt)).await {
+            Err(Failure::Local(problem)) => {
+                Err(self.unless_attempted(id, is_repeated, problem).await.into())
+            }
             outcome => outcome,
         };
 
-        if !matches!(&outcome, Err(problem) if problem.code.is_inconclusive()) {
-            note.outcome = Some(outcome.clone());
-            self.save(ticket, &note).await?;
-        }
+        note.is_verdict = matches!(outcome, Err(Failure::Verdict(_)));
+        note.outcome = Some(match outcome.as_ref().map_err(Failure::problem) {
+            Ok(result) => Ok(serde_json::to_value(result).map_err(Problem::internal)?),
+            Err(problem) if problem.code.is_inconclusive() => return outcome,
+            // The key belongs to a request at another desk, which may yet be repeated here.
+            Err(problem) if problem.code == Code::KeyReused => {
+                self.store.remove(Shelf::Journal, &ticket.id).await?;
+                return outcome;
+            }
+            Err(problem) => Err(problem.clone()),
+        });
+        self.save(ticket, &note).await?;
         outcome
     }
 
-    /// Answers a request that is not allowed now. An earlier attempt may have been, if the rulebook
-    /// or the caller's rights have changed since.
-    pub(crate) async fn refuse(&self, ticket: Ticket, problem: Problem) -> Result<Value, Problem> {
+    /// Answers a request that is not allowed now. An earlier attempt may have been, if the records,
+    /// the rulebook or the caller's rights have changed since.
+    pub(crate) async fn refuse<T: DeserializeOwned>(
+        &self,
+        ticket: Ticket,
+        problem: Problem,
+    ) -> Result<T, Problem> {
         if problem.code.is_inconclusive() {
             return Err(problem);
         }
 
         let _turn = self.lock(ticket.id).await;
-        match self
-            .store
-            .find_unswept::<Note>(Shelf::Journal, &ticket.id)?
+        match self.note_of(ticket)? {
+            Some(note) => Ok(self.replay(ticket, note).await?),
+            None => Err(self
+                .unless_attempted(ticket.ledger_id, false, problem)
+                .await),
+        }
+    }
+
+    /// Returns the result of checks that only predict a rejection. They do not count if the request
+    /// has been signed, because its own effect can fail them, and the ledger has the real answer.
+    pub(crate) async fn heed(
+        &self,
+        checked: Result<(), Problem>,
+        attempt: Attempt,
+    ) -> Result<(), Problem> {
+        if let Err(problem) = &checked
+            && !problem.code.is_inconclusive()
+            && self.is_signed(attempt.id, attempt.is_repeated).await?
         {
-            Found::Value(note) if note.request == ticket.request => {
-                if note.chain != self.chain {
-                    return Err(of_other_ledger());
-                }
-                note.outcome.unwrap_or_else(|| Err(outcome_unknown()))
-            }
-            Found::Value(_) | Found::Nothing => Err(problem),
-            Found::Unreadable => Err(of_former_key()),
+            return Ok(());
+        }
+        checked
+    }
+
+    /// Returns the note of an earlier attempt. Fails if the ledger may not recognise it.
+    fn note_of(&self, ticket: Ticket) -> Result<Option<Note>, Problem> {
+        let note: Note = match self.store.find_unswept(Shelf::Journal, &ticket.id)? {
+            Found::Nothing => return Ok(None),
+            Found::Unreadable => return Err(of_former_key()),
+            Found::Value(note) => note,
+        };
+        if note.request != ticket.request {
+            // The write that the ledger has may be this request, if another desk has signed it.
+            let is_unknown =
+                matches!(&note.outcome, Some(Err(problem)) if problem.code == Code::OutcomeUnknown);
+            return Err(if is_unknown {
+                outcome_unknown()
+            } else {
+                key_reused()
+            });
+        }
+        if note.chain != self.chain {
+            return Err(of_other_ledger());
+        }
+
+        // If the attempt seems to lie ahead, the clock was wrong, and its age is unknown.
+        let is_remembered = note.has_ledger_id && now_s().abs_diff(note.begun_s) <= LEDGER_MEMORY_S;
+        if note.outcome.is_none() && !is_remembered {
+            return Err(outcome_unknown());
+        }
+        Ok(Some(note))
+    }
+
+    async fn replay<T: DeserializeOwned>(&self, ticket: Ticket, note: Note) -> Result<T, Failure> {
+        match note.outcome {
+            None => Err(outcome_unknown().into()),
+            Some(Ok(result)) => Ok(serde_json::from_value(result).map_err(Problem::internal)?),
+            Some(Err(problem)) if note.is_verdict => Err(Failure::Verdict(problem)),
+            // Another desk may have signed the request since this one refused it.
+            Some(Err(problem)) => Err(self
+                .unless_attempted(ticket.ledger_id, false, problem)
+                .await
+                .into()),
+        }
+    }
+
+    /// Returns the desk's own refusal, unless an attempt with `id` may have taken effect.
+    pub(crate) async fn unless_attempted(
+        &self,
+        id: Digest,
+        is_repeated: bool,
+        problem: Problem,
+    ) -> Problem {
+        if problem.code.is_inconclusive() || problem.code == Code::OutcomeUnknown {
+            return problem;
+        }
+        match self.is_signed(id, is_repeated).await {
+            Ok(false) => problem,
+            Ok(true) => outcome_unknown(),
+            Err(unanswered) => unanswered,
         }
     }
 
@@ -195,40 +281,15 @@ impl Desk {
     }
 }
 
-/// Marks a new store as the successor of a lost one, if the desk `has_run` before.
-pub(crate) async fn note_origin(store: &Store, has_run: bool) -> Result<(), Problem> {
-    let id = store_id();
-    let origin = store.find_unswept::<bool>(Shelf::Origin, &id)?;
-    if !matches!(origin, Found::Nothing) {
-        return Ok(());
-    }
-
-    if has_run {
-        tracing::warn!(
-            "the desk has run before, but its drafts, approvals and results of requests are lost. \
-             See docs/operate/recover.md#restore-a-desk"
-        );
-        store.put(Shelf::Loss, &id, &true, DOUBT_AFTER_LOSS).await?;
-    }
-    store.put(Shelf::Origin, &id, &true, ORIGIN_RETENTION).await
+pub(crate) fn key_reused() -> Problem {
+    Code::KeyReused
+        .because("another request has used this idempotency key, so nothing more was written")
 }
 
-/// Returns the id of the items that describe the store itself.
-fn store_id() -> Digest {
-    sha256(&[b"store"])
-}
-
-fn after_loss() -> Problem {
+pub(crate) fn outcome_unknown() -> Problem {
     Code::OutcomeUnknown.because(
-        "the record has changed. The desk was restored recently, so it cannot tell whether an \
-         earlier attempt of this request has changed it. Check the record before you try again",
-    )
-}
-
-fn outcome_unknown() -> Problem {
-    Code::OutcomeUnknown.because(
-        "an earlier attempt was interrupted, and the desk cannot tell whether it took effect. \
-         Check the records and the inbox before you try again",
+        "an earlier attempt, at this desk or another one, may have taken effect. Check the records \
+         and the inbox before you try again",
     )
 }
 

@@ -4,38 +4,18 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Condition, FieldSet, Operation, Proposal, Transaction, Update, Who,
+    Agreement, Condition, FieldSet, Operation, Proposal, Transaction, Update, Who,
 };
 use consortium_rulebook::Space;
-use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::access::caller::{Caller, Right};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::access::view::View;
+use crate::api::{Action, Change};
 use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, short_key, whole_key};
-
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Action {
-    Put,
-    Set,
-    Delete,
-}
-
-/// One change, as `openapi.json` describes it.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Change {
-    action: Action,
-    space: String,
-    key: Option<String>,
-    keys: Option<Vec<String>>,
-    version: Option<u64>,
-    fields: Option<Box<RawValue>>,
-    text: Option<String>,
-    expected: Option<Box<RawValue>>,
-}
 
 /// Changes that the caller may make, with plain keys and whole records.
 #[derive(Default)]
@@ -54,9 +34,13 @@ impl Plan {
 
         let mut plan = Self::default();
         for change in changes {
-            let space = caller.space(Right::Write, book, &change.space)?;
-            plan.add(change, space).map_err(|mut problem| {
-                problem.place.space = Some(space.name.clone());
+            let right = match (change.action, change.version) {
+                (Action::Set, _) | (Action::Put, Some(0)) => Right::Write,
+                (Action::Put | Action::Delete, _) => Right::Replace,
+            };
+            let view = caller.view(right, book, &change.space)?;
+            plan.add(change, &view).map_err(|mut problem| {
+                problem.place.space = Some(change.space.clone());
                 problem.place.key = problem.place.key.or(change.key.clone());
                 problem
             })?;
@@ -64,10 +48,18 @@ impl Plan {
         Ok(plan)
     }
 
-    fn add(&mut self, change: &Change, space: &Space) -> Result<(), Problem> {
+    fn add(&mut self, change: &Change, view: &View<'_>) -> Result<(), Problem> {
+        let space = view.space();
         let is_set = change.action == Action::Set;
         let fields = object(change.fields.as_deref(), space, is_set)?;
         let expected = object(change.expected.as_deref(), space, false)?;
+        for (name, _) in fields.iter().chain(&expected).flat_map(Json::fields) {
+            view.require_visible(name)?;
+        }
+        if is_set && let Some(fields) = &fields {
+            view.require_same_readers(fields)?;
+        }
+
         let named = change.key.iter().chain(change.keys.iter().flatten());
         let mut keys = Vec::from_iter(named.map(|key| whole_key(space, key)));
         if keys.is_empty() && change.action == Action::Put {
@@ -155,6 +147,19 @@ pub(crate) fn proposal_of(terms: Update, parties: BTreeSet<Who>, seconds: u32) -
     Proposal::of_update(parties, seconds, terms)
 }
 
+pub(crate) fn terms_of(agreement: &Agreement) -> Update {
+    let update = agreement.update.clone();
+    update.unwrap_or_else(|| only(agreement.transaction.clone()))
+}
+
+/// Returns the terms of `proposal` without its title.
+pub(crate) fn proposed_terms(proposal: &Proposal) -> Update {
+    let update = proposal.update.clone();
+    let mut terms = update.unwrap_or_else(|| only(proposal.transaction.clone()));
+    terms.transaction = terms.transaction.without_title();
+    terms
+}
+
 pub(crate) fn write_of(terms: Update) -> Operation {
     if terms.sets.is_empty() {
         return Operation::Transact(terms.transaction);
@@ -194,7 +199,9 @@ fn object(
     }
 
     object.restore_numbers(&space.fields);
-    Ok(Some(object))
+
+    // A repetition may have the fields in another order, but must sign the same bytes.
+    Ok(Some(object.into_sorted()))
 }
 
 fn key_from_fields(space: &Space, fields: Option<&Json>) -> Result<Bytes, Problem> {

@@ -10,9 +10,10 @@ use consortium_client::entries::Content;
 use consortium_client::failed_key_of;
 use consortium_rulebook::Space;
 
-use super::plan::{Change, Plan, check_types, encode, proposal_of, write_of};
+use super::plan::{Plan, check_types, encode, proposal_of, write_of};
 use super::rejection;
 use crate::access::caller::Caller;
+use crate::api::Change;
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::{Code, Problem};
@@ -45,9 +46,14 @@ impl Desk {
         for set in mem::take(&mut plan.terms.sets) {
             Box::pin(self.add_set(&mut plan.terms, set, book)).await?;
         }
-        Box::pin(self.check_places(&plan.terms, book)).await?;
-        Box::pin(self.refuse_forgotten(&plan.terms, book)).await?;
         Ok(plan)
+    }
+
+    /// Checks what the members cannot see in the records of `terms`.
+    pub(crate) async fn check_records(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+        Box::pin(self.check_places(terms, book)).await?;
+        Box::pin(self.refuse_forgotten(terms, book)).await?;
+        Box::pin(self.check_secret_sets(terms, book)).await
     }
 
     /// Fails if `terms` replace a version that has been forgotten as a whole, which does not change
@@ -250,11 +256,7 @@ impl Desk {
     }
 
     /// Checks the types of the records whose fields `terms` set, where the members cannot.
-    pub(crate) async fn check_secret_sets(
-        &self,
-        terms: &Update,
-        book: &Book,
-    ) -> Result<(), Problem> {
+    async fn check_secret_sets(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
         for set in &terms.sets {
             for key in &set.keys {
                 let Some(space) = book.space_of(key).filter(|space| !space.is_enforced()) else {

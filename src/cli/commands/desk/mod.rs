@@ -1,15 +1,17 @@
 //! The `desk` commands, which run a company's desk and give people and programs access to it. The
 //! crate `desk` does the work.
 
+mod setup;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use consortium_desk::{CONFIG_FILE, Config, Files, LINK_LIFETIME, Server, Token};
+use consortium_desk::{CONFIG_FILE, Config, Files, LINK_LIFETIME, Server, Token, is_temporary};
 use serde_json::json;
 
-use crate::api::BOOTSTRAPPING;
+use self::setup::SetupArgs;
 use crate::blocks::time;
 use crate::cli::shared::desk::{bind, read_config};
 use crate::cli::shell::failure::{ErrorName, Failure};
@@ -24,20 +26,10 @@ use crate::cli::shell::{lists, logging, terminal};
 use crate::crypto::SecretKey;
 
 const START_PAUSE: Duration = Duration::from_secs(2);
-/// The codes with which members respond while they are starting, stopping, overloaded or too few.
-const TEMPORARY_CODES: [&str; 8] = [
-    BOOTSTRAPPING,
-    "behind",
-    "closing",
-    "too_many_connections",
-    "not_ready",
-    "busy",
-    "rate_limited",
-    "unconfirmed",
-];
 
 pub(crate) const HELP: &str = "\
 Examples:
+  consortium desk setup --dir hospital
   consortium desk start --key desk --dir hospital
   consortium desk link Pharmacist --group approvers
   consortium desk token add erp --read '*' --write orders > erp.token";
@@ -51,8 +43,18 @@ pub(crate) struct DeskArgs {
     command: DeskCommand,
 }
 
+impl DeskArgs {
+    /// Returns whether the command signs with a member's identity key.
+    pub(crate) fn acts_for_member(&self) -> bool {
+        matches!(self.command, DeskCommand::Setup(_))
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum DeskCommand {
+    /// Name the desk's key, and let it read all that the member in --dir reads.
+    #[command(after_help = "Example:  consortium desk setup --dir hospital")]
+    Setup(SetupArgs),
     /// Serve the web page and the API, until a signal arrives.
     #[command(after_help = "Example:  consortium desk start --key desk --dir hospital")]
     Start {
@@ -129,6 +131,10 @@ struct TokenArgs {
     #[arg(long, value_name = "SPACE", value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     approve: Vec<String>,
+    /// The fields that it may not see, such as orders.price.
+    #[arg(long, value_name = "SPACE.FIELD", value_delimiter = ',')]
+    #[arg(value_parser = lists::item::<String>)]
+    hide: Vec<String>,
     /// How long the token works [default: until it is removed].
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     lifetime: Option<Duration>,
@@ -140,6 +146,7 @@ pub(crate) fn run(common: &Common, args: &DeskArgs) -> Result<(), Failure> {
     let failed = |error| failure(dir, error);
 
     match &args.command {
+        DeskCommand::Setup(setup) => on_runtime(setup.run(common)),
         DeskCommand::Start { key } => on_runtime(start(common, dir, key)),
         DeskCommand::Link(link) => print_link(output, dir, link),
         DeskCommand::Token(TokenCommand::Add(token)) => add_token(output, dir, token),
@@ -206,7 +213,7 @@ async fn bind_when_ready(common: &Common, dir: &Path, key: &SecretKey) -> Result
     let mut reported = String::new();
     loop {
         let reason = match try_to_bind(common, dir, key).await {
-            Err(failure) if is_temporary(&failure.name) => failure.what,
+            Err(failure) if is_temporary(&failure.name.to_string()) => failure.what,
             outcome => return outcome,
         };
 
@@ -230,13 +237,6 @@ async fn try_to_bind(common: &Common, dir: &Path, key: &SecretKey) -> Result<Ser
         ));
     }
     bind(dir, &targets, key.clone(), keystore).await
-}
-
-fn is_temporary(name: &ErrorName) -> bool {
-    if let ErrorName::Code(code) = name {
-        return TEMPORARY_CODES.contains(&code.as_ref());
-    }
-    matches!(name, ErrorName::Unreachable | ErrorName::TimedOut)
 }
 
 fn print_link(output: Output, dir: &Path, args: &LinkArgs) -> Result<(), Failure> {
@@ -275,6 +275,7 @@ fn add_token(output: Output, dir: &Path, args: &TokenArgs) -> Result<(), Failure
         read: args.read.iter().cloned().collect(),
         write: args.write.iter().cloned().collect(),
         approve: args.approve.iter().cloned().collect(),
+        hide: args.hide.iter().cloned().collect(),
         expires_s: args
             .lifetime
             .map(|lifetime| now.saturating_add(lifetime).as_secs()),
@@ -308,15 +309,16 @@ fn list_tokens(output: Output, dir: &Path) -> Result<(), Failure> {
             "read": token.read,
             "write": token.write,
             "approve": token.approve,
+            "hide": token.hide,
             "expires": expires,
         }));
 
-        let rights = [token.read, token.write, token.approve];
+        let rights = [token.read, token.write, token.approve, token.hide];
         let rights = rights.map(|spaces| terminal::line(&Vec::from_iter(spaces).join(",")));
         rows.push([&[id, token.name][..], &rights, &[or_dash(expires)]].concat());
     }
 
-    let heads = ["id", "name", "read", "write", "approve", "expires"];
+    let heads = ["id", "name", "read", "write", "approve", "hide", "expires"];
     output.document(&json!({"tokens": shown}), |_| table(&heads, &rows))
 }
 

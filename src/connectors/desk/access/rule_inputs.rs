@@ -1,0 +1,147 @@
+//! Finds the stored data on which the verdicts of a space's rules depend. The result may have too
+//! much, but never too little.
+//!
+//! The space that a field refers to does not count, because that verdict only confirms a key which
+//! the writer has named.
+
+use std::collections::BTreeSet;
+use std::slice;
+
+use consortium_rulebook::{Field, Kind, Rulebook, Space};
+use consortium_rules::{Revision, RuleSet, Term, outline};
+
+use crate::config::ALL_SPACES;
+
+/// Something that a rule uses. The space is [`ALL_SPACES`] if the key can be anywhere.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Input {
+    Existence {
+        space: String,
+    },
+    Field {
+        space: String,
+        field: String,
+    },
+    Record {
+        space: String,
+    },
+    /// The whole records that the same transaction changes.
+    OtherChanges,
+}
+
+/// What an expression takes from its operand, if that is a record.
+#[derive(Clone, Copy)]
+enum Usage<'a> {
+    Existence,
+    Field(&'a str),
+    Whole,
+}
+
+struct Search<'a> {
+    rulebook: &'a Rulebook,
+    space: &'a Space,
+    inputs: BTreeSet<Input>,
+}
+
+impl Input {
+    pub(super) fn space(&self) -> Option<&String> {
+        match self {
+            Self::Existence { space } | Self::Field { space, .. } | Self::Record { space } => {
+                Some(space)
+            }
+            Self::OtherChanges => None,
+        }
+    }
+}
+
+pub(crate) fn inputs_of(rulebook: &Rulebook, space: &Space) -> BTreeSet<Input> {
+    let mut search = Search {
+        rulebook,
+        space,
+        inputs: BTreeSet::new(),
+    };
+
+    // These decide whose signature a change of private fields needs.
+    for field in space.groups.iter().flat_map(|group| &group.reader_fields) {
+        search.add(&space.name, Usage::Field(field));
+    }
+
+    // A stored reference could be found by trying to delete each record that it may name.
+    for field in space.fields.iter().filter(|field| has_reference(field)) {
+        search.add(&space.name, Usage::Field(&field.name));
+    }
+
+    // The stored rules lack the private ones, so each written rule is compiled again.
+    for (message, expression) in &space.written_rules {
+        let mut rules = RuleSet::large(Revision::Second);
+        if rules.add(message, expression).is_err() {
+            search.add(ALL_SPACES, Usage::Whole);
+        }
+        for term in outline(&rules, &space.prefix) {
+            search.visit(&term, Usage::Whole);
+        }
+    }
+    search.inputs
+}
+
+fn has_reference(field: &Field) -> bool {
+    if let Kind::Lines(inner) = &field.kind {
+        return inner.iter().any(has_reference);
+    }
+    matches!(field.kind, Kind::Reference { .. })
+}
+
+impl Search<'_> {
+    fn visit(&mut self, term: &Term, usage: Usage<'_>) {
+        let operands = match term {
+            // After a set, `new` also has the stored fields that the writer has not given.
+            Term::Old | Term::New => return self.add(&self.space.name, usage),
+            Term::Changes => {
+                self.inputs.insert(Input::OtherChanges);
+                return;
+            }
+            Term::Lookup { key, prefixes } => {
+                for prefix in prefixes {
+                    let space = self.rulebook.space_of(prefix);
+                    self.add(space.map_or(ALL_SPACES, |space| &space.name), usage);
+                }
+                slice::from_ref(&**key)
+            }
+            Term::Field(record, name) | Term::Has(record, name) => {
+                return self.visit(record, Usage::Field(name));
+            }
+            Term::Equal(sides) => match &**sides {
+                [record, Term::Null] | [Term::Null, record] => {
+                    return self.visit(record, Usage::Existence);
+                }
+                sides => &sides[..],
+            },
+            Term::Not(operand) | Term::Signed(operand) => slice::from_ref(&**operand),
+            Term::Order(pair) | Term::In(pair) | Term::Loop(pair) => &pair[..],
+            Term::Conditional(parts) => &parts[..],
+            Term::List(all) | Term::And(all) | Term::Or(all) | Term::Other(all) => all,
+            Term::Null
+            | Term::Bool(_)
+            | Term::Text(_)
+            | Term::Number
+            | Term::Failure
+            | Term::Variable(_) => &[],
+        };
+
+        for operand in operands {
+            self.visit(operand, Usage::Whole);
+        }
+    }
+
+    fn add(&mut self, space: &str, usage: Usage<'_>) {
+        let space = space.to_owned();
+        self.inputs.insert(match usage {
+            Usage::Existence => Input::Existence { space },
+            Usage::Field(name) => Input::Field {
+                space,
+                field: name.to_owned(),
+            },
+            Usage::Whole => Input::Record { space },
+        });
+    }
+}

@@ -1,0 +1,216 @@
+//! A space and its records as one caller may see them.
+//!
+//! If a space has hidden fields, the caller sees only the other declared ones. A field of an
+//! earlier rulebook, or a value that is not an object, could have the hidden value in another form.
+//!
+//! Invariants:
+//! - Lists, records, histories, documents and the feed get values only from a `Visible`, which
+//!   needs a decision on the caller's rights. Enforced by `View`, whose fields are private.
+
+use bytes::Bytes;
+use consortium_client::entries::HiddenField;
+use consortium_rulebook::{Field, Space};
+
+use super::caller::Caller;
+use super::rights::{Denial, Right, split};
+use crate::api::RecordState;
+use crate::config::Grant;
+use crate::json::Json;
+use crate::mirror::row::{Body, Row};
+use crate::problem::{Code, Problem};
+use crate::spaces::Book;
+
+pub(crate) struct View<'b> {
+    space: &'b Space,
+    fields: Vec<&'b Field>,
+    shows_breaches: bool,
+}
+
+/// A version of a record without what its caller may not see.
+#[derive(Clone, Copy)]
+pub(crate) struct Visible<'a> {
+    view: &'a View<'a>,
+    row: &'a Row,
+}
+
+impl Caller {
+    /// Returns the space `name`, if the caller has `right` there.
+    pub(crate) fn view<'b>(
+        &self,
+        right: Right,
+        book: &'b Book,
+        name: &str,
+    ) -> Result<View<'b>, Denial> {
+        View::new(&self.grant, right, book, name)
+    }
+}
+
+impl<'b> View<'b> {
+    pub(crate) fn new(
+        grant: &Grant,
+        right: Right,
+        book: &'b Book,
+        name: &str,
+    ) -> Result<Self, Denial> {
+        let space = book
+            .named(name)
+            .ok_or_else(|| Denial::NoSpace(name.into()))?;
+        grant.decide(right, book, name)?;
+
+        let mut fields = Vec::from_iter(&space.fields);
+        for path in grant.hidden_in(name) {
+            fields.retain(|field| field.name != split(path).1);
+        }
+        Ok(Self {
+            space,
+            fields,
+            shows_breaches: grant.decide(Right::SeeBreaches, book, name).is_ok(),
+        })
+    }
+
+    pub(crate) fn space(&self) -> &'b Space {
+        self.space
+    }
+
+    pub(crate) fn fields(&self) -> impl Iterator<Item = &'b Field> {
+        self.fields.iter().copied()
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        self.fields.len() == self.space.fields.len()
+    }
+
+    pub(crate) fn shows(&self, name: &str) -> bool {
+        self.is_whole() || self.fields().any(|field| field.name == name)
+    }
+
+    pub(crate) fn of<'a>(&'a self, row: &'a Row) -> Visible<'a> {
+        Visible { view: self, row }
+    }
+
+    /// Fails if a change names a hidden field, because even an expected value would test a guess.
+    pub(crate) fn require_visible(&self, name: &str) -> Result<(), Denial> {
+        if self.shows(name) {
+            return Ok(());
+        }
+        Err(Denial::Hidden(format!("{}.{name}", self.space.name)))
+    }
+
+    /// Fails if setting `fields` could pass a hidden value to another company, or clear it.
+    pub(crate) fn require_same_readers(&self, fields: &Json) -> Result<(), Problem> {
+        for group in &self.space.groups {
+            let mut readers = group.reader_fields.iter();
+            if let Some(reader) = readers.find(|name| fields.get(name).is_some())
+                && !group.fields.iter().all(|name| self.shows(name))
+            {
+                let message = format!("{reader} decides who reads a field that is hidden from you");
+                return Err(Code::Forbidden
+                    .because(message)
+                    .at_field(Some(reader.clone())));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Visible<'a> {
+    /// Returns the key without the space's prefix.
+    pub(crate) fn key(self) -> &'a [u8] {
+        let key = &self.row.key;
+        key.strip_prefix(&self.view.space.prefix[..]).unwrap_or(key)
+    }
+
+    pub(crate) fn state(self) -> RecordState {
+        match self.row.body {
+            Body::Text(_) if !self.view.is_whole() => RecordState::Unreadable,
+            Body::Fields(_) | Body::Text(_) => RecordState::Present,
+            Body::Lacking(state) => state,
+        }
+    }
+
+    pub(crate) fn field(self, name: &str) -> Option<&'a Json> {
+        if !self.view.shows(name) {
+            return None;
+        }
+        self.row.fields()?.get(name)
+    }
+
+    pub(crate) fn fields(self) -> impl Iterator<Item = &'a (Box<str>, Json)> {
+        let all = self.row.fields().into_iter().flat_map(Json::fields);
+        all.filter(move |(name, _)| self.view.shows(name))
+    }
+
+    /// Returns a copy of the fields, if the value is an object.
+    pub(crate) fn object(self) -> Option<Json> {
+        self.row.fields()?;
+        Some(Json::Object(self.fields().cloned().collect()))
+    }
+
+    pub(crate) fn text(self) -> Option<&'a Bytes> {
+        match &self.row.body {
+            Body::Text(text) if self.view.is_whole() => Some(text),
+            Body::Text(_) | Body::Fields(_) | Body::Lacking(_) => None,
+        }
+    }
+
+    /// Returns the private fields that the desk itself cannot read.
+    pub(crate) fn unreadable_fields(self) -> impl Iterator<Item = &'a HiddenField> {
+        let all = self.row.hidden_fields.iter();
+        all.filter(move |field| self.view.shows(&field.name))
+    }
+
+    pub(crate) fn breach(self) -> Option<&'a String> {
+        if !self.view.shows_breaches {
+            return None;
+        }
+        self.row.breach.as_ref()
+    }
+
+    /// Returns the name of each signer's key, with the person who has acted.
+    pub(crate) fn signers(self) -> impl Iterator<Item = (&'a str, Option<&'a str>)> {
+        self.row
+            .signers
+            .iter()
+            .enumerate()
+            .map(move |(index, name)| {
+                let person = self.row.people.get(index).and_then(Option::as_deref);
+                (name.as_str(), person)
+            })
+    }
+
+    pub(crate) fn height(self) -> Option<u64> {
+        self.row.height
+    }
+
+    pub(crate) fn time_us(self) -> Option<u64> {
+        self.row.time_us
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        self.row.bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_rulebook::Rulebook;
+
+    use super::*;
+
+    #[test]
+    fn a_hidden_value_stays_hidden_under_a_former_name_as_text_and_in_a_breach() {
+        let text = "[spaces.orders]\nowner = 'alice'\nfields = { site = 'text', sum = 'integer' }";
+        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
+        let grant = toml::from_str("read = ['*']\nhide = ['orders.sum']").unwrap();
+        let view = View::new(&grant, Right::Read, &book, "orders").unwrap();
+
+        let mut row = Row::with_fields(Json::parse(br#"{"site":"A","sum":7,"former":7}"#).unwrap());
+        row.breach = Some("the sum is below 5".into());
+        assert_eq!(view.of(&row).object(), Json::parse(br#"{"site":"A"}"#));
+        assert_eq!(view.of(&row).field("sum"), None);
+        assert_eq!(view.of(&row).breach(), None);
+
+        row.body = Body::Text(r#"{"sum":7,"sum":7}"#.into());
+        assert_eq!(view.of(&row).text(), None);
+    }
+}

@@ -1,0 +1,28 @@
+//! The bodies of requests and responses.
+//!
+//! `/openapi.json` is generated from these types, so their comments are for the API's users, and
+//! their names become those of the classes in generated clients.
+
+mod agreements;
+mod callers;
+mod records;
+mod rulebook;
+mod writes;
+
+pub(crate) use self::agreements::{
+    Agreement, AgreementDocument, AgreementState, AgreementSummary, Decided, Decision, Inbox,
+    Party, Proposal, Summary, Task, TaskKind, Term, Terms,
+};
+pub(crate) use self::callers::{Ledger, Link, Me, Session, Sessions, Status};
+pub(crate) use self::records::{
+    Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
+    RecordState, Records, Signer,
+};
+pub(crate) use self::rulebook::{Field, FieldType, Mode, Rule, Rulebook, Space};
+pub(crate) use self::writes::{
+    Action, Change, Existing, Import, ImportRow, NewReader, Removal, RowProblem, Trial, Verdict,
+    Write, Written,
+};
+
+/// The values of a record by name.
+pub(crate) type Fields = serde_json::Map<String, serde_json::Value>;

@@ -1,0 +1,167 @@
+//! The types that describe records, their lists and their feed.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
+
+use super::Fields;
+
+/// One version of a record.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Record {
+    /// The key without the space's prefix.
+    pub(crate) key: String,
+    pub(crate) state: RecordState,
+    /// The fields by name. Whole and decimal numbers are strings of digits, so that no parser
+    /// rounds them. A request may also give them as JSON numbers.
+    pub(crate) fields: Option<Fields>,
+    /// The value, if the space has no fields or the value is not a JSON object.
+    pub(crate) text: Option<String>,
+    /// Rows of a list lack it, so read the record before you edit it. It is 0 for a key that was
+    /// never written.
+    pub(crate) version: Option<u64>,
+    pub(crate) height: Option<u64>,
+    /// When it was written. It is written as in RFC 3339.
+    pub(crate) time: Option<String>,
+    pub(crate) signers: Vec<Signer>,
+    pub(crate) hidden_fields: Vec<HiddenField>,
+    /// The private rule that the record breaks. If the text begins with `not checked: `, the rule
+    /// needs a value that is closed, erased or missing, and may also be met.
+    pub(crate) breach: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RecordState {
+    Present,
+    Absent,
+    Forgotten,
+    Unreadable,
+    Closed,
+    Withheld,
+}
+
+/// Who signed.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Signer {
+    /// The key's name on the ledger, such as `hospital/desk`.
+    pub(crate) name: String,
+    /// The name or pseudonym of the person who acted, as that company states it.
+    pub(crate) person: Option<String>,
+    /// The real names behind `person`, if it is of our own company.
+    pub(crate) person_name: Option<String>,
+}
+
+/// A private field that the company cannot read.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct HiddenField {
+    pub(crate) name: String,
+    pub(crate) reason: HiddenReason,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HiddenReason {
+    NotParty,
+    NoKey,
+    Forgotten,
+    Withheld,
+    Unavailable,
+    Unreadable,
+}
+
+/// Some rows of a space, with figures for all rows that match.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Records {
+    pub(crate) records: Vec<Record>,
+    /// How many rows match.
+    pub(crate) count: usize,
+    /// It is false while the desk is still loading the space. The figures then cover only the first
+    /// keys, so ask again soon.
+    pub(crate) is_complete: bool,
+    /// The beginnings of keys whose books are closed. The list and its figures lack these records.
+    pub(crate) closed_prefixes: Vec<String>,
+    /// The exact sum of each numeric field. A sum that needs more than 38 digits is left out.
+    pub(crate) totals: BTreeMap<String, String>,
+    /// The fields whose sums are left out, because they have too many digits or a value is not a
+    /// number.
+    pub(crate) totals_left_out: Vec<String>,
+    /// The 200 largest groups, if `group_by` is given.
+    pub(crate) groups: Vec<Group>,
+    pub(crate) groups_count: usize,
+    /// Pass it to `/v1/changes` to learn what changes after this list. If you read several pages,
+    /// use the cursor of the first.
+    pub(crate) cursor: String,
+}
+
+/// The rows that have one value in a field.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Group {
+    /// It is missing for the rows that lack the field.
+    pub(crate) value: Option<String>,
+    pub(crate) count: usize,
+    /// The exact sum of each numeric field.
+    pub(crate) totals: BTreeMap<String, String>,
+}
+
+/// Versions of a record, newest first.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct History {
+    pub(crate) versions: Vec<Record>,
+    /// Pass it as `from` to get older versions.
+    pub(crate) next: Option<u64>,
+    /// Present if the record is closed, so that it can no longer be changed.
+    pub(crate) is_closed: Option<bool>,
+}
+
+/// The value for a field of the type `document`. Whoever has it can decrypt the file.
+#[skip_serializing_none]
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Document {
+    pub(crate) name: String,
+    pub(crate) size: u64,
+    pub(crate) sha256: String,
+    pub(crate) id: Option<String>,
+    pub(crate) secret: Option<String>,
+    /// Where the members store it.
+    pub(crate) at: Option<String>,
+}
+
+/// The next changes, in the ledger's order.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Changes {
+    pub(crate) changes: Vec<FeedItem>,
+    /// Whether the response ends before the latest change, so that the caller should ask again at
+    /// once.
+    pub(crate) has_more: bool,
+    /// Pass it as `after` in the next request.
+    pub(crate) cursor: String,
+}
+
+/// One change.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct FeedItem {
+    /// `record` is a write. `reload` means that the space has changed in a way that has no events,
+    /// so list it again. `agreement` means that the inbox may have changed.
+    pub(crate) kind: FeedKind,
+    pub(crate) space: Option<String>,
+    /// With `reload`, the record whose erasable private fields have been erased. Erase them in your
+    /// copy, because a list no longer has a closed record.
+    pub(crate) erased_key: Option<String>,
+    pub(crate) record: Option<Record>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum FeedKind {
+    Record,
+    Reload,
+    Agreement,
+}

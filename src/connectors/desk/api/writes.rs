@@ -1,0 +1,156 @@
+//! The types that describe writes and imports.
+
+use std::collections::BTreeSet;
+
+use consortium_crypto::Digest;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
+
+use super::Fields;
+use crate::problem::Problem;
+
+/// Changes that take effect together or not at all.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Write {
+    pub(crate) changes: Vec<Change>,
+}
+
+/// One change of a write.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Change {
+    /// `put` stores a whole record, `set` changes some fields of one or many records, and `delete`
+    /// removes a record.
+    pub(crate) action: Action,
+    pub(crate) space: String,
+    /// The key without the space's prefix. A `put` can leave it out if the space has a key
+    /// template.
+    pub(crate) key: Option<String>,
+    /// The keys of a `set` on several records.
+    pub(crate) keys: Option<Vec<String>>,
+    /// The version that the record must still have, or 0 if it must be new. `put` and `delete`
+    /// require it. A `set` can have it if it has one key.
+    pub(crate) version: Option<u64>,
+    /// The fields by name. Whole and decimal numbers are strings of digits, so that no parser
+    /// rounds them. A request may also give them as JSON numbers.
+    #[schemars(with = "Option<Fields>")]
+    pub(crate) fields: Option<Box<RawValue>>,
+    /// The value of a `put` in a space without fields.
+    pub(crate) text: Option<String>,
+    /// For a `set`, the values that fields must still have in every record. With a `version`, an
+    /// erased field gets a value only if it is expected to be null.
+    #[schemars(with = "Option<Fields>")]
+    pub(crate) expected: Option<Box<RawValue>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    Put,
+    Set,
+    Delete,
+}
+
+/// A write that is durable.
+#[skip_serializing_none]
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Written {
+    pub(crate) height: Option<u64>,
+    /// The first key of each change.
+    pub(crate) keys: Vec<String>,
+}
+
+/// What a write would do now. Nothing was signed.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Trial {
+    pub(crate) is_accepted: bool,
+    pub(crate) problem: Option<Problem>,
+    /// The first key of each change, as far as it is known.
+    pub(crate) keys: Vec<String>,
+}
+
+/// What an import would do, or has done.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Import {
+    pub(crate) rows: usize,
+    pub(crate) created: usize,
+    pub(crate) replaced: usize,
+    pub(crate) unchanged: usize,
+    pub(crate) kept: usize,
+    /// The first 100. If there are any, a preview cannot be imported.
+    pub(crate) problems: Vec<RowProblem>,
+    /// The first 100 rows.
+    pub(crate) sample: Vec<ImportRow>,
+    /// Identifies this preview, and what the file would change.
+    #[schemars(with = "String")]
+    pub(crate) digest: Digest,
+    pub(crate) is_written: bool,
+    /// What was assumed about the file, for a person to check.
+    pub(crate) notes: Vec<String>,
+    /// The first 100 fields that replaced records lose.
+    pub(crate) removals: Vec<Removal>,
+    /// The other companies that become readers of private fields.
+    pub(crate) new_readers: Vec<NewReader>,
+}
+
+/// A row of a spreadsheet.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct ImportRow {
+    pub(crate) line: u64,
+    pub(crate) key: String,
+    pub(crate) verdict: Verdict,
+    /// The fields by name. Whole and decimal numbers are strings of digits, so that no parser
+    /// rounds them. A request may also give them as JSON numbers.
+    pub(crate) fields: Option<Fields>,
+    /// The version of the record on which the row is written, if it is written.
+    pub(crate) version: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Verdict {
+    Create,
+    Replace,
+    Unchanged,
+    Keep,
+    Problem,
+}
+
+/// A field that an import removes from some records.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Removal {
+    pub(crate) field: String,
+    pub(crate) records: u64,
+}
+
+/// A company that an import makes a reader in some records.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct NewReader {
+    pub(crate) company: String,
+    pub(crate) fields: BTreeSet<String>,
+    pub(crate) records: u64,
+}
+
+/// Why a row cannot be imported.
+#[skip_serializing_none]
+#[derive(Default, Serialize, JsonSchema)]
+pub(crate) struct RowProblem {
+    pub(crate) line: Option<u64>,
+    pub(crate) key: Option<String>,
+    pub(crate) field: Option<String>,
+    pub(crate) message: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Existing {
+    Stop,
+    Keep,
+    Update,
+    Replace,
+}

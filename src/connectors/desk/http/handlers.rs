@@ -1,0 +1,449 @@
+//! The handlers of most routes. Each parses its request, and passes it to the desk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::http::{HeaderMap, Uri};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use consortium_api::page;
+use consortium_crypto::{Digest, sha256};
+use consortium_documents::Document;
+use consortium_procedures::import::Existing;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use super::app::{App, JSON_BYTES_MAX, Parameters, attachment, parse, read_body};
+use super::guard::{Known, text};
+use super::replies::{Answer, Attachment, Metrics};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api::{self, Decision, Write};
+use crate::documents::DOCUMENT_BYTES_MAX;
+use crate::import::{FILE_BYTES_MAX, Import};
+use crate::listing::{ROWS_DEFAULT, Selection};
+use crate::problem::{Code, Problem};
+use crate::writes::journal::Ticket;
+
+const TRANSFER_WAIT: Duration = Duration::from_secs(20);
+/// One caller's share of the transfers, which leaves room for the others.
+const CALLER_TRANSFERS_MAX: usize = 2;
+
+type Shared = State<Arc<App>>;
+
+/// A place among the caller's transfers, and among those of the whole desk.
+struct Permit {
+    _of_caller: OwnedSemaphorePermit,
+    _of_desk: OwnedSemaphorePermit,
+}
+
+/// The bytes of a download, which count as a transfer until they have been sent.
+struct Transfer {
+    file: Vec<u8>,
+    _permit: Permit,
+}
+
+impl AsRef<[u8]> for Transfer {
+    fn as_ref(&self) -> &[u8] {
+        &self.file
+    }
+}
+
+pub(super) fn no_route() -> Problem {
+    Code::NotFound.because("there is no such route. /openapi.json lists them")
+}
+
+pub(super) async fn entry_page() -> Response {
+    let headers = [
+        (CONTENT_TYPE, "text/html; charset=utf-8"),
+        (CONTENT_SECURITY_POLICY, page::DESK_POLICY),
+    ];
+    (headers, page::DESK_ENTRY).into_response()
+}
+
+pub(super) async fn page_file(Path(name): Path<String>) -> Result<Response, Problem> {
+    let file = page::file(&name).ok_or_else(no_route)?;
+    Ok(([(CONTENT_TYPE, file.media_type)], file.text).into_response())
+}
+
+pub(super) async fn health(State(app): Shared) -> api::Status {
+    let failures = app.health.failures(&app.desk);
+    api::Status {
+        company: app.desk.company.clone(),
+        has_provider: app.provider.is_some(),
+        is_healthy: failures.is_empty(),
+        problems: failures.iter().map(|(name, _)| name.to_string()).collect(),
+    }
+}
+
+pub(super) async fn metrics(State(app): Shared, _: Known) -> Metrics {
+    Metrics(app.health.metrics(&app.desk))
+}
+
+pub(super) async fn rulebook(State(app): Shared, Known(caller): Known) -> Json<api::Rulebook> {
+    Json(app.desk.rulebook(&caller))
+}
+
+pub(super) async fn genesis(State(app): Shared, _: Known) -> Result<Attachment, Problem> {
+    let genesis = app.desk.ledger.need_genesis()?;
+    Ok(attachment("genesis.json", genesis.to_json()))
+}
+
+pub(super) async fn records(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+) -> Answer<api::Records> {
+    let known = ["filter", "search", "sort", "group_by", "offset", "limit"];
+    let parameters = Parameters::only(&uri, &known)?;
+    let selection = Selection {
+        filters: parameters.all("filter"),
+        search: parameters.optional("search")?.unwrap_or_default(),
+        sort: parameters.optional("sort")?.unwrap_or_default(),
+        group_by: parameters.optional("group_by")?,
+        offset: parameters.optional("offset")?.unwrap_or(0),
+        limit: parameters.optional("limit")?.unwrap_or(ROWS_DEFAULT),
+    };
+
+    app.desk.mirror.include_own_writes().await;
+    let list = app
+        .desk
+        .search(move |desk| desk.list(&caller, &space, &selection));
+    list.await.map(Json)
+}
+
+pub(super) async fn record(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+) -> Answer<api::Record> {
+    let key: String = Parameters::only(&uri, &["key"])?.required("key")?;
+    app.desk.record(&caller, &space, &key).await.map(Json)
+}
+
+pub(super) async fn history(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+) -> Answer<api::History> {
+    let parameters = Parameters::only(&uri, &["key", "from"])?;
+    let key: String = parameters.required("key")?;
+    let from = parameters.optional("from")?;
+    app.desk
+        .history(&caller, &space, &key, from)
+        .await
+        .map(Json)
+}
+
+pub(super) async fn proof(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+) -> Result<Attachment, Problem> {
+    let key: String = Parameters::only(&uri, &["key"])?.required("key")?;
+    let name = format!("{space}-{key}.proof");
+    let file = app
+        .desk
+        .on_thread(async move |desk| desk.proof(&caller, &space, &key).await);
+    Ok(attachment(&name, file.await?))
+}
+
+pub(super) async fn document(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+) -> Result<Attachment, Problem> {
+    let parameters = Parameters::only(&uri, &["key", "sha256", "name", "version"])?;
+    let key: String = parameters.required("key")?;
+    let sha256: String = parameters.required("sha256")?;
+    let name: Option<String> = parameters.optional("name")?;
+    let version = parameters.optional("version")?;
+
+    let found = app
+        .desk
+        .stored_document(&caller, &space, &key, &sha256, name.as_deref(), version);
+    download(&app, &caller, found.await?).await
+}
+
+pub(super) async fn proposed_document(
+    State(app): Shared,
+    Known(caller): Known,
+    Path((id, index)): Path<(String, String)>,
+) -> Result<Attachment, Problem> {
+    let id = agreement_id(&id)?;
+    let index = index.parse().map_err(|_| no_route())?;
+    let reader = caller.clone();
+    let found = app
+        .desk
+        .on_thread(async move |desk| desk.proposed_document(&reader, id, index).await);
+    download(&app, &caller, found.await?).await
+}
+
+async fn download(app: &App, caller: &Caller, document: Document) -> Result<Attachment, Problem> {
+    let name = document.name().to_owned();
+    let _permit = begin_transfer(app, caller).await?;
+    let file = app
+        .desk
+        .on_thread(async move |desk| desk.download(&document).await);
+    let file = file.await?;
+    Ok(attachment(
+        &name,
+        Bytes::from_owner(Transfer { file, _permit }),
+    ))
+}
+
+pub(super) async fn upload(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<api::Document> {
+    let parameters = Parameters::only(&uri, &["name", "key"])?;
+    let name: String = parameters.required("name")?;
+    let key: Option<String> = parameters.optional("key")?;
+
+    let (file, permit) = receive(&app, &caller, &space, &headers, body, DOCUMENT_BYTES_MAX).await?;
+    let uploaded = app.desk.on_thread(async move |desk| {
+        let _permit = permit;
+        desk.upload(&caller, &space, key.as_deref(), &name, &file)
+            .await
+    });
+    uploaded.await.map(Json)
+}
+
+pub(super) async fn import(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<api::Import> {
+    let known = [
+        "name",
+        "existing",
+        "locale",
+        "utc_offset",
+        "offset_changes",
+        "digest",
+    ];
+    let parameters = Parameters::only(&uri, &known)?;
+    let existing = parameters.optional::<String>("existing")?;
+    let existing = match serde_json::from_value(existing.into()) {
+        Ok(None | Some(api::Existing::Stop)) => Existing::Stop,
+        Ok(Some(api::Existing::Keep)) => Existing::Keep,
+        Ok(Some(api::Existing::Replace)) => Existing::Replace,
+        Ok(Some(api::Existing::Update)) => Existing::Update,
+        Err(_) => {
+            return Err(Code::Invalid.because("'existing' must be stop, keep, update or replace"));
+        }
+    };
+    let mut previewed = None;
+    if uri.path().ends_with("/imports") {
+        previewed = Some(parameters.required("digest")?);
+    }
+
+    let locale = parameters.optional("locale")?;
+    let utc_offset = parameters.optional("utc_offset")?;
+    let offset_changes = parameters.optional("offset_changes")?.unwrap_or_default();
+    let (file, permit) = receive(&app, &caller, &space, &headers, body, FILE_BYTES_MAX).await?;
+    let import = Import {
+        space,
+        file,
+        existing,
+        locale,
+        utc_offset,
+        offset_changes,
+        previewed,
+    };
+    let imported = app.desk.on_thread(async move |desk| {
+        let _permit = permit;
+        desk.import(&caller, import).await
+    });
+    imported.await.map(Json)
+}
+
+/// Reads a file for `space`. A caller who may not write there takes no memory.
+async fn receive(
+    app: &App,
+    caller: &Caller,
+    space: &str,
+    headers: &HeaderMap,
+    body: Body,
+    bytes_max: usize,
+) -> Result<(Bytes, Permit), Problem> {
+    caller.view(Right::Write, &app.desk.mirror.book(), space)?;
+
+    // The envelope of a form would be taken for a part of the file.
+    let media_type = text(headers, "content-type").unwrap_or_default();
+    if media_type
+        .to_ascii_lowercase()
+        .starts_with("multipart/form-data")
+    {
+        return Err(Code::MediaType.because(
+            "the body must be the file itself and not a form, so send it as \
+             application/octet-stream, for example with `curl --data-binary @FILE`",
+        ));
+    }
+
+    // The compressed bytes would be stored, with another digest than the file has.
+    let encoding = text(headers, "content-encoding").unwrap_or_default();
+    if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity") {
+        return Err(Code::MediaType.because(
+            "the desk does not decompress a body, so send the file without Content-Encoding",
+        ));
+    }
+
+    let permit = begin_transfer(app, caller).await?;
+    Ok((read_body(body, bytes_max).await?, permit))
+}
+
+async fn begin_transfer(app: &App, caller: &Caller) -> Result<Permit, Problem> {
+    let id = sha256(&[b"transfer\0", caller.identity.subject.as_bytes()]);
+    let wait = async {
+        Some(Permit {
+            _of_caller: app.desk.share(id, CALLER_TRANSFERS_MAX).await,
+            _of_desk: Arc::clone(&app.transfers).acquire_owned().await.ok()?,
+        })
+    };
+
+    let permit = timeout(TRANSFER_WAIT, wait).await.ok().flatten();
+    permit.ok_or_else(|| Code::Busy.because("too many files are being transferred"))
+}
+
+pub(super) async fn dry_run(
+    State(app): Shared,
+    Known(caller): Known,
+    body: Body,
+) -> Answer<api::Trial> {
+    let request: Write = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
+    app.desk.dry_run(&caller, &request.changes).await.map(Json)
+}
+
+pub(super) async fn write(
+    State(app): Shared,
+    Known(caller): Known,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<api::Written> {
+    let body = read_body(body, JSON_BYTES_MAX).await?;
+    let ticket = ticket(&caller, &headers, "write", &body)?;
+    let request: Write = parse(&body)?;
+
+    let written = app
+        .desk
+        .on_thread(async move |desk| desk.write(&caller, ticket, &request.changes).await);
+    written.await.map(Json)
+}
+
+pub(super) async fn propose(
+    State(app): Shared,
+    Known(caller): Known,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<api::Decided> {
+    let body = read_body(body, JSON_BYTES_MAX).await?;
+    let ticket = ticket(&caller, &headers, "propose", &body)?;
+    let request = parse(&body)?;
+    let proposed = app
+        .desk
+        .on_thread(async move |desk| desk.propose(&caller, ticket, request).await);
+    proposed.await.map(Json)
+}
+
+fn ticket(
+    caller: &Caller,
+    headers: &HeaderMap,
+    route: &str,
+    body: &[u8],
+) -> Result<Ticket, Problem> {
+    // A caller who sends a condition must not believe that it was checked.
+    for name in ["if-match", "if-none-match", "if-unmodified-since"] {
+        if headers.contains_key(name) {
+            return Err(Code::Invalid.because(format!(
+                "the header {name} is not supported, so give each change a 'version' instead"
+            )));
+        }
+    }
+
+    let key = text(headers, "idempotency-key").unwrap_or_default();
+    Ticket::new(caller, key, route, body)
+}
+
+pub(super) async fn inbox(State(app): Shared, Known(caller): Known) -> Answer<api::Inbox> {
+    let desk = Arc::clone(&app.desk);
+    let inbox = desk.on_thread(async move |desk| desk.inbox(&caller, &app.gists).await);
+    inbox.await.map(Json)
+}
+
+pub(super) async fn agreement(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(id): Path<String>,
+) -> Answer<api::Agreement> {
+    let id = agreement_id(&id)?;
+    let shown = app
+        .desk
+        .on_thread(async move |desk| desk.agreement(&caller, id).await);
+    shown.await.map(Json)
+}
+
+pub(super) async fn accept(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(id): Path<String>,
+    body: Body,
+) -> Answer<api::Decided> {
+    let id = agreement_id(&id)?;
+    let Decision { digest } = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
+    let decided = app
+        .desk
+        .on_thread(async move |desk| desk.accept(&caller, id, digest).await);
+    decided.await.map(Json)
+}
+
+pub(super) async fn reject(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(id): Path<String>,
+    body: Body,
+) -> Answer<api::Decided> {
+    let id = agreement_id(&id)?;
+    let Decision { digest } = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
+    let decided = app
+        .desk
+        .on_thread(async move |desk| desk.reject(&caller, id, digest).await);
+    decided.await.map(Json)
+}
+
+fn agreement_id(text: &str) -> Result<Digest, Problem> {
+    let parsed = text.parse();
+    parsed.map_err(|_| Code::NotFound.because("an agreement's id has 64 hex digits"))
+}
+
+pub(super) async fn changes(
+    State(app): Shared,
+    Known(caller): Known,
+    uri: Uri,
+) -> Answer<api::Changes> {
+    let parameters = Parameters::only(&uri, &["after", "space", "wait_s"])?;
+    let after: Option<String> = parameters.optional("after")?;
+    let space: Option<String> = parameters.optional("space")?;
+    let wait = Duration::from_secs(parameters.optional("wait_s")?.unwrap_or(0));
+
+    let changes = app
+        .desk
+        .changes(&caller, after.as_deref(), space.as_deref(), wait);
+    changes.await.map(Json)
+}

@@ -1,0 +1,146 @@
+//! Describes the parameters in the paths, queries and headers of requests.
+
+use schemars::schema::Schema;
+use schemars::{JsonSchema, SchemaGenerator};
+
+use crate::api::Existing;
+
+pub(super) const NEXT: Parameter = optional(
+    "next",
+    "The fragment, without `#`, to which the browser returns.",
+);
+pub(super) const SESSION: Parameter = in_path("id", "The session's id.");
+pub(super) const SPACE: Parameter = in_path("space", "The space's name.");
+pub(super) const FILTER: Parameter = optional(
+    "filter",
+    "`FIELD:OPERATOR:VALUE`, where the operator is `eq`, `ne`, `lt`, `le`, `gt`, `ge`, \
+     `contains`, `starts`, `empty` or `present`. `contains` and `starts` ignore case. For a time, \
+     a date means that whole day in UTC. The field `_key` is the key. All filters must hold.",
+)
+.of::<Vec<String>>();
+pub(super) const SEARCH: Parameter = optional(
+    "search",
+    "Words that must all occur in the key or the values, in any case.",
+);
+pub(super) const SORT: Parameter = optional(
+    "sort",
+    "A field, `_key` (the default) or `_time`. A leading `-` reverses the order.",
+);
+pub(super) const GROUP_BY: Parameter = optional("group_by", "A field.");
+pub(super) const OFFSET: Parameter = optional(
+    "offset",
+    "How many rows to skip. Pages shift when records are added or deleted, so to read every \
+     record, keep the default order and ask for the next page with `filter=_key:gt:LAST_KEY` \
+     instead.",
+)
+.of::<u64>();
+pub(super) const LIMIT: Parameter =
+    optional("limit", "At most 1,000. The default is 100.").of::<u64>();
+pub(super) const KEY: Parameter = required("key", "The key without the space's prefix.");
+pub(super) const FROM: Parameter = optional("from", "The newest version to list.").of::<u64>();
+pub(super) const SHA256: Parameter = required(
+    "sha256",
+    "The document's digest, which selects it among the record's fields and lines.",
+);
+pub(super) const DOCUMENT_NAME: Parameter = optional(
+    "name",
+    "The document's name, which selects one of several identical files.",
+);
+pub(super) const VERSION: Parameter =
+    optional("version", "A past version of the record.").of::<u64>();
+pub(super) const FILE_NAME: Parameter = required("name", "The file's name.");
+pub(super) const FUTURE_KEY: Parameter = optional(
+    "key",
+    "The key of the record that will get the document. It lets the document be erased or closed \
+     with that record.",
+);
+pub(super) const EXISTING: Parameter = optional(
+    "existing",
+    "What to do if a key has another value. The default is `stop`. `update` changes only the \
+     fields for which a row has a value, and counts as `replace` in the response.",
+)
+.of::<Existing>();
+pub(super) const LOCALE: Parameter = optional(
+    "locale",
+    "How the file writes numbers and dates, such as `de`.",
+);
+pub(super) const UTC_OFFSET: Parameter = optional(
+    "utc_offset",
+    "The offset of the file's times that have none, such as `+01:00`. The default is UTC.",
+);
+pub(super) const OFFSET_CHANGES: Parameter = optional(
+    "offset_changes",
+    "The local times from which other offsets apply, with the earliest first, such as \
+     `202603290300+02:00_202610250300+01:00`.",
+);
+pub(super) const DIGEST: Parameter = required(
+    "digest",
+    "The preview's `digest`. If the import would now do something else, the response is 409 \
+     `changed`.",
+);
+pub(super) const IDEMPOTENCY_KEY: Parameter = header(
+    "Idempotency-Key",
+    "1 to 128 visible ASCII characters that the caller chooses, and never uses for another \
+     request. For seven days, the same request with the same key returns the first result and \
+     writes nothing. A second desk of the company recognises it for 24 hours. Another request \
+     with that key gets 409 `key_reused`.",
+);
+pub(super) const AGREEMENT: Parameter = in_path("id", "The agreement's id.");
+pub(super) const INDEX: Parameter = in_path("index", "The document's number.").of::<u64>();
+pub(super) const AFTER: Parameter = optional(
+    "after",
+    "A cursor. Without one, the response is empty and has the present cursor.",
+);
+pub(super) const ONLY_SPACE: Parameter = optional("space", "Only this space.");
+pub(super) const WAIT_S: Parameter = optional(
+    "wait_s",
+    "How long to wait for a change. The default is 0, and the most is 30.",
+)
+.of::<u64>();
+
+#[derive(Clone, Copy)]
+pub(super) struct Parameter {
+    pub(super) name: &'static str,
+    pub(super) description: &'static str,
+    pub(super) location: &'static str,
+    pub(super) is_required: bool,
+    pub(super) schema: fn(&mut SchemaGenerator) -> Schema,
+}
+
+impl Parameter {
+    const fn of<T: JsonSchema>(mut self) -> Self {
+        self.schema = T::json_schema;
+        self
+    }
+}
+
+const fn required(name: &'static str, description: &'static str) -> Parameter {
+    Parameter {
+        name,
+        description,
+        location: "query",
+        is_required: true,
+        schema: String::json_schema,
+    }
+}
+
+const fn optional(name: &'static str, description: &'static str) -> Parameter {
+    Parameter {
+        is_required: false,
+        ..required(name, description)
+    }
+}
+
+const fn in_path(name: &'static str, description: &'static str) -> Parameter {
+    Parameter {
+        location: "path",
+        ..required(name, description)
+    }
+}
+
+const fn header(name: &'static str, description: &'static str) -> Parameter {
+    Parameter {
+        location: "header",
+        ..required(name, description)
+    }
+}

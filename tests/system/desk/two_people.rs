@@ -1,0 +1,83 @@
+//! Changes above an amount need two people, whether or not they need a partner.
+
+use serde_json::{Value, json};
+
+use super::world::{World, pack, problem, put, set, text};
+
+const SETTINGS: &str = "
+    [two_people_for]
+    people = {}
+    salaries = { field = 'cents', above = 100 }
+    deliveries = { field = 'price', above = '99.50' }";
+
+fn salary(key: &str, version: u64, cents: i64) -> Value {
+    put("salaries", key, version, json!({"cents": cents}))
+}
+
+#[tokio::test]
+async fn a_change_above_the_limit_waits_for_two_people() {
+    let world = World::new();
+    let desk = world.desk("alice", SETTINGS);
+    let erp = desk.program("erp --write * --approve *");
+    erp.write(&[salary("a", 0, 50), pack("1")]).await.unwrap();
+    erp.write(&[salary("a", 1, 100)]).await.unwrap();
+
+    let person = put("people", "1", 0, json!({"name": "Ada"}));
+    for changes in [
+        vec![person.clone()],
+        vec![salary("b", 0, 101)],
+        vec![salary("b", 0, -1)],
+        vec![salary("b", 0, 60), salary("c", 0, 60)],
+        vec![salary("a", 2, 99)],
+        vec![set("salaries", &["a"], json!({"cents": 1}))],
+        vec![json!({"action": "delete", "space": "salaries", "key": "a", "version": 2})],
+    ] {
+        let tried = erp.try_out(&changes).await.unwrap();
+        assert_eq!(tried["problem"]["code"], "needs_approval", "{changes:?}");
+        assert_eq!(problem(erp.write(&changes).await), "needs_approval");
+    }
+
+    let sheet = "key,cents\nb,60\nc,60\n";
+    let preview = erp
+        .upload("/v1/spaces/salaries/import-previews", sheet)
+        .await
+        .unwrap();
+    let import = format!(
+        "/v1/spaces/salaries/imports?digest={}",
+        text(&preview["digest"])
+    );
+    assert_eq!(
+        erp.upload(&import, sheet).await.unwrap()["is_written"],
+        false
+    );
+
+    // The limit holds for a partner's proposal too.
+    for (price, approvers) in [("99.5", 1), ("99.51", 2)] {
+        let delivery = format!(r#"{{"sender":"bob","receiver":"alice","price":{price}}}"#);
+        let line = format!("agreement propose --as bob --with alice put deliveries/1 {delivery}");
+        let path = format!("/v1/agreements/{}", world.run("bob", &line));
+        assert_eq!(erp.get(&path).await.unwrap()["approvers"], approvers);
+    }
+
+    let request = json!({"changes": [salary("a", 2, 500), person], "parties": []});
+    let id = erp.post("/v1/proposals", &request).await.unwrap()["id"].take();
+    assert_eq!(problem(erp.decide(&id, "accept").await), "forbidden");
+    for (name, state) in [("First", "draft"), ("Second", "executed")] {
+        let approver = desk.person(&format!("{name} --group approvers")).await;
+        for _ in 0..2 {
+            assert_eq!(
+                approver.decide(&id, "accept").await.unwrap()["state"],
+                state
+            );
+        }
+    }
+
+    let record = erp.get("/v1/spaces/salaries/record?key=a").await.unwrap();
+    assert_eq!(record["version"], 3);
+    assert_eq!(record["signers"][0]["person_name"], "First and Second");
+    let kept = erp
+        .get(&format!("/v1/agreements/{}", text(&id)))
+        .await
+        .unwrap();
+    assert_eq!(kept["terms"], json!([]));
+}
