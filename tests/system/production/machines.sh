@@ -60,16 +60,17 @@ install_system() {
     # Only the first user namespace maps all user ids.
     grep -q 4294967295 /proc/self/uid_map || user=0
     rm -rf "$root"
-    mkdir -p "$root"/{etc,var/{backups,lib,log}}
+    mkdir -p "$root"/{etc/default,var/{backups,lib,log}}
     install -d -m 700 "$root"/{home,root}
-    install -d -m 700 -o "$user" -g "$user" "$root"/var/{lib,backups}/consortium
+    install -d -m 700 -o "$user" -g "$user" "$root"/var/{lib,backups}/consortium \
+        "$root/var/lib/consortium-desk"
     for file in alternatives ld.so.cache protocols; do
         [ ! -e "/etc/$file" ] || cp -r "/etc/$file" "$root/etc/"
     done
     cp /run/hosts "$root/etc/"
     echo "hosts: files" >"$root/etc/nsswitch.conf"
     printf '%s\n' root:x:0:0::/root:/bin/sh "consortium:x:$user:$user::/var/lib/consortium:/bin/false" \
-        >"$root/etc/passwd"
+        "consortium-desk:x:$user:$user::/var/lib/consortium-desk:/bin/false" >"$root/etc/passwd"
     printf '%s\n' root:x:0: "consortium:x:$user:" >"$root/etc/group"
     echo "flush ruleset" >"$root/etc/nftables.conf"
     nsenter --net="/run/netns/$1" nft flush ruleset
