@@ -5,3 +5,4 @@ pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 #[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
 pub use crate::write::failed_key::rejection_of;
+pub use crate::entries::erasure_counts::erasure_condition;

@@ -175,17 +175,6 @@ impl Keyring {
         named: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Submitted, ConfidentialError> {
-        self.client().expire_spaces();
-        self.submit_with_known_spaces(operation, named, wait).await
-    }
-
-    /// Like [`Keyring::submit`], for a caller that has just read the spaces.
-    pub(crate) async fn submit_with_known_spaces(
-        &self,
-        operation: Bytes,
-        named: Option<(&Keystore, &str)>,
-        wait: Wait,
-    ) -> Result<Submitted, ConfidentialError> {
         let write = Box::pin(self.seal_and_send(operation, named, wait));
         self.client().preparing(named.is_some(), write).await
     }
@@ -201,7 +190,8 @@ impl Keyring {
         let forgettable = if forms::is_private_write(&operation) {
             Vec::new()
         } else {
-            client.inspect(&operation).await?
+            client.expire_spaces();
+client.inspect(&operation).await?
         };
         let write = Write {
             is_erasable: named.is_some() && self.has_erasable_key(&operation).await?,

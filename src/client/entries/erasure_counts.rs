@@ -42,18 +42,22 @@ impl Entries {
 
         let stated = stated_erasures(&all);
         for key in keys {
-            let stored_key = self.stored_key_of(&key).boxed().await?;
-            let count_key = erasure_count_key(&stored_key);
-            if stated.contains_key(&count_key) {
-                continue;
-            }
+            let condition = erasure_condition(self, &key).await?;
 
-            // A title must remain the last condition.
-            let count = self.erasure_count(&stored_key).await?;
-            let position = all.conditions.len() - usize::from(all.title().is_some());
-            let condition = (count_key, Condition::Version(count));
-            all.conditions.insert(position, condition);
-        }
-        join::<Error>(form, all).map_err(Error::of_confidential)
+// A title must remain the last condition.
+let position = all.conditions.len() - usize::from(all.title().is_some());
+if !stated.contains_key(&condition.0) { all.conditions.insert(position, condition); }
+}
+join::<Error>(form, all).map_err(Error::of_confidential)
     }
+}
+
+/// Returns the condition with which a write of `key` follows all its erasures so far, and no more.
+///
+/// # Errors
+/// Fails like [`Entries::read`].
+pub async fn erasure_condition(entries: &Entries, key: &Bytes) -> Result<(Bytes, Condition), Error> {
+let stored_key = entries.stored_key_of(key).boxed().await?;
+let count = entries.erasure_count(&stored_key).await?;
+Ok((erasure_count_key(&stored_key), Condition::Version(count)))
 }

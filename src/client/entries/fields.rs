@@ -132,7 +132,7 @@ impl Entries {
         let operation = Operation::Update(sets).to_bytes().map_err(Error::invalid)?;
         self.writer()?
             .client
-            .expire_spaces_before(self.facts_since());
+            .expire_spaces();
         let checked = self.check(operation.into()).await?;
 
         let spaces = checked.forgettable_spaces();

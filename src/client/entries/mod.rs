@@ -30,7 +30,7 @@
 //! build the calls on these two, and `records` adds private fields above them.
 
 mod entry;
-mod erasure_counts;
+pub(crate) mod erasure_counts;
 mod error;
 mod fields;
 mod follow;
@@ -57,13 +57,11 @@ mod tests;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use consortium_application::kv;
 use consortium_application::records::Moment;
 use consortium_committee::Height;
 use consortium_crypto::SecretKey;
-use tokio::time::Instant;
 
 pub use self::entry::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
 pub use self::error::Error;
@@ -99,8 +97,6 @@ pub use self::writer::Checked;
 use self::writer::Writer;
 use crate::{Client, Keystore, Members, TrustRoot};
 
-/// A write that takes longer than this reads its facts again, so that it notices a new rulebook.
-const SHARED_FACTS_AGE: Duration = Duration::from_secs(1);
 
 /// The entries of one ledger, at its members or in an archive.
 ///
@@ -113,8 +109,6 @@ pub struct Entries {
     writer: Option<Arc<Writer>>,
     at: Option<Moment>,
     fetching: Fetching,
-    /// When the write began, if this clone is for only one. Its steps share their reads.
-    began_at: Option<Instant>,
     rewrites_erased: bool,
     /// The reader of the whole archive, if `reader` is that of one closed book.
     root: Option<Arc<Reader>>,
@@ -158,7 +152,7 @@ impl Entries {
             writer: None,
             at: None,
             fetching: Fetching::All,
-            began_at: None,
+            
             rewrites_erased: false,
             root: None,
             #[cfg(feature = "confidential")]
@@ -238,23 +232,7 @@ impl Entries {
         }
     }
 
-    /// Returns a clone for one write that begins now. Its dry run, its plan and its checks share
-    /// one read of the spaces and of the rulebook.
-    #[must_use]
-    pub fn for_one_write(&self) -> Self {
-        Self {
-            began_at: self.began_at.or(Some(Instant::now())),
-            ..self.clone()
-        }
-    }
 
-    /// Returns the time after which the facts of a write must have been read.
-    fn facts_since(&self) -> Instant {
-        match self.began_at {
-            Some(began_at) if began_at.elapsed() < SHARED_FACTS_AGE => began_at,
-            Some(_) | None => Instant::now(),
-        }
-    }
 
     /// Returns a clone that leaves records with private fields as the ledger stores them. Unlike
     /// opening them, that needs no rulebook, which a closed book lacks.

@@ -271,7 +271,7 @@ impl Entries {
         // Another client may have created a forgettable space a moment ago.
         self.writer()?
             .client
-            .expire_spaces_before(self.facts_since());
+            .expire_spaces();
         for (key, value) in action.values() {
             self.refuse_lookalike(key, value).await?;
         }
@@ -371,7 +371,6 @@ impl IntoFuture for PendingWrite {
             id,
         } = self;
         Box::pin(async move {
-            let entries = entries.for_one_write();
             let write = Box::pin(async {
                 let action = action?;
                 if let Action::Update(update) = action {

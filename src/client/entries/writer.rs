@@ -235,7 +235,7 @@ impl Writer {
     ) -> Result<Submitted, Error> {
         let submitted = self
             .keyring()?
-            .submit_with_known_spaces(operation, id, wait)
+            .submit(operation, id, wait)
             .await;
         submitted.map_err(Error::of_confidential)
     }
@@ -412,7 +412,7 @@ impl Entries {
     pub(super) async fn check_for_trial(&self, operation: Bytes) -> Result<Checked, Error> {
         self.writer()?
             .client
-            .expire_spaces_before(self.facts_since());
+            .expire_spaces();
         let checked = self.check(operation).await?;
         match &checked.mistyped {
             Some((key, mismatch)) => Err(Error::record(key, mismatch.clone())),

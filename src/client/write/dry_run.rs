@@ -40,16 +40,8 @@ impl Client {
     /// [`ClientError::Refused`] if the operation is invalid or of another kind, or if the client's
     /// token may not read a key on which the result depends. Otherwise fails like [`Client::get`].
     pub async fn dry_run(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
-        self.expire_spaces();
-        self.dry_run_with_known_spaces(operation).await
-    }
-
-    /// Like [`Client::dry_run`], for a caller that has just read the spaces.
-    pub(crate) async fn dry_run_with_known_spaces(
-        &self,
-        operation: &[u8],
-    ) -> Result<DryRun, ClientError> {
         self.refuse_unsealed_by_key(operation)?;
+        self.expire_spaces();
         let operation = self.with_stand_ins(operation).await?;
         self.dry_run_unchecked(&operation).await
     }

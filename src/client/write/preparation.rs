@@ -4,7 +4,10 @@
 //! signer. None of these depends on another, but they are used by consecutive steps. The outermost
 //! call therefore requests the height and the former keys at its start. The later steps still ask
 //! for them, and then get those answers, so no check depends on this module.
+//!
+//! The dry run, the plan and the checks also share one read of the spaces and of the rulebook.
 
+use std::time::Duration;
 use std::future::pending;
 
 use futures_util::future::join;
@@ -12,6 +15,9 @@ use tokio::time::Instant;
 
 use super::client::HEIGHT_AGE;
 use crate::Client;
+
+/// A write that takes longer than this reads its facts again, so that it notices a new rulebook.
+const FACTS_AGE: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// When the caller began the write that is being polled.
@@ -49,8 +55,21 @@ impl Client {
 
 /// Returns the time after which the height for the current write must have been requested.
 pub(super) fn height_needed_since() -> Instant {
-    match BEGAN_AT.try_with(|began_at| *began_at) {
-        Ok(began_at) if began_at.elapsed() < HEIGHT_AGE => began_at,
-        Ok(_) | Err(_) => Instant::now(),
-    }
+    start_within(HEIGHT_AGE)
+}
+
+/// Like [`height_needed_since`], for the spaces and the rulebook.
+pub(crate) fn facts_needed_since() -> Instant { start_within(FACTS_AGE) }
+
+/// Lets the `steps` of a write that is not submitted yet share their facts.
+#[cfg(feature = "confidential")]
+pub(crate) async fn sharing_facts<T>(steps: impl Future<Output = T> + Unpin) -> T {
+BEGAN_AT.scope(facts_needed_since(), steps).await
+}
+
+fn start_within(age: Duration) -> Instant {
+match BEGAN_AT.try_with(|began_at| *began_at) {
+Ok(began_at) if began_at.elapsed() < age => began_at,
+Ok(_) | Err(_) => Instant::now(),
+}
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_rulebook::{Rulebook, Space};
+use consortium_rulebook::{Edition, Rulebook, Space};
 
 use crate::access::rule_inputs::{Input, inputs_of};
 use crate::config::ALL_SPACES;
@@ -27,6 +27,10 @@ impl Book {
             rulebook: Some(rulebook),
             text,
         }
+    }
+
+    pub(crate) fn edition(&self) -> Edition {
+        self.rulebook.as_ref().map(Rulebook::edition).unwrap_or_default()
     }
 
     pub(crate) fn spaces(&self) -> &[Space] {

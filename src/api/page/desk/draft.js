@@ -162,15 +162,14 @@ const hasHiddenValue = (row, name) =>
   row.hidden_fields.some((hidden) => hidden.name === name && hidden.reason !== "forgotten");
 
 /**
- * Returns what a change must expect in order to fill fields that the person saw as erased. Without
- * that, the desk assumes that the values were read before the erasure.
- * @param {Row | undefined} row @param {Values} values @returns {Values | undefined}
+ * Returns whether a change fills a field that the person saw as erased, and so is meant to follow
+ * that erasure.
+ * @param {Row | undefined} row @param {Values} values @returns {boolean}
  */
-function erasedAmong(row, values) {
-  const erased = (row?.hidden_fields ?? []).filter(
+function fillsErased(row, values) {
+  return (row?.hidden_fields ?? []).some(
     ({ name, reason }) => reason === "forgotten" && Object.hasOwn(values, name),
   );
-  return erased.length > 0 ? Object.fromEntries(erased.map(({ name }) => [name, null])) : undefined;
 }
 
 /** @param {Row} row @param {string} name */
@@ -441,7 +440,7 @@ export class Draft {
         key: row.key,
         version: await this.#versionOf(row),
         fields: { ...fields, ...own.get(row) },
-        expected: erasedAmong(row, fields),
+        rewrite_erased: fillsErased(row, fields),
       };
       return { change, rows: [row] };
     });
@@ -460,8 +459,8 @@ export class Draft {
     if (this.space.fields.length === 0) {
       return { action: "put", space, key, version, text: String(fields[TEXT] ?? row?.text ?? "") };
     }
-    const expected = erasedAmong(row, fields);
-    return { action: row ? "set" : "put", space, key, version, fields, expected };
+    const action = row ? "set" : "put";
+    return { action, space, key, version, fields, rewrite_erased: fillsErased(row, fields) };
   }
 }
 

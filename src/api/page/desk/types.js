@@ -90,6 +90,7 @@
  * @property {Values} [fields]
  * @property {string} [text]
  * @property {Values} [expected]
+ * @property {boolean} [rewrite_erased]
  */
 /** @typedef {{is_accepted: boolean, problem?: Problem, keys: string[]}} Trial */
 /** @typedef {"draft" | "open" | "executed" | "rejected" | "expired"} State */

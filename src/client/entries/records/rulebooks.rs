@@ -16,6 +16,7 @@ use consortium_rulebook::{Group, Rulebook};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::write::preparation::facts_needed_since;
 use crate::entries::{Entries, Error};
 
 /// The number of parsed rulebooks at which the cache starts over. Each can take about a megabyte.
@@ -139,7 +140,7 @@ impl Entries {
         block: Block,
     ) -> Result<Option<(Block, Arc<Rulebook>)>, Error> {
         let asked_at = if block == FUTURE {
-            self.facts_since()
+            facts_needed_since()
         } else {
             Instant::now()
         };

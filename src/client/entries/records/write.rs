@@ -19,6 +19,7 @@ use futures_util::FutureExt;
 use futures_util::future::try_join3;
 use tokio::sync::OwnedMutexGuard;
 
+use crate::write::preparation::sharing_facts;
 use super::open::{Opening, read_boxed};
 use super::plan::{Plan, plan};
 use super::request::{Request, Terms, is_marked, undeclared, written_keys};
@@ -70,12 +71,14 @@ impl Entries {
     /// Fails like a [`PendingWrite`](crate::entries::PendingWrite), except that a rejection by the
     /// ledger is part of the result.
     pub async fn dry_run(&self, operation: Bytes) -> Result<DryRun, Error> {
-        let sealed = Box::pin(self.seal_for_dry_run(operation)).await?;
-        let client = &self.writer()?.client;
-        Ok(Box::pin(client.dry_run_with_known_spaces(&sealed)).await?)
-    }
+        let steps = async {
+let sealed = self.seal_for_dry_run(operation).await?;
+Ok(self.writer()?.client.dry_run(&sealed).await?)
+};
+sharing_facts(steps.boxed()).await
+}
 
-    /// Returns the companies that can decrypt private fields of an encoded write or proposal as
+/// Returns the companies that can decrypt private fields of an encoded write or proposal as
     /// soon as it is sent, even if it never takes effect.
     ///
     /// # Errors
@@ -88,7 +91,7 @@ impl Entries {
 
         let marked = &checked.with_private_fields;
         let plan = self.plan_write(checked.operation(), marked, Digest::ZERO, None);
-        Ok(Box::pin(plan).await?.readers())
+Ok(sharing_facts(plan.boxed()).await?.readers())
     }
 
     /// Plans `operation`, which has records for the spaces in `marked`, and checks their private
@@ -102,7 +105,7 @@ impl Entries {
     ) -> Result<Plan, Error> {
         let opening = Opening::new(&Self {
             fetching: Fetching::All,
-            ..self.for_one_write()
+            ..self.clone()
         });
 
         // Reading ahead lets the first record share a round trip with the rulebook.
@@ -225,7 +228,7 @@ impl Entries {
         let result = self
             .writer()?
             .client
-            .dry_run_with_known_spaces(&operation)
+            .dry_run(&operation)
             .await?
             .result;
 

@@ -37,6 +37,7 @@ use futures_util::future::{BoxFuture, join, try_join};
 use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
+use super::preparation::facts_needed_since;
 use self::checks::{Checker, Creations, is_known_to_pass};
 use self::declarations::Declared;
 pub(crate) use self::declarations::UNDECLARED_CODE;
@@ -158,16 +159,11 @@ impl Client {
         lock(&self.shared.guard.salted_prefixes)
     }
 
-    /// Makes the next check read the spaces again.
+    /// Makes the next check read the spaces again, unless the current write has done so already.
     #[doc(hidden)]
     pub fn expire_spaces(&self) {
-        self.expire_spaces_before(Instant::now());
-    }
-
-    /// Makes the next check read the spaces again, unless that was done after `instant`.
-    pub(crate) fn expire_spaces_before(&self, instant: Instant) {
         let mut expired_at = lock(&self.shared.guard.expired_at);
-        *expired_at = (*expired_at).max(Some(instant));
+        *expired_at = (*expired_at).max(Some(facts_needed_since()));
     }
 
     /// Checks an operation whose values have yet to be sealed and salted. Returns the forgettable

@@ -63,7 +63,7 @@ impl Desk {
             self.require_one_person(&plan.terms, caller, &book).await?;
             Ok(plan)
         };
-        let Plan { terms, keys } = match allowed.await {
+        let Plan { terms, keys, .. } = match allowed.await {
             Ok(plan) => plan,
             Err(problem) => return self.refuse(ticket, problem).await,
         };
@@ -79,7 +79,9 @@ impl Desk {
                 Err(failure) => Err(self.explain(failure, &terms, &book).await),
             }
         });
-        Ok(written.await?)
+        
+// The dry run and the write share one read of the spaces and of the rulebook.
+Ok(self.client.preparing(true, Box::pin(written)).await?)
     }
 
     /// Makes the checks that must not be left to the ledger.

@@ -4,6 +4,9 @@
 use std::collections::BTreeSet;
 use std::mem;
 
+use consortium_rulebook::Edition;
+use consortium_application::records::unstable::stated_erasures;
+use consortium_client::unstable::erasure_condition;
 use bytes::Bytes;
 use consortium_application::records::{Condition, FieldSet, Operation, PARTIES_MAX, Update, Who};
 use consortium_client::entries::Content;
@@ -44,9 +47,14 @@ impl Desk {
         }
 
         for set in mem::take(&mut plan.terms.sets) {
-            Box::pin(self.add_set(&mut plan.terms, set, book)).await?;
-        }
-        Ok(plan)
+            Box::pin(self.add_set(&mut plan.terms, set, book)).await?; }
+
+// A draft keeps these conditions, so it cannot undo an erasure that follows it.
+for key in &plan.rewritten {
+let condition = erasure_condition(&self.entries, key).await?;
+plan.terms.transaction.conditions.push(condition);
+}
+Ok(plan)
     }
 
     /// Checks what the members cannot see in the records of `terms`.
@@ -56,12 +64,13 @@ impl Desk {
         Box::pin(self.check_secret_sets(terms, book)).await
     }
 
-    /// Fails if `terms` replace a version that has been forgotten as a whole, which does not change
-    /// its number. The client checks that only for private fields, because programs of release
-    /// 0.4.0 may write a forgotten key on the condition of its version.
-    async fn refuse_forgotten(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+    /// Fails if `terms` replace a version that has been forgotten as a whole, which the ledger and
+/// the client allow in edition 1.
+async fn refuse_forgotten(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
         let all = &terms.transaction;
-        for (key, condition) in &all.conditions {
+if book.edition() >= Edition::Second || !stated_erasures(all).is_empty() { return Ok(()); }
+
+for (key, condition) in &all.conditions {
             let Condition::Version(number @ 1..) = condition else {
                 continue;
             };
@@ -76,10 +85,7 @@ impl Desk {
                 && newest.version == Some(*number)
                 && newest.content == Content::Forgotten
             {
-                let message = "the record has been erased, so nothing was written. To write it \
-                               again on purpose, delete it first";
-                return Err(book.locate(Code::Changed.because(message), key));
-            }
+                return Err(book.locate(rejection::erased("the record"), key));}
         }
         Ok(())
     }
@@ -174,9 +180,8 @@ impl Desk {
         } else {
             Operation::Propose(proposal_of(public, parties.clone(), TRIAL_SECONDS))
         })?;
-        let sealed = Box::pin(self.entries.seal_for_dry_run(operation.clone())).await;
-        let tried = Box::pin(self.client.dry_run(&sealed.map_err(explain)?)).await?;
-        if tried.result.code == 0 {
+        let tried = self.entries.dry_run(operation.clone()).await.map_err(explain)?;
+if tried.result.code == 0 {
             return Ok(());
         }
 
