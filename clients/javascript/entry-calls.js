@@ -219,8 +219,9 @@ class Entries {
   async #withCounts(plain) {
     const steps = readTransaction(plain);
     const keys = steps.do.filter(({ value }) => value).map(({ key }) => key);
-    steps.if.push(...(await presentCounts(this.#parts, keys)));
-    return operations.transact(/** @type {operations.Transaction} */ (steps));
+    const conditions = [...steps.if, ...(await presentCounts(this.#parts, keys))];
+    const stated = /** @type {operations.Transaction} */ ({ if: conditions, do: steps.do });
+    return operations.transact(stated);
   }
 
   /** @param {Uint8Array} plain @param {Once} [once] */

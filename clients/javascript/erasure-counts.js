@@ -7,7 +7,7 @@ import { sha256 } from "./hashes.js";
 
 /** @import { Parts } from "./entry-calls.js" */
 /** @import { Version } from "./records.js" */
-/** @typedef {{key: Uint8Array, version: bigint}} Count */
+/** @typedef {{key: Uint8Array, version: number}} Count */
 
 /** Returns the key whose version counts the erasures of a key. @param {Uint8Array} storedKey */
 export const countKey = (storedKey) => bytes(`_tables/erased,${hex(sha256(storedKey))}`);
@@ -23,7 +23,7 @@ export async function presentCounts({ ledger, keyring, opener }, keys) {
     const counter = countKey(view ? await keyring.storedKey(view, key) : key);
     const { entries } = await ledger.page({ name: "record", key: counter, at: null });
     const [newest] = /** @type {Version[]} */ (entries);
-    conditions.push({ key: counter, version: BigInt(newest?.version ?? 0) });
+    conditions.push({ key: counter, version: newest?.version ?? 0 });
   }
   return conditions;
 }
