@@ -22,6 +22,10 @@ const HOSTILE = "<img src=x onerror=alert(1)>\u202e";
 const RULEBOOK = `
 edition = 2
 
+[spaces.markup]
+owner = "alice"
+prefix = "<img"
+
 [spaces.contracts]
 owner = "alice"
 
