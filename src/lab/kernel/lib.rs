@@ -21,6 +21,7 @@
 #[macro_use]
 mod interpose;
 
+mod allocator;
 mod clock;
 mod files;
 mod process;
@@ -33,6 +34,7 @@ mod threads;
 #[cfg(test)]
 mod tests;
 
+pub use self::allocator::Allocator;
 pub use self::clock::suspend;
 pub use self::process::{Process, Surroundings};
 pub use self::sockets::traffic_digest;

@@ -17,6 +17,10 @@ impl Random {
     }
 
     pub(crate) fn below(&mut self, bound: usize) -> usize {
+        if bound == 1 {
+            return 0;
+        }
+
         let mut bytes = [0; 4];
         self.0.fill(&mut bytes);
         u32::from_le_bytes(bytes) as usize % bound

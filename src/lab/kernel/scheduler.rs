@@ -177,7 +177,9 @@ pub(crate) fn block(wait: Wait, deadline: Option<Duration>) -> bool {
         kernel.scheduler.switch()
     });
 
-    next_turn.give();
-    own_turn.take();
+    if !Arc::ptr_eq(&next_turn.0, &own_turn.0) {
+        next_turn.give();
+        own_turn.take();
+    }
     deadline.is_some_and(|time| time <= with_kernel(|kernel| kernel.scheduler.now))
 }

@@ -88,4 +88,13 @@ fn stay_on_this_processor() {
         // Under this policy, a woken thread does not interrupt the one that is about to sleep.
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &std::mem::zeroed());
     }
+
+    // Since version 6.17, Linux sizes a process's table of waiting threads by the number of
+    // processors, which is too small for hundreds of threads. Earlier versions reject this call.
+    const PR_FUTEX_HASH: libc::c_int = 78;
+    const SET_SLOTS: libc::c_ulong = 1;
+    const SLOTS: libc::c_ulong = 4096;
+    const UNUSED: libc::c_ulong = 0;
+    // SAFETY: no argument is a pointer.
+    unsafe { libc::prctl(PR_FUTEX_HASH, SET_SLOTS, SLOTS, UNUSED, UNUSED) };
 }

@@ -16,6 +16,29 @@ use crate::{Process, Surroundings, simulate, suspend, traffic_digest};
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
 #[test]
+fn a_block_keeps_its_bytes_and_alignment_when_it_changes_size() {
+    use std::alloc::{GlobalAlloc, Layout};
+
+    for alignment in [1, 16, 128] {
+        let mut layout = Layout::from_size_align(1, alignment).unwrap();
+        // SAFETY: every call gets the block's present layout, and only written bytes are read.
+        unsafe {
+            let mut block = crate::Allocator.alloc_zeroed(layout);
+            for (fill, size) in (0..).zip([16, 17, 65_536, 65_537, 200_000, 20, 3]) {
+                block = crate::Allocator.realloc(block, layout, size);
+                let kept = std::slice::from_raw_parts(block, size.min(layout.size()));
+                assert!(kept.iter().all(|byte| *byte == fill));
+                assert!(block.addr().is_multiple_of(alignment));
+
+                block.write_bytes(fill + 1, size);
+                layout = Layout::from_size_align(size, alignment).unwrap();
+            }
+            crate::Allocator.dealloc(block, layout);
+        }
+    }
+}
+
+#[test]
 fn a_seed_determines_the_order_of_threads_and_the_random_bytes() {
     let program = || {
         let order = &Mutex::new(Vec::new());
