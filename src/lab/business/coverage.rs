@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::plan::generate::suits;
 use crate::plan::{Kind, Plan, Space};
 use crate::world::Outcome;
 
@@ -65,7 +64,7 @@ pub(crate) fn possible_pairs() -> BTreeSet<(Kind, Kind)> {
     let mut pairs = BTreeSet::new();
     for &space in Space::ALL {
         let mut kinds = Kind::ALL.to_vec();
-        kinds.retain(|kind| *kind != Kind::Audit && suits(*kind, space));
+        kinds.retain(|kind| *kind != Kind::Audit && kind.suits(space));
         for &first in &kinds {
             pairs.extend(kinds.iter().map(|second| (first, *second)));
         }

@@ -7,7 +7,7 @@
 use crate::findings::Fact::*;
 use crate::findings::Symptom::*;
 use crate::findings::{Fact, Finding, Symptom};
-use crate::plan::{Slip as Mistake, Space, Via as Interface};
+use crate::plan::{Program, Slip as Mistake, Space, Via as Interface};
 
 struct Exception {
     name: &'static str,
@@ -52,12 +52,23 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "interrupted-upload",
         symptoms: &[ValueLost],
-        when: &[&[Interrupted]],
+        when: &[&[JustKilled], &[Erasable]],
         unless: &[],
         reason: Reason::Limit(
             "use/forgetting.md",
             "If the client is interrupted in between, no member has the value, so run the same \
              put again with the same `--id`.",
+        ),
+    },
+    Exception {
+        name: "follower-misses-late-upload",
+        symptoms: &[CopyLacks],
+        when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],
+        unless: &[],
+        reason: Reason::Limit(
+            "use/entries.md",
+            "If a value is uploaded more than a few seconds late, the follower gives it as \
+             unreadable and does not report its arrival.",
         ),
     },
     Exception {
@@ -146,7 +157,11 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "old-file-after-removal",
         symptoms: &[Returned],
-        when: &[&[WrittenBack], &[Via(Interface::Import)], &[DataRemoved]],
+        when: &[
+            &[WrittenBack, Repeated],
+            &[Via(Interface::Import)],
+            &[DataRemoved],
+        ],
         unless: &[],
         reason: Reason::Limit(
             "use/export.md",
@@ -187,16 +202,87 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "desk-denies-write-to-busy-record",
         symptoms: &[EffectDenied],
-        when: &[
-            &[Via(Interface::Desk)],
-            &[Interrupted],
-            &[Overwritten],
-            &[Put],
-        ],
+        when: &[&[Via(Interface::Desk)], &[Interrupted], &[Burst], &[Put]],
         unless: &[],
         reason: Reason::Fault(
             "a desk gives a put no id on the ledger, and searches only the last 100 versions \
              for it.",
+        ),
+    },
+    Exception {
+        name: "desk-denies-write-of-former-key",
+        symptoms: &[EffectDenied],
+        when: &[
+            &[Via(Interface::Desk)],
+            &[DeskLost],
+            &[KeyReplaced],
+            &[Put, Delete],
+        ],
+        unless: &[],
+        reason: Reason::Fault(
+            "a desk gives a put no id on the ledger, and no longer answers `outcome_unknown` \
+             for a lost journal once its key has been replaced.",
+        ),
+    },
+    Exception {
+        name: "late-retry-at-a-restored-desk",
+        symptoms: &[EffectDenied, ExecutedTwice],
+        when: &[&[Via(Interface::Desk)], &[DeskLost], &[DaysPassed]],
+        unless: &[],
+        reason: Reason::Limit(
+            "operate/recover.md",
+            "After 24 hours, check the records instead of repeating a request.",
+        ),
+    },
+    Exception {
+        name: "restored-desk-denies-interrupted-set",
+        symptoms: &[EffectDenied],
+        when: &[
+            &[Via(Interface::Desk)],
+            &[DeskLost],
+            &[Set],
+            &[Interrupted],
+            &[In(Space::People), In(Space::Claims)],
+        ],
+        unless: &[],
+        reason: Reason::Fault(
+            "a desk without its journal reads the record before it looks for the first attempt, \
+             and rejects the set because that attempt has not uploaded its value.",
+        ),
+    },
+    Exception {
+        name: "removed-part-blocks-erasure",
+        symptoms: &[Stuck],
+        when: &[&[Forget], &[DataRemoved], &[In(Space::Packs)]],
+        unless: &[],
+        reason: Reason::Fault(
+            "an erasure fails if an earlier version has private fields in a space that a vote \
+             has removed.",
+        ),
+    },
+    Exception {
+        name: "new-key-cannot-read-removed-book",
+        symptoms: &[CopyLacks],
+        when: &[
+            &[Closing],
+            &[KeyReplaced],
+            &[DataRemoved],
+            &[In(Space::Packs)],
+        ],
+        unless: &[],
+        reason: Reason::Fault(
+            "a vote removes the grants of a key that is newer than a book, even if no archive \
+             job has added them to the book yet.",
+        ),
+    },
+    Exception {
+        name: "retry-under-a-new-rulebook",
+        symptoms: &[EffectDenied],
+        when: &[&[Repeated], &[RulebookChanged], &[In(Space::Packs)]],
+        unless: &[],
+        reason: Reason::Fault(
+            "a client checks a repeated write against the present rulebook before it looks for \
+             the first attempt.",
         ),
     },
     Exception {
@@ -227,16 +313,6 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit(
             "operate/quotas.md",
             "A space that it owns or pays for | The space is removed.",
-        ),
-    },
-    Exception {
-        name: "closing-loses-value-at-prefix",
-        symptoms: &[ClosedValueLost],
-        when: &[&[ClosingAtForgettableKey]],
-        unless: &[],
-        reason: Reason::Fault(
-            "a book copies the forgettable values of its pages, but the newest version of a key \
-             that equals its prefix is in its anchor.",
         ),
     },
     Exception {

@@ -23,8 +23,6 @@ pub(crate) enum Symptom {
     ValueLost,
     /// A reader gets a document's description, but not its file.
     FileLost,
-    /// The members serve a closed record, but not its value.
-    ClosedValueLost,
     /// A read, list, history or proof has something that the model does not.
     WrongAnswer,
     /// A reader marks an honest write as a breach.
@@ -62,7 +60,6 @@ impl Symptom {
             Self::Returned => "erasure",
             Self::ValueLost
             | Self::FileLost
-            | Self::ClosedValueLost
             | Self::WrongAnswer
             | Self::FalseBreach
             | Self::FixedFieldChanged
@@ -95,6 +92,12 @@ pub(crate) enum Fact {
     Repeated,
     /// The write's program was killed before it had finished.
     Interrupted,
+    /// The finding comes from the step in which a writer was killed after its transaction.
+    JustKilled,
+    /// The value is uploaded separately, so that it can be erased.
+    Erasable,
+    /// A reader has found the value missing.
+    WasMissing,
     /// The write has created its record.
     NewRecord,
     /// Only a proposed rulebook declared the field.
@@ -110,14 +113,14 @@ pub(crate) enum Fact {
 
     /// Another write to the record has executed.
     Overwritten,
+    /// A burst has written the record.
+    Burst,
     /// The record's history is limited.
     HistoryLimited,
     Erased,
     /// A company that is no reader of the value has erased the record.
     ErasedByStranger,
     Closing,
-    /// The prefix of a closing is itself a key of a forgettable space.
-    ClosingAtForgettableKey,
     RulebookChanged,
     DataRemoved,
     /// The data of the spaces' owner was removed, at any time.

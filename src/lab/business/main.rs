@@ -26,6 +26,9 @@ use self::worker::{WORKER, Worker};
 
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
+#[global_allocator]
+static ALLOCATOR: consortium_kernel::Allocator = consortium_kernel::Allocator;
+
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
 
 /// Runs random business histories against the real code, or replays saved ones.

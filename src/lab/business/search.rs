@@ -26,7 +26,7 @@ pub(crate) struct Search {
     /// The first seed.
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     first: u64,
-    /// The number of steps in each plan [default: 50 to 200].
+    /// The number of steps in each plan [default: about 100].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     steps: Option<u16>,
     /// Start no further seed after this time, such as 30min.
@@ -70,7 +70,7 @@ impl Search {
             .map_or(1, usize::from);
         let progress = Mutex::default();
         if self.only_prints {
-            while let Some(plan) = self.next_plan(&mut lock(&progress), began) {
+            while let Some(plan) = self.next_plan(worker, &mut lock(&progress), began) {
                 println!("{plan}");
             }
             return Ok(true);
@@ -94,7 +94,7 @@ impl Search {
         Ok(progress.failures.is_empty() && is_covered)
     }
 
-    fn next_plan(&self, progress: &mut Progress, began: Instant) -> Option<Plan> {
+    fn next_plan(&self, worker: &Worker, progress: &mut Progress, began: Instant) -> Option<Plan> {
         let has_failed = !progress.failures.is_empty() && !self.keeps_going;
         let is_late = self
             .duration
@@ -105,12 +105,13 @@ impl Search {
 
         let seed = self.first.wrapping_add(progress.started);
         progress.started += 1;
-        Some(generate::plan(seed, self.steps.map(usize::from)))
+        let steps = self.steps.map(usize::from);
+        Some(generate::plan(seed, steps, worker.settings.is_real))
     }
 
     fn work(&self, worker: &Worker, progress: &Mutex<Progress>, began: Instant) -> Result<()> {
         loop {
-            let Some(plan) = self.next_plan(&mut lock(progress), began) else {
+            let Some(plan) = self.next_plan(worker, &mut lock(progress), began) else {
                 return Ok(());
             };
 

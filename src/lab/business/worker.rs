@@ -25,7 +25,7 @@ pub(crate) const WORKER: &str = "business-worker";
 /// The real time after which a plan counts as hanging.
 const PLAN_TIME_MAX: Duration = Duration::from_mins(30);
 /// Only one thread runs at a time, so one heap that never shrinks saves many page faults.
-const ALLOCATOR_SETTINGS: &str = "glibc.malloc.arena_max=1:glibc.malloc.tcache_count=256:\
+const ALLOCATOR_SETTINGS: &str = "glibc.malloc.arena_max=1:\
     glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=1073741824";
 /// All other variables are removed, so that a developer's settings cannot change a run.
 const INHERITED_VARIABLES: [&str; 4] = ["PATH", "RUST_BACKTRACE", "TEST_POSTGRES", "TEST_PYTHON"];

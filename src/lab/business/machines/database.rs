@@ -17,7 +17,26 @@ use crate::Result;
 
 /// The name of the database, and of the role of `apply`.
 const NAME: &str = "company";
-const SCHEMAS: [&str; 2] = ["ledger", "consortium"];
+
+/// A way to block `apply`. The wide ones keep it from starting again, whereas the narrow ones let
+/// every retry begin and then fail.
+#[derive(Clone, Copy)]
+enum Stall {
+    LockSchema(&'static str),
+    RevokeSchema(&'static str),
+    LockCopies,
+    /// Writes to the copies fail, as they do if their tablespace is full.
+    FullDisk,
+}
+
+const STALLS: [Stall; 6] = [
+    Stall::LockSchema("ledger"),
+    Stall::LockSchema("consortium"),
+    Stall::RevokeSchema("ledger"),
+    Stall::RevokeSchema("consortium"),
+    Stall::LockCopies,
+    Stall::FullDisk,
+];
 
 pub(crate) struct Database {
     /// The application's connection.
@@ -56,30 +75,48 @@ impl Database {
         self.remedy.is_some()
     }
 
-    /// Locks the tables of a schema or revokes the rights on it, depending on `choice`.
+    /// Blocks `apply` in the way that `choice` selects.
     pub(crate) async fn stall(&mut self, choice: usize) -> Result<()> {
         self.resume().await?;
-        let schema = SCHEMAS[choice % SCHEMAS.len()];
 
-        if (choice / SCHEMAS.len()).is_multiple_of(2) {
-            let query = "select string_agg(format('%I.%I', schemaname, tablename), ', ') \
-                         from pg_tables where schemaname = $1";
-            let tables: String = self
-                .administrator
-                .query_one(query, &[&schema])
-                .await?
-                .try_get(0)?;
+        // Each of these queries returns the statements that take the locks.
+        let query = match STALLS[choice % STALLS.len()] {
+            Stall::RevokeSchema(schema) => {
+                let revoke = format!("revoke all on schema {schema} from {NAME}");
+                self.administrator.batch_execute(&revoke).await?;
+                self.remedy = Some(format!("grant all on schema {schema} to {NAME}"));
+                return Ok(());
+            }
+            Stall::LockSchema(schema) => &format!(
+                "select format('lock {schema}.%I in exclusive mode', tablename) \
+                 from pg_tables where schemaname = '{schema}'"
+            ),
+            Stall::LockCopies => {
+                "select format('lock ledger.%I in share mode', name) from ledger.spaces"
+            }
+            Stall::FullDisk => return self.fill_disk().await,
+        };
 
-            // If this deadlocks with `apply`, the long timeout makes `apply` the one that fails.
-            let lock = format!(
-                "begin; set local deadlock_timeout = '1h'; lock {tables} in exclusive mode"
-            );
-            self.administrator.batch_execute(&lock).await?;
-            self.remedy = Some("rollback".into());
-        } else {
-            let revoke = format!("revoke all on schema {schema} from {NAME}");
-            self.administrator.batch_execute(&revoke).await?;
-            self.remedy = Some(format!("grant all on schema {schema} to {NAME}"));
+        // If this deadlocks with `apply`, the long timeout makes `apply` the one that fails.
+        let begin = "begin; set local deadlock_timeout = '1h'";
+        self.administrator.batch_execute(begin).await?;
+        self.remedy = Some("rollback".into());
+        for row in self.administrator.query(query, &[]).await? {
+            self.administrator.batch_execute(row.get(0)).await?;
+        }
+        Ok(())
+    }
+
+    async fn fill_disk(&mut self) -> Result<()> {
+        let function = "create function public.fail() returns trigger language plpgsql \
+                        as 'begin raise disk_full; end'";
+        self.administrator.batch_execute(function).await?;
+        self.remedy = Some("drop function public.fail cascade".into());
+
+        let triggers = "select format('create trigger fail before insert or update on ledger.%I \
+                        for each row execute function public.fail()', name) from ledger.spaces";
+        for row in self.administrator.query(triggers, &[]).await? {
+            self.administrator.batch_execute(row.get(0)).await?;
         }
         Ok(())
     }

@@ -174,6 +174,11 @@ impl Output {
             .to_owned()
     }
 
+    pub(crate) fn has_error(&self, name: &str) -> bool {
+        let mut documents = self.stderr.lines().flat_map(serde_json::from_str::<Value>);
+        documents.any(|document| document["error"]["name"] == name)
+    }
+
     pub(crate) fn success(self) -> Result<Self> {
         if self.code != 0 {
             return Err(format!("a command has exited with {}: {}", self.code, self.stderr).into());

@@ -247,7 +247,7 @@ impl Model {
         });
     }
 
-    fn note_at(&mut self, key: &str, fact: Fact) {
+    pub(crate) fn note_at(&mut self, key: &str, fact: Fact) {
         self.events.push(Event {
             fact,
             key: key.into(),
@@ -293,6 +293,10 @@ impl Model {
     pub(crate) fn report_value(&mut self, symptom: Symptom, marker: Marker, detail: &str) {
         let value = &self.values[marker.0];
         let detail = format!("the {} {marker} {detail}", value.field);
-        self.report(symptom, &value.key.clone(), &value.origin.clone(), &detail);
+        let mut origin = value.origin.clone();
+        if value.may_be_erasable {
+            origin.facts.insert(Fact::Erasable);
+        }
+        self.report(symptom, &value.key.clone(), &origin, &detail);
     }
 }

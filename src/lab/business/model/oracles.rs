@@ -112,6 +112,7 @@ impl Model {
             let is_due = value.presence == Presence::Stored && value.entitled.contains(&company);
             if is_due && !seen.contains(&marker) {
                 value.presence = Presence::Doubtful;
+                value.origin.facts.insert(Fact::WasMissing);
                 self.report_value(
                     Symptom::ValueLost,
                     marker,

@@ -124,8 +124,12 @@ impl Model {
             return;
         };
 
+        // A former reader may still see a value, and write the record back with it unchanged.
+        if old.fields.get(&field) == Some(&marker) {
+            return;
+        }
+
         if let Some(&earlier) = old.fields.get(&field)
-            && earlier != marker
             && protection.is_fixed
         {
             self.report_value(
@@ -198,9 +202,6 @@ impl Model {
 
         if !is_declared {
             value.origin.facts.insert(Fact::Retired);
-        }
-        if write.origin.facts.contains(&Fact::Interrupted) {
-            value.origin.facts.insert(Fact::Interrupted);
         }
         self.add_version(marker, protection, parties);
         true

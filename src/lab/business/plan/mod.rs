@@ -5,6 +5,7 @@
 
 pub(crate) mod generate;
 pub(crate) mod shrink;
+mod swarm;
 mod words;
 
 use std::collections::BTreeSet;
@@ -224,14 +225,14 @@ mod tests {
     #[test]
     fn a_generated_plan_is_read_back_unchanged() {
         for seed in 0..50 {
-            let plan = generate::plan(seed, None);
+            let plan = generate::plan(seed, None, seed % 2 == 0);
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
     }
 
     #[test]
     fn a_damaged_plan_is_refused_with_its_line_or_is_still_a_plan() {
-        let text = generate::plan(1, Some(10)).to_string();
+        let text = generate::plan(1, Some(10), false).to_string();
         for position in 0..text.len() {
             for damage in ["", "=", "/", ",", " ", "\n", "é"] {
                 let mut damaged = text.clone();

@@ -47,13 +47,27 @@ impl<R: FnMut(&Plan) -> Option<usize>> Shrinker<R> {
         }
     }
 
-    /// Most faults concern one record, so this removes many steps in few runs.
+    /// Most faults concern one record and few kinds, so this removes many steps in few runs.
     fn remove_related_steps(&mut self) {
         self.attempt(|plan| plan.steps.retain(|step| step.kind != Kind::Audit));
+
+        // Runs get cheaper as the plan gets shorter, so the largest cuts come first.
+        for kept in [6, 12, 24] {
+            self.attempt(|plan| {
+                let end = plan.steps.split_off(plan.steps.len().saturating_sub(kept));
+                plan.steps.retain(|step| step.kind == Kind::Start);
+                plan.steps.extend(end);
+            });
+        }
 
         let records = BTreeSet::from_iter(self.best.steps.iter().map(|step| step.arguments.record));
         for record in records {
             self.attempt(|plan| plan.steps.retain(|step| step.arguments.record != record));
+        }
+
+        let kinds = BTreeSet::from_iter(self.best.steps.iter().map(|step| step.kind));
+        for kind in kinds.into_iter().rev() {
+            self.attempt(|plan| plan.steps.retain(|step| step.kind != kind));
         }
     }
 
@@ -106,7 +120,7 @@ mod tests {
     fn only_the_steps_and_arguments_that_matter_remain() {
         let needed = "seed 3\nbob: put packs/1 fault=crash-after\ndave: restore\n";
         let needed: Plan = needed.parse().unwrap();
-        let mut plan = generate::plan(3, Some(100));
+        let mut plan = generate::plan(3, Some(100), false);
         plan.steps
             .retain(|step| step.kind != Kind::Restore && step.arguments.fault.is_none());
         plan.steps.insert(10, needed.steps[0].clone());

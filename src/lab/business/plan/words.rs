@@ -264,6 +264,30 @@ impl Kind {
     pub(crate) fn needs_program(self) -> bool {
         (Self::Start..=Self::Stall).contains(&self)
     }
+
+    /// Returns whether a step of this kind can ever succeed in `space`.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most steps suit all spaces")]
+    pub(crate) fn suits(self, space: Space) -> bool {
+        match self {
+            Self::Attach => space == Space::Packs,
+            Self::Burst => space == Space::Stock,
+            Self::Forget => space != Space::Stock,
+            _ if (Self::Propose..=Self::Withdraw).contains(&self) => space != Space::People,
+            _ => true,
+        }
+    }
+}
+
+impl Slip {
+    /// Returns whether this mistake can be made with `via`.
+    pub(crate) fn suits(self, via: Via) -> bool {
+        match self {
+            Self::KeyColumn => via == Via::Import,
+            // A desk takes the name of a space instead of a prefix.
+            Self::ShortPrefix | Self::CapitalPrefix | Self::SpaceName => via != Via::Desk,
+            Self::OtherSpace | Self::FieldName => true,
+        }
+    }
 }
 
 impl Via {

@@ -110,8 +110,11 @@ impl World {
                 let outcome = Box::pin(self.take(&step)).await?;
                 if outcome != Outcome::Done {
                     let detail = format!("`{step}` gives {outcome:?}");
-                    self.model
-                        .report(Symptom::Stuck, &key, &Origin::default(), &detail);
+                    let mut origin = Origin::default();
+                    if step.kind == Kind::Forget {
+                        origin.facts.insert(Fact::Forget);
+                    }
+                    self.model.report(Symptom::Stuck, &key, &origin, &detail);
                 }
             }
         }

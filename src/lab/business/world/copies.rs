@@ -14,6 +14,8 @@ use crate::plan::{Company, Program};
 
 /// A delivery pauses for up to a minute between attempts, and other jobs for less.
 const CATCH_UP_TIME: Duration = Duration::from_secs(75);
+/// A follower pauses for only a few seconds, and a simulated one is never short of processor time.
+const FOLLOWER_TIME: Duration = Duration::from_secs(15);
 /// The manual promises a warning about a job that has been unable to work for two minutes.
 const WARNING_TIME: Duration = Duration::from_secs(150);
 /// Polls that run a command are costly.
@@ -58,7 +60,12 @@ impl World {
             } else {
                 POLL_PAUSE
             };
-            let patience = Patience::new(CATCH_UP_TIME, pause);
+            let limit = if program == Program::Follower && !self.settings.is_real {
+                FOLLOWER_TIME
+            } else {
+                CATCH_UP_TIME
+            };
+            let patience = Patience::new(limit, pause);
             let mut differences = self.differences(company, program, records, height).await?;
             while !differences.is_empty() && patience.pause().await {
                 differences = self.differences(company, program, records, height).await?;

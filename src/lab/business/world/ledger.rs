@@ -25,6 +25,9 @@ pub(super) const APP: &str = "app";
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) const START_TIME_MAX: Duration = Duration::from_secs(120);
 pub(super) const POLL_PAUSE: Duration = Duration::from_millis(50);
+/// Operators often run these commands with only their own member, which takes fewer requests.
+const ADMINISTRATIVE_COMMANDS: [&str; 4] =
+    ["rulebook", "client add", "client readers", "client accept"];
 
 pub(super) struct Ledger {
     pub(super) launcher: Launcher,
@@ -34,13 +37,15 @@ pub(super) struct Ledger {
     pub(super) genesis: Genesis,
     /// The peer address and the HTTP address of each member.
     addresses: Vec<(SocketAddr, SocketAddr)>,
+    /// Whether administrative commands contact all members too.
+    always_asks_all: bool,
     /// The number of restores.
     generation: usize,
     members: BTreeMap<Company, Process>,
 }
 
 impl Ledger {
-    pub(super) async fn found(is_real: bool) -> Result<Self> {
+    pub(super) async fn found(is_real: bool, seed: u64) -> Result<Self> {
         let local = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let addresses = if is_real {
             ports::free_pairs(Company::ALL.len(), &BTreeSet::new())?
@@ -80,6 +85,7 @@ impl Ledger {
             urls,
             genesis,
             addresses,
+            always_asks_all: is_real || seed % 8 == 7,
             generation: 0,
             members: BTreeMap::new(),
         };
@@ -173,12 +179,19 @@ impl Ledger {
             .spawn(label, line, vec![("CONSORTIUM_HOME".into(), home(company))])
     }
 
-    /// Adds the options with which a company reaches all members, and its own member's files.
+    /// Adds the options with which a company reaches the members, and its own member's files.
     pub(super) fn connected(&self, company: Company, line: &str) -> Vec<String> {
         let dir = self.member_dir(company);
-        words(&format!(
-            "--api {} --genesis {dir}/genesis.json --dir {dir} {line}",
+        let is_administrative = ADMINISTRATIVE_COMMANDS
+            .iter()
+            .any(|command| line.starts_with(command));
+        let urls = if is_administrative && !self.always_asks_all {
+            self.urls[company as usize].clone()
+        } else {
             self.urls.join(",")
+        };
+        words(&format!(
+            "--api {urls} --genesis {dir}/genesis.json --dir {dir} {line}"
         ))
     }
 

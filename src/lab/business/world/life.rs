@@ -11,7 +11,7 @@ use super::{Outcome, World};
 use crate::Result;
 use crate::findings::{Fact, Symptom};
 use crate::model::{Origin, Rulebook};
-use crate::plan::{Company, Flag, Kind, Program, Space, Span, Step};
+use crate::plan::{Company, Flag, Kind, Program, Span, Step};
 
 /// The clients' caches expire within this time, and every job makes a round.
 const SETTLING_TIME: Duration = Duration::from_secs(6);
@@ -115,11 +115,6 @@ impl World {
             return Ok(Outcome::Skipped);
         };
         self.model.note_under(&prefix, Fact::Closing);
-        if matches!(step.record().space, Space::People | Space::Claims)
-            && self.model.records.contains_key(&prefix)
-        {
-            self.model.note(Fact::ClosingAtForgettableKey);
-        }
 
         // The companies agree, then copy the records, and then do both for the private fields.
         let rounds = if step.has(Flag::Everybody) { 3 } else { 1 };

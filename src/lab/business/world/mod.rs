@@ -18,7 +18,6 @@ mod writers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use consortium_client::entries;
 use serde::{Deserialize, Serialize};
 
 use self::agreements::Proposal;
@@ -28,7 +27,7 @@ use self::programs::Office;
 use self::requests::Request;
 use crate::findings::{Finding, Symptom};
 use crate::machines::process::Output;
-use crate::model::{Model, Origin, Rulebook};
+use crate::model::{Model, Rulebook};
 use crate::plan::{Company, Flag, Kind, Plan, Step};
 use crate::{Result, exceptions};
 
@@ -120,27 +119,6 @@ pub(crate) fn execute(plan: &Plan, settings: &Settings) -> Report {
 
 async fn live(plan: &Plan, settings: &Settings, report: &mut Report) -> Result<()> {
     let mut world = World::found(plan, settings).await?;
-    let result = take_steps(&mut world, plan, report).await;
-
-    // The oracles cannot continue without their reads, but an exception may explain this one.
-    if let Err(error) = &result
-        && error
-            .downcast_ref()
-            .is_some_and(entries::Error::claims_closed)
-    {
-        world.model.report(
-            Symptom::ClosedValueLost,
-            "a read",
-            &Origin::default(),
-            &error.to_string(),
-        );
-        world.judge(report);
-        return Ok(());
-    }
-    result
-}
-
-async fn take_steps(world: &mut World, plan: &Plan, report: &mut Report) -> Result<()> {
     for step in &plan.steps {
         report.outcomes.push(Outcome::Skipped);
         let index = report.outcomes.len() - 1;
@@ -162,7 +140,7 @@ async fn take_steps(world: &mut World, plan: &Plan, report: &mut Report) -> Resu
 
 impl World {
     async fn found(plan: &Plan, settings: &Settings) -> Result<Self> {
-        let ledger = Ledger::found(settings.is_real).await?;
+        let ledger = Ledger::found(settings.is_real, plan.seed).await?;
         let mut offices = BTreeMap::new();
         for &company in Company::ALL {
             ledger
@@ -281,6 +259,9 @@ impl From<&Output> for Outcome {
         match output.code {
             0 => Self::Done,
             TIMED_OUT => Self::Uncertain(output.error()),
+            _ if UNCERTAIN_CODES.iter().any(|code| output.has_error(code)) => {
+                Self::Uncertain(output.error())
+            }
             _ => Self::Refused(output.error()),
         }
     }

@@ -109,7 +109,12 @@ impl World {
         for event in std::mem::take(&mut self.observer.unopened) {
             for (&company, reader) in &self.observer.readers {
                 let mut opened = DetailedEvent::new(event.clone(), 0, None, &[]);
-                reader.open_event(&mut opened, b"").await?;
+                match reader.open_event(&mut opened, b"").await {
+                    // No book has the value of a rejected write, so there is nothing to decrypt.
+                    Err(error) if error.claims_closed() && event.result.code != 0 => continue,
+                    result => result?,
+                };
+
                 let operation = opened.event.operation.to_string();
                 self.model
                     .search(Place::Kept(company), "a decrypted block", operation);

@@ -26,6 +26,8 @@ use crate::plan::{Company, Program, Step};
 
 /// How long a program is down while its files are put back.
 const REPAIR_TIME: Duration = Duration::from_secs(1);
+/// Within this time, a job has saved its work so far.
+const ROUND_TIME: Duration = Duration::from_secs(3);
 
 /// One company's programs, and what its people remember.
 pub(super) struct Office {
@@ -252,6 +254,11 @@ impl World {
         company: Company,
         program: Program,
     ) -> Result<Outcome> {
+        // Steps take almost no time, so the files would otherwise still equal their backup.
+        if matches!(program, Program::Archive | Program::Delivery) {
+            tokio::time::sleep(ROUND_TIME).await;
+        }
+
         let (dir, backup) = self.job_dirs(company, program);
         let office = self.office(company);
         match program {

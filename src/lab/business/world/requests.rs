@@ -11,7 +11,7 @@ use crate::Result;
 use crate::findings::{Fact, Symptom};
 use crate::markers;
 use crate::model::{Object, Operation, Origin, Place, Write};
-use crate::plan::{Field, Flag, Kind, Slip, Space, Step, Via};
+use crate::plan::{Fault, Field, Flag, Kind, Slip, Space, Step, Via};
 
 /// A decomposed accent, a character outside the basic plane, and signs that CSV must quote.
 const AWKWARD_TEXT: &str = "-Rene\u{301}e,\"\u{1f4e6}\"";
@@ -38,13 +38,10 @@ impl World {
         let key = self.model.key(record)?;
         let via = self.interface(step, operation);
 
-        // A desk takes the name of a space instead of a prefix.
-        let slip = step.arguments.slip.filter(|slip| match slip {
-            Slip::KeyColumn => via == Via::Import,
-            Slip::SpaceName => via != Via::Desk && key != record.to_string(),
-            Slip::ShortPrefix | Slip::CapitalPrefix => via != Via::Desk,
-            Slip::OtherSpace | Slip::FieldName => true,
-        });
+        let mut slip = step.arguments.slip.filter(|slip| slip.suits(via));
+        if slip == Some(Slip::SpaceName) && key == record.to_string() {
+            slip = None;
+        }
 
         let mut origin = self.model.origin([Fact::In(record.space), Fact::Via(via)]);
         origin.facts.extend(slip.map(Fact::Slip));
@@ -267,7 +264,14 @@ impl World {
             self.requests[index].has_executed = executions > 0;
         }
 
-        self.requests[index].is_answered = !matches!(outcome, Outcome::Uncertain(_));
+        let is_answered = !matches!(outcome, Outcome::Uncertain(_));
+        if !is_answered && step.arguments.fault == Some(Fault::CrashAfter) {
+            for finding in &mut self.model.findings {
+                finding.facts.insert(Fact::JustKilled);
+            }
+        }
+
+        self.requests[index].is_answered = is_answered;
         self.requests[index].write = write;
         Ok(outcome)
     }
@@ -335,6 +339,7 @@ impl World {
             sets.push(entries.set(&write.key, &write.fields).into_future());
         }
 
+        self.model.note_at(&write.key, Fact::Burst);
         let mut outcome = Outcome::Done;
         for result in futures_util::future::join_all(sets).await {
             match result {
