@@ -323,6 +323,25 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit("use/documents.md", "Any other repetition fails."),
     },
     Exception {
+        name: "document-removed-with-its-uploader",
+        symptoms: &[FileLost],
+        when: &[&[DataRemoved]],
+        unless: &[],
+        reason: Reason::Limit(
+            "use/documents.md",
+            "removes a member's uploads, even if their records stay.",
+        ),
+    },
+    Exception {
+        name: "former-field-as-key-column",
+        symptoms: &[Published, SentToMember],
+        when: &[&[Slip(Mistake::KeyColumn)], &[Retired], &[In(Space::Packs)]],
+        unless: &[],
+        reason: Reason::Fault(
+            "an import refuses a private key column only while the rulebook declares its field.",
+        ),
+    },
+    Exception {
         name: "secret-in-a-key",
         symptoms: &[Published, SentToMember],
         when: &[
