@@ -30,7 +30,10 @@ impl Book {
     }
 
     pub(crate) fn edition(&self) -> Edition {
-        self.rulebook.as_ref().map(Rulebook::edition).unwrap_or_default()
+        self.rulebook
+            .as_ref()
+            .map(Rulebook::edition)
+            .unwrap_or_default()
     }
 
     pub(crate) fn spaces(&self) -> &[Space] {

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_application::records::unstable::is_erasure_count;
 use bytes::Bytes;
+use consortium_application::records::unstable::is_erasure_count;
 use consortium_application::records::{
     Agreement, AgreementState, FieldSet, Operation, Proposal, Stamp, Who, record_of_part,
 };
@@ -532,7 +532,7 @@ fn spaces_of(agreement: &Agreement, book: &Book) -> BTreeSet<String> {
     let all = all.without_title().without_people();
     let conditions = all.conditions.iter().map(|(key, _)| key);
     let conditions = conditions.filter(|key| !is_erasure_count(key));
-let keys = conditions.chain(all.changes.iter().map(|(key, _)| key));
+    let keys = conditions.chain(all.changes.iter().map(|(key, _)| key));
 
     let name = |key: &Bytes| book.name_for(record_of_part(key).unwrap_or(key)).to_owned();
     keys.map(name).collect()

@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_application::records::unstable::is_erasure_count;
 use bytes::Bytes;
+use consortium_application::records::unstable::is_erasure_count;
 use consortium_application::records::{Agreement, Condition, FieldSet, FieldValue};
 use consortium_client::entries::HiddenField;
 use consortium_crypto::{Digest, sha256};
@@ -274,9 +274,11 @@ fn conditions(agreement: &Agreement) -> Vec<String> {
     let conditions = terms.without_title().without_people().conditions;
 
     let sentence = |(key, condition): (Bytes, Condition)| {
-        if is_erasure_count(&key) { return "no record is erased after this was proposed".into(); }
+        if is_erasure_count(&key) {
+            return "no record is erased after this was proposed".into();
+        }
 
-let key = text_of(&key);
+        let key = text_of(&key);
         match condition {
             Condition::Absent => format!("{key} does not exist"),
             Condition::Version(0) => format!("{key} is new"),

@@ -40,13 +40,13 @@ pub(crate) struct Change {
     pub(crate) fields: Option<Box<RawValue>>,
     /// The value of a `put` in a space without fields.
     pub(crate) text: Option<String>,
-    /// For a `set`, the values that fields must still have in every record. 
-#[schemars(with = "Option<Fields>")]
+    /// For a `set`, the values that fields must still have in every record.
+    #[schemars(with = "Option<Fields>")]
     pub(crate) expected: Option<Box<RawValue>>,
-/// Whether the change may give erasable values to a record that has been erased. Set it only if
-/// somebody has decided to store them again.
-#[serde(default)]
-pub(crate) rewrite_erased: bool,
+    /// Whether the change may give erasable values to a record that has been erased. Set it only if
+    /// somebody has decided to store them again.
+    #[serde(default)]
+    pub(crate) rewrite_erased: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

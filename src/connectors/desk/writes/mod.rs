@@ -79,9 +79,9 @@ impl Desk {
                 Err(failure) => Err(self.explain(failure, &terms, &book).await),
             }
         });
-        
-// The dry run and the write share one read of the spaces and of the rulebook.
-Ok(self.client.preparing(true, Box::pin(written)).await?)
+
+        // The dry run and the write share one read of the spaces and of the rulebook.
+        Ok(self.client.preparing(true, Box::pin(written)).await?)
     }
 
     /// Makes the checks that must not be left to the ledger.

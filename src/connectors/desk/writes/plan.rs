@@ -24,8 +24,8 @@ pub(crate) struct Plan {
     pub(crate) terms: Update,
     /// The first key of each change, without its prefix.
     pub(crate) keys: Vec<String>,
-/// The keys that the caller means to write although they have been erased.
-pub(crate) rewritten: BTreeSet<Bytes>,
+    /// The keys that the caller means to write although they have been erased.
+    pub(crate) rewritten: BTreeSet<Bytes>,
 }
 
 impl Plan {
@@ -72,7 +72,9 @@ impl Plan {
             return Err(Code::Invalid.because("the change needs a key"));
         };
         self.keys.push(short_key(space, &first));
-if change.rewrite_erased { self.rewritten.extend(keys.clone()); }
+        if change.rewrite_erased {
+            self.rewritten.extend(keys.clone());
+        }
 
         match change.version {
             Some(number) if keys.len() == 1 => {

@@ -1,12 +1,12 @@
 //! Explains a rejection in terms of a form: which record, which field and which rule.
 
-use consortium_application::records::unstable::Cause;
-use consortium_client::unstable::rejection_of;
 use bytes::Bytes;
 use consortium_api::Outcome;
 use consortium_application::code_name;
+use consortium_application::records::unstable::Cause;
 use consortium_application::records::{Code as LedgerCode, Update};
 use consortium_client::entries::Error;
+use consortium_client::unstable::rejection_of;
 use consortium_membership::register::LimitRefusal;
 
 use crate::problem::{Code, Problem};
@@ -26,13 +26,18 @@ pub(crate) fn of_outcome(
 
     let changed = terms.transaction.changes.iter().map(|(key, _)| key);
     let set = terms.sets.iter().flat_map(|set| &set.keys);
-let keys = Vec::from_iter(changed.chain(set).cloned());
-let rejection = rejection_of(outcome, &keys);
-let is_named = |key: &&Bytes| failed_key == Some(&key[..]) || rejection.key.as_ref() == Some(key);
-let in_space = |key: &&Bytes| {
-keys.len() == 1 || rejection.space.as_ref().is_some_and(|prefix| key.starts_with(prefix))
-};
-let suspects = Vec::from_iter(keys.iter().filter(in_space));
+    let keys = Vec::from_iter(changed.chain(set).cloned());
+    let rejection = rejection_of(outcome, &keys);
+    let is_named =
+        |key: &&Bytes| failed_key == Some(&key[..]) || rejection.key.as_ref() == Some(key);
+    let in_space = |key: &&Bytes| {
+        keys.len() == 1
+            || rejection
+                .space
+                .as_ref()
+                .is_some_and(|prefix| key.starts_with(prefix))
+    };
+    let suspects = Vec::from_iter(keys.iter().filter(in_space));
     let key = match suspects[..] {
         [only] => Some(only),
         _ => keys.iter().find(is_named),
@@ -47,13 +52,13 @@ let suspects = Vec::from_iter(keys.iter().filter(in_space));
              its proposer must withdraw it and propose it again"
         )),
         Some(LedgerCode::Erased) => erased("the record"),
-Some(LedgerCode::Rule) => match &rejection.cause {
-Cause::Rule(message) => {
-let field = space.and_then(|space| space.field_of_rule(message));
-Code::Rule.because(message).at_field(field)
-}
-Cause::Condition(_) | Cause::Other | _ => Code::Rule.because(reason),
-},
+        Some(LedgerCode::Rule) => match &rejection.cause {
+            Cause::Rule(message) => {
+                let field = space.and_then(|space| space.field_of_rule(message));
+                Code::Rule.because(message).at_field(field)
+            }
+            Cause::Condition(_) | Cause::Other | _ => Code::Rule.because(reason),
+        },
         Some(_) | None => {
             let name = code_name(outcome.code).unwrap_or("an unknown code");
             Code::Rejected.because(match LimitRefusal::of(outcome.code) {
@@ -84,12 +89,8 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             field,
             message,
             ..
-        } => {
-            book.locate(Code::Rule.because(message).at_field(field), &key)
-        }
-        Error::Erased { key, field, .. } => {
-            book.locate(erased(&field).at_field(Some(field)), &key)
-}
+        } => book.locate(Code::Rule.because(message).at_field(field), &key),
+        Error::Erased { key, field, .. } => book.locate(erased(&field).at_field(Some(field)), &key),
         Error::Fields { key, .. } => book.locate(changed_meanwhile(), &key),
         other => other.into(),
     }
@@ -107,4 +108,3 @@ pub(super) fn erased(what: &str) -> Problem {
          change with rewrite_erased"
     ))
 }
-

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use consortium_rulebook::Edition;
-use consortium_application::records::unstable::stated_erasures;
-use consortium_client::unstable::erasure_condition;
 use bytes::Bytes;
+use consortium_application::records::unstable::stated_erasures;
 use consortium_application::records::{Condition, FieldSet, Operation, PARTIES_MAX, Update, Who};
 use consortium_client::entries::Content;
 use consortium_client::failed_key_of;
+use consortium_client::unstable::erasure_condition;
+use consortium_rulebook::Edition;
 use consortium_rulebook::Space;
 
 use super::plan::{Plan, check_types, encode, proposal_of, write_of};
@@ -47,14 +47,15 @@ impl Desk {
         }
 
         for set in mem::take(&mut plan.terms.sets) {
-            Box::pin(self.add_set(&mut plan.terms, set, book)).await?; }
+            Box::pin(self.add_set(&mut plan.terms, set, book)).await?;
+        }
 
-// A draft keeps these conditions, so it cannot undo an erasure that follows it.
-for key in &plan.rewritten {
-let condition = erasure_condition(&self.entries, key).await?;
-plan.terms.transaction.conditions.push(condition);
-}
-Ok(plan)
+        // A draft keeps these conditions, so it cannot undo an erasure that follows it.
+        for key in &plan.rewritten {
+            let condition = erasure_condition(&self.entries, key).await?;
+            plan.terms.transaction.conditions.push(condition);
+        }
+        Ok(plan)
     }
 
     /// Checks what the members cannot see in the records of `terms`.
@@ -65,12 +66,14 @@ Ok(plan)
     }
 
     /// Fails if `terms` replace a version that has been forgotten as a whole, which the ledger and
-/// the client allow in edition 1.
-async fn refuse_forgotten(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+    /// the client allow in edition 1.
+    async fn refuse_forgotten(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
         let all = &terms.transaction;
-if book.edition() >= Edition::Second || !stated_erasures(all).is_empty() { return Ok(()); }
+        if book.edition() >= Edition::Second || !stated_erasures(all).is_empty() {
+            return Ok(());
+        }
 
-for (key, condition) in &all.conditions {
+        for (key, condition) in &all.conditions {
             let Condition::Version(number @ 1..) = condition else {
                 continue;
             };
@@ -85,7 +88,8 @@ for (key, condition) in &all.conditions {
                 && newest.version == Some(*number)
                 && newest.content == Content::Forgotten
             {
-                return Err(book.locate(rejection::erased("the record"), key));}
+                return Err(book.locate(rejection::erased("the record"), key));
+            }
         }
         Ok(())
     }
@@ -180,8 +184,12 @@ for (key, condition) in &all.conditions {
         } else {
             Operation::Propose(proposal_of(public, parties.clone(), TRIAL_SECONDS))
         })?;
-        let tried = self.entries.dry_run(operation.clone()).await.map_err(explain)?;
-if tried.result.code == 0 {
+        let tried = self
+            .entries
+            .dry_run(operation.clone())
+            .await
+            .map_err(explain)?;
+        if tried.result.code == 0 {
             return Ok(());
         }
 
