@@ -21,7 +21,7 @@ pub(crate) mod liveness;
 pub(crate) mod member_order;
 pub(crate) mod missing_proofs;
 pub(crate) mod plain;
-pub(crate) pub(crate) mod preparation;
+pub(crate) mod preparation;
 pub(crate) mod prove;
 #[cfg(feature = "confidential")]
 pub(crate) mod repeatable;

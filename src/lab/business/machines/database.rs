@@ -7,7 +7,7 @@
     reason = "this is test code, of which we use a part"
 )]
 #[path = "../../../../tests/support/postgres.rs"]
-mod server;
+pub(super) mod server;
 
 use tokio::net::UnixStream;
 use tokio_postgres::{Client, Config, NoTls};

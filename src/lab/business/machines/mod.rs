@@ -6,6 +6,7 @@ pub(crate) mod database;
 pub(crate) mod files;
 pub(crate) mod process;
 pub(crate) mod proxy;
+pub(crate) mod source;
 pub(crate) mod webhook;
 
 use std::time::Duration;

@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::plan::Fault;
 
 const SUBMISSION: &[u8] = b"POST /v1/transactions";
+const EVENTS: &[u8] = b"GET /v1/events";
 const BUFFER_BYTES: usize = 32 * 1024;
 
 #[derive(Clone, Default)]
@@ -20,6 +21,7 @@ pub(crate) struct Proxy(Arc<Mutex<State>>);
 struct State {
     requests: Vec<u8>,
     trap: Option<Trap>,
+    holds_events: watch::Sender<bool>,
 }
 
 struct Trap {
@@ -73,6 +75,11 @@ impl Proxy {
         result
     }
 
+    /// Holds back all event streams without closing them, or lets them continue.
+    pub(crate) fn hold_events(&self, holds: bool) {
+        self.state().holds_events.send_replace(holds);
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("the proxy has not panicked")
     }
@@ -101,6 +108,8 @@ impl Proxy {
         let mut request = Vec::with_capacity(BUFFER_BYTES);
         let mut response = Vec::with_capacity(BUFFER_BYTES);
         let mut sprung: Option<Trap> = None;
+        let mut holds_events = self.state().holds_events.subscribe();
+        let mut is_stream = false;
         let loses_request =
             |trap: &mut Trap| matches!(trap.fault, Fault::LoseRequest | Fault::CrashBefore);
 
@@ -111,6 +120,13 @@ impl Proxy {
             };
             if count == 0 {
                 return Ok(());
+            }
+
+            if !request.is_empty() {
+                is_stream = request.starts_with(EVENTS);
+            }
+            if is_stream {
+                holds_events.wait_for(|holds| !holds).await.ok();
             }
 
             sprung = sprung.or(self.inspect(&request));

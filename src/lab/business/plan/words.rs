@@ -149,7 +149,7 @@ words! {
         BackUp = "back-up",
         /// Puts a program's backup back. A desk loses its store instead, as the manual demands.
         RollBack = "roll-back",
-        /// Blocks a job's destination until the next audit. `count` chooses among the ways.
+        /// Blocks a job, at most until the next audit. `count` chooses among the ways.
         Stall = "stall",
         /// Compares all records, histories and copies with the model.
         Audit = "audit",
@@ -181,6 +181,8 @@ words! {
         Delivery = "delivery",
         Archive = "archive",
         Apply = "apply",
+        /// It runs only during a stall.
+        Share = "share",
     }
 }
 

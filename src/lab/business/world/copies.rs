@@ -154,7 +154,7 @@ impl World {
         Ok(())
     }
 
-    async fn has_warning(&self, company: Company, program: Program) -> Result<bool> {
+    pub(super) async fn has_warning(&self, company: Company, program: Program) -> Result<bool> {
         let line = format!("status --check --dir {}", self.ledger.member_dir(company));
         let status = self.ledger.run_locally(company, &line).await?.json();
 
@@ -183,7 +183,7 @@ impl World {
         let office = &self.offices[&company];
         let mut differences = Vec::new();
         match program {
-            Program::Member | Program::Application => {}
+            Program::Member | Program::Application | Program::Share => {}
             Program::Archive => differences.extend(self.check_archive(company, height).await?),
             Program::Follower => {
                 for prefix in &office.followed {

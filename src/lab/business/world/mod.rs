@@ -13,6 +13,7 @@ mod life;
 mod observer;
 mod programs;
 mod requests;
+mod stalls;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -170,7 +170,7 @@ impl World {
             Program::Apply if self.settings.is_real => {
                 Running::Job(self.start_apply(company, &log).await?)
             }
-            Program::Apply => return Ok(Outcome::Skipped),
+            Program::Apply | Program::Share => return Ok(Outcome::Skipped),
         };
 
         let office = self.office(company);
@@ -244,7 +244,9 @@ impl World {
             Program::Follower => office.follower_backup = office.follower_disk.saved().clone(),
             // The files that belong in a desk's backup never change here.
             Program::Desk => {}
-            Program::Member | Program::Application | Program::Apply => return Ok(Outcome::Skipped),
+            Program::Member | Program::Application | Program::Apply | Program::Share => {
+                return Ok(Outcome::Skipped);
+            }
         }
         Ok(Outcome::Done)
     }
@@ -263,7 +265,9 @@ impl World {
         let office = self.office(company);
         match program {
             _ if !office.installed.contains(&program) => return Ok(Outcome::Skipped),
-            Program::Member | Program::Application | Program::Apply => return Ok(Outcome::Skipped),
+            Program::Member | Program::Application | Program::Apply | Program::Share => {
+                return Ok(Outcome::Skipped);
+            }
             Program::Archive | Program::Delivery if !Path::new(&backup).exists() => {
                 return Ok(Outcome::Skipped);
             }
@@ -294,6 +298,9 @@ impl World {
     pub(super) async fn stall(&mut self, step: &Step) -> Result<Outcome> {
         let office = self.office(step.company);
         match (step.program(), &mut office.database) {
+            (program @ (Program::Desk | Program::Archive | Program::Share), _) => {
+                return self.stall_and_resume(step.company, program).await;
+            }
             (Program::Delivery, _) => office.webhook.inbox().is_down = true,
             (Program::Apply, Some(database)) => {
                 database
