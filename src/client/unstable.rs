@@ -1,8 +1,8 @@
 //! Helpers for our own crates. They are not part of the public API, and can change in any release.
 
-pub use crate::entries::retries::unless_attempted;
-pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
+pub use crate::entries::erasure_counts::erasure_condition;
 #[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
+pub use crate::entries::retries::unless_attempted;
+pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::write::failed_key::rejection_of;
-pub use crate::entries::erasure_counts::erasure_condition;

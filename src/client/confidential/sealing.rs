@@ -191,7 +191,7 @@ impl Keyring {
             Vec::new()
         } else {
             client.expire_spaces();
-client.inspect(&operation).await?
+            client.inspect(&operation).await?
         };
         let write = Write {
             is_erasable: named.is_some() && self.has_erasable_key(&operation).await?,

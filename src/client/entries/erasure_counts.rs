@@ -44,11 +44,13 @@ impl Entries {
         for key in keys {
             let condition = erasure_condition(self, &key).await?;
 
-// A title must remain the last condition.
-let position = all.conditions.len() - usize::from(all.title().is_some());
-if !stated.contains_key(&condition.0) { all.conditions.insert(position, condition); }
-}
-join::<Error>(form, all).map_err(Error::of_confidential)
+            // A title must remain the last condition.
+            let position = all.conditions.len() - usize::from(all.title().is_some());
+            if !stated.contains_key(&condition.0) {
+                all.conditions.insert(position, condition);
+            }
+        }
+        join::<Error>(form, all).map_err(Error::of_confidential)
     }
 }
 
@@ -56,8 +58,11 @@ join::<Error>(form, all).map_err(Error::of_confidential)
 ///
 /// # Errors
 /// Fails like [`Entries::read`].
-pub async fn erasure_condition(entries: &Entries, key: &Bytes) -> Result<(Bytes, Condition), Error> {
-let stored_key = entries.stored_key_of(key).boxed().await?;
-let count = entries.erasure_count(&stored_key).await?;
-Ok((erasure_count_key(&stored_key), Condition::Version(count)))
+pub async fn erasure_condition(
+    entries: &Entries,
+    key: &Bytes,
+) -> Result<(Bytes, Condition), Error> {
+    let stored_key = entries.stored_key_of(key).boxed().await?;
+    let count = entries.erasure_count(&stored_key).await?;
+    Ok((erasure_count_key(&stored_key), Condition::Version(count)))
 }

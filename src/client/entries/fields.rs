@@ -130,9 +130,7 @@ impl Entries {
 
         let sets = Update::new(Default::default(), split.public.sets.clone());
         let operation = Operation::Update(sets).to_bytes().map_err(Error::invalid)?;
-        self.writer()?
-            .client
-            .expire_spaces();
+        self.writer()?.client.expire_spaces();
         let checked = self.check(operation.into()).await?;
 
         let spaces = checked.forgettable_spaces();

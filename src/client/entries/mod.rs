@@ -97,7 +97,6 @@ pub use self::writer::Checked;
 use self::writer::Writer;
 use crate::{Client, Keystore, Members, TrustRoot};
 
-
 /// The entries of one ledger, at its members or in an archive.
 ///
 /// Create it once with [`Client::entries`] or [`Members::entries`], and keep it. Clones are cheap,
@@ -152,7 +151,7 @@ impl Entries {
             writer: None,
             at: None,
             fetching: Fetching::All,
-            
+
             rewrites_erased: false,
             root: None,
             #[cfg(feature = "confidential")]
@@ -231,8 +230,6 @@ impl Entries {
             ..self.clone()
         }
     }
-
-
 
     /// Returns a clone that leaves records with private fields as the ledger stores them. Unlike
     /// opening them, that needs no rulebook, which a closed book lacks.

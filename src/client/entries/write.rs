@@ -269,9 +269,7 @@ impl Entries {
         };
 
         // Another client may have created a forgettable space a moment ago.
-        self.writer()?
-            .client
-            .expire_spaces();
+        self.writer()?.client.expire_spaces();
         for (key, value) in action.values() {
             self.refuse_lookalike(key, value).await?;
         }

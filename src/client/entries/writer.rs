@@ -233,10 +233,7 @@ impl Writer {
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Submitted, Error> {
-        let submitted = self
-            .keyring()?
-            .submit(operation, id, wait)
-            .await;
+        let submitted = self.keyring()?.submit(operation, id, wait).await;
         submitted.map_err(Error::of_confidential)
     }
 
@@ -410,9 +407,7 @@ impl Entries {
 
     /// Like [`Entries::check`] with current spaces, for an operation that is no retry.
     pub(super) async fn check_for_trial(&self, operation: Bytes) -> Result<Checked, Error> {
-        self.writer()?
-            .client
-            .expire_spaces();
+        self.writer()?.client.expire_spaces();
         let checked = self.check(operation).await?;
         match &checked.mistyped {
             Some((key, mismatch)) => Err(Error::record(key, mismatch.clone())),

@@ -7,8 +7,8 @@
 //!
 //! The dry run, the plan and the checks also share one read of the spaces and of the rulebook.
 
-use std::time::Duration;
 use std::future::pending;
+use std::time::Duration;
 
 use futures_util::future::join;
 use tokio::time::Instant;
@@ -59,17 +59,19 @@ pub(super) fn height_needed_since() -> Instant {
 }
 
 /// Like [`height_needed_since`], for the spaces and the rulebook.
-pub(crate) fn facts_needed_since() -> Instant { start_within(FACTS_AGE) }
+pub(crate) fn facts_needed_since() -> Instant {
+    start_within(FACTS_AGE)
+}
 
 /// Lets the `steps` of a write that is not submitted yet share their facts.
 #[cfg(feature = "confidential")]
 pub(crate) async fn sharing_facts<T>(steps: impl Future<Output = T> + Unpin) -> T {
-BEGAN_AT.scope(facts_needed_since(), steps).await
+    BEGAN_AT.scope(facts_needed_since(), steps).await
 }
 
 fn start_within(age: Duration) -> Instant {
-match BEGAN_AT.try_with(|began_at| *began_at) {
-Ok(began_at) if began_at.elapsed() < age => began_at,
-Ok(_) | Err(_) => Instant::now(),
-}
+    match BEGAN_AT.try_with(|began_at| *began_at) {
+        Ok(began_at) if began_at.elapsed() < age => began_at,
+        Ok(_) | Err(_) => Instant::now(),
+    }
 }

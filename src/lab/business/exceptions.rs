@@ -191,40 +191,6 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "desk-denies-write-without-history",
-        symptoms: &[EffectDenied],
-        when: &[&[Via(Interface::Desk)], &[Interrupted], &[HistoryLimited]],
-        unless: &[],
-        reason: Reason::Fault(
-            "a desk gives a put no id on the ledger, and searches the history for it instead.",
-        ),
-    },
-    Exception {
-        name: "desk-denies-write-to-busy-record",
-        symptoms: &[EffectDenied],
-        when: &[&[Via(Interface::Desk)], &[Interrupted], &[Burst], &[Put]],
-        unless: &[],
-        reason: Reason::Fault(
-            "a desk gives a put no id on the ledger, and searches only the last 100 versions \
-             for it.",
-        ),
-    },
-    Exception {
-        name: "desk-denies-write-of-former-key",
-        symptoms: &[EffectDenied],
-        when: &[
-            &[Via(Interface::Desk)],
-            &[DeskLost],
-            &[KeyReplaced],
-            &[Put, Delete],
-        ],
-        unless: &[],
-        reason: Reason::Fault(
-            "a desk gives a put no id on the ledger, and no longer answers `outcome_unknown` \
-             for a lost journal once its key has been replaced.",
-        ),
-    },
-    Exception {
         name: "late-retry-at-a-restored-desk",
         symptoms: &[EffectDenied, ExecutedTwice],
         when: &[&[Via(Interface::Desk)], &[DeskLost], &[DaysPassed]],
@@ -232,22 +198,6 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit(
             "operate/recover.md",
             "After 24 hours, check the records instead of repeating a request.",
-        ),
-    },
-    Exception {
-        name: "restored-desk-denies-interrupted-set",
-        symptoms: &[EffectDenied],
-        when: &[
-            &[Via(Interface::Desk)],
-            &[DeskLost],
-            &[Set],
-            &[Interrupted],
-            &[In(Space::People), In(Space::Claims)],
-        ],
-        unless: &[],
-        reason: Reason::Fault(
-            "a desk without its journal reads the record before it looks for the first attempt, \
-             and rejects the set because that attempt has not uploaded its value.",
         ),
     },
     Exception {
@@ -273,16 +223,6 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Fault(
             "a vote removes the grants of a key that is newer than a book, even if no archive \
              job has added them to the book yet.",
-        ),
-    },
-    Exception {
-        name: "retry-under-a-new-rulebook",
-        symptoms: &[EffectDenied],
-        when: &[&[Repeated], &[RulebookChanged], &[In(Space::Packs)]],
-        unless: &[],
-        reason: Reason::Fault(
-            "a client checks a repeated write against the present rulebook before it looks for \
-             the first attempt.",
         ),
     },
     Exception {

@@ -17,6 +17,8 @@ pub(crate) enum Symptom {
     InFile,
     /// A company can decrypt a value of which no executed write has made it a reader.
     Decrypted,
+    /// A desk shows a value to a caller from whom its field is hidden.
+    HiddenFieldShown,
     /// An erased value can be read, or is still in a member's file.
     Returned,
     /// A reader does not get a value that the record should have.
@@ -57,6 +59,7 @@ impl Symptom {
     pub(crate) fn oracle(self) -> &'static str {
         match self {
             Self::SentToMember | Self::Published | Self::InFile | Self::Decrypted => "secrecy",
+            Self::HiddenFieldShown => "hidden fields",
             Self::Returned => "erasure",
             Self::ValueLost
             | Self::FileLost

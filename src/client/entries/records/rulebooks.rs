@@ -16,8 +16,8 @@ use consortium_rulebook::{Group, Rulebook};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::write::preparation::facts_needed_since;
 use crate::entries::{Entries, Error};
+use crate::write::preparation::facts_needed_since;
 
 /// The number of parsed rulebooks at which the cache starts over. Each can take about a megabyte.
 const PARSED_MAX: usize = 16;

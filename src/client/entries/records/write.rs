@@ -19,7 +19,6 @@ use futures_util::FutureExt;
 use futures_util::future::try_join3;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::write::preparation::sharing_facts;
 use super::open::{Opening, read_boxed};
 use super::plan::{Plan, plan};
 use super::request::{Request, Terms, is_marked, undeclared, written_keys};
@@ -32,6 +31,7 @@ use crate::entries::retries::unless_executed;
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
+use crate::write::preparation::sharing_facts;
 use crate::{ClientError, Keystore, lock};
 
 /// The bytes of the shortest envelope.
@@ -72,13 +72,13 @@ impl Entries {
     /// ledger is part of the result.
     pub async fn dry_run(&self, operation: Bytes) -> Result<DryRun, Error> {
         let steps = async {
-let sealed = self.seal_for_dry_run(operation).await?;
-Ok(self.writer()?.client.dry_run(&sealed).await?)
-};
-sharing_facts(steps.boxed()).await
-}
+            let sealed = self.seal_for_dry_run(operation).await?;
+            Ok(self.writer()?.client.dry_run(&sealed).await?)
+        };
+        sharing_facts(steps.boxed()).await
+    }
 
-/// Returns the companies that can decrypt private fields of an encoded write or proposal as
+    /// Returns the companies that can decrypt private fields of an encoded write or proposal as
     /// soon as it is sent, even if it never takes effect.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ sharing_facts(steps.boxed()).await
 
         let marked = &checked.with_private_fields;
         let plan = self.plan_write(checked.operation(), marked, Digest::ZERO, None);
-Ok(sharing_facts(plan.boxed()).await?.readers())
+        Ok(sharing_facts(plan.boxed()).await?.readers())
     }
 
     /// Plans `operation`, which has records for the spaces in `marked`, and checks their private
@@ -225,12 +225,7 @@ Ok(sharing_facts(plan.boxed()).await?.readers())
         };
 
         let operation = self.with_placeholders(plan.clone()).await?;
-        let result = self
-            .writer()?
-            .client
-            .dry_run(&operation)
-            .await?
-            .result;
+        let result = self.writer()?.client.dry_run(&operation).await?.result;
 
         // If the record has just changed, the write loses its round, and the next one is tried too.
         let has_lost = unmet_index(&result).is_some_and(|index| plan.guards.contains(&index));

@@ -37,7 +37,6 @@ use futures_util::future::{BoxFuture, join, try_join};
 use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
-use super::preparation::facts_needed_since;
 use self::checks::{Checker, Creations, is_known_to_pass};
 use self::declarations::Declared;
 pub(crate) use self::declarations::UNDECLARED_CODE;
@@ -46,6 +45,7 @@ use self::first_edition::salted_prefixes::SaltedPrefixes;
 use self::source::MemberAnswers;
 use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
+use super::preparation::facts_needed_since;
 use super::session::Job;
 use crate::error::{invalid, timed_out};
 use crate::private_prefix::{is_possible, is_private};

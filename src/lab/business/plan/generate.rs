@@ -516,7 +516,7 @@ impl Generator {
         if matches!(kind, Kind::BackUp | Kind::RollBack) {
             programs.retain(|(_, job)| *job != Program::Apply);
         }
-        if kind != Kind::Stall && self.habits.vias.contains(&Via::Desk) {
+        if self.habits.vias.contains(&Via::Desk) {
             programs.push((self.last_writer, Program::Desk));
         }
         if kind == Kind::Start {

@@ -71,6 +71,9 @@ impl World {
                 differences = self.differences(company, program, records, height).await?;
             }
 
+            if program == Program::Desk && differences.is_empty() {
+                self.check_hidden_fields(company, records).await?;
+            }
             for difference in differences {
                 self.report_difference(company, program, &difference);
                 self.office(company).reported.insert((program, difference));

@@ -65,6 +65,12 @@ impl Desk {
         .await
     }
 
+    /// Returns the body of any response, as the holder of `token` gets it.
+    pub(super) async fn get_as(&self, token: &str, path: &str) -> Result<String> {
+        let request = self.http.get(format!("{}{path}", self.url));
+        Ok(request.bearer_auth(token).send().await?.text().await?)
+    }
+
     pub(super) async fn post(&self, path: &str, body: Value) -> Result<Reply> {
         call(
             self.http.post(format!("{}{path}", self.url)).json(&body),
@@ -115,7 +121,12 @@ impl Desk {
     }
 }
 
-async fn token(ledger: &Ledger, company: Company, name: &str, rights: &str) -> Result<String> {
+pub(super) async fn token(
+    ledger: &Ledger,
+    company: Company,
+    name: &str,
+    rights: &str,
+) -> Result<String> {
     let file = format!("{company}/{name}.token");
     if !Path::new(&file).exists() {
         let line = format!(

@@ -7,6 +7,7 @@ mod agreements;
 mod audit;
 mod copies;
 mod desk;
+mod hidden_fields;
 mod ledger;
 mod library;
 mod life;
