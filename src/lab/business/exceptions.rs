@@ -97,7 +97,7 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[&[Slip(Mistake::ShortPrefix)]],
         unless: &[],
         reason: Reason::Limit(
-            "use/safeguards.md",
+            "use/older-ledgers.md",
             "Other mistakes are not noticed, such as two wrong letters",
         ),
     },
@@ -107,9 +107,8 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[&[OnlyProposed]],
         unless: &[ApprovedByWriter],
         reason: Reason::Limit(
-            "use/private-fields.md",
-            "A field is protected only once its rulebook is in effect, so do not load data \
-             before the last approval.",
+            "use/older-ledgers.md",
+            "do not load data before the last approval.",
         ),
     },
     Exception {
@@ -118,9 +117,9 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[&[OnlyProposed]],
         unless: &[],
         reason: Reason::Limit(
-            "threat-model.md",
+            "use/older-ledgers.md",
             "Until a rulebook is in effect, clients send its private fields and forgettable \
-             values as plain text.",
+             values as plain text",
         ),
     },
     Exception {
@@ -139,8 +138,8 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[&[NewRecord]],
         unless: &[],
         reason: Reason::Limit(
-            "threat-model.md",
-            "Create a record that names any parties, unless a rule requires their signature.",
+            "use/older-ledgers.md",
+            "Any writer can give a private field its first value",
         ),
     },
     Exception {
@@ -148,11 +147,7 @@ const EXCEPTIONS: &[Exception] = &[
         symptoms: &[FixedFieldChanged],
         when: &[&[Erased]],
         unless: &[],
-        reason: Reason::Limit(
-            "threat-model.md",
-            "Break a private rule under its own name. Hide that by erasing a field that the \
-             rule uses.",
-        ),
+        reason: Reason::Limit("use/older-ledgers.md", "an erasure unlocks a fixed field"),
     },
     Exception {
         name: "old-file-after-removal",
@@ -164,7 +159,7 @@ const EXCEPTIONS: &[Exception] = &[
         ],
         unless: &[],
         reason: Reason::Limit(
-            "use/export.md",
+            "use/older-ledgers.md",
             "This protection ends if `quota remove-data` removes the erased versions.",
         ),
     },
@@ -174,7 +169,7 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[&[WrittenBack], &[In(Space::People), In(Space::Claims)]],
         unless: &[Via(Interface::Import), Via(Interface::Desk)],
         reason: Reason::Limit(
-            "use/forgetting.md",
+            "use/older-ledgers.md",
             "It keeps its version, so a condition on that does not stop a program from writing \
              back what it read before.",
         ),
@@ -185,7 +180,7 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[&[Proposal], &[Put], &[In(Space::Claims)]],
         unless: &[Via(Interface::Desk)],
         reason: Reason::Limit(
-            "use/forgetting.md",
+            "use/older-ledgers.md",
             "In a confidential space, terms that `put` the key without requiring a version \
              restore the record when they are accepted.",
         ),
