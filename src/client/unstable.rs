@@ -1,5 +1,7 @@
 //! Helpers for our own crates. They are not part of the public API, and can change in any release.
 
+#[cfg(feature = "confidential")]
+pub use crate::entries::erasure::groups_of_all_rulebooks;
 pub use crate::entries::erasure_counts::erasure_condition;
 #[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};

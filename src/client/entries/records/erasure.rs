@@ -9,7 +9,7 @@ use consortium_application::records::{
     FieldSpace, LIMIT_MAX, Query, Range, Transaction, record_of_part, references_in,
 };
 use consortium_crypto::sha256;
-use consortium_rulebook::{Edition, Mismatch, Space};
+use consortium_rulebook::{Edition, Group, Mismatch, Space};
 use futures_util::FutureExt;
 
 use super::open::{Opening, Record, block_of, read_boxed, stored_value};
@@ -163,12 +163,28 @@ impl Entries {
             .into_iter()
             .map(|reference| (reference.key(key), reference.space));
         for (part, space) in BTreeMap::from_iter(by_key) {
+            if opening.ledger.is_removed(&part).await {
+                continue;
+            }
             opening
                 .ledger
                 .add_part(&mut parts, part, &space, company)
                 .await;
         }
-        Ok(Some(parts))
+
+        let has_parts = !parts.own.is_empty() || !parts.others.is_empty();
+        Ok(has_parts.then_some(parts))
+    }
+
+    /// Returns whether a current read proves that a vote has removed `part`. The ledger would
+    /// reject its erasure, which would stop that of the other parts.
+    async fn is_removed(&self, part: &Bytes) -> bool {
+        let entry = read_boxed(self, part.clone()).await;
+        entry.is_ok_and(|entry| {
+            entry.version == Some(0)
+                && entry.content == Content::Absent
+                && entry.stale_for.is_none()
+        })
     }
 
     /// Adds a `part` in `space` to those that `company` or others have to erase. It belongs to its
@@ -282,14 +298,9 @@ impl Entries {
 
     /// Returns the fields of the space of `key` that any rulebook has declared as erasable.
     pub(super) async fn ever_erasable(&self, key: &[u8]) -> Result<BTreeSet<String>, Error> {
-        let mut names = BTreeSet::new();
-        let mut block = FUTURE;
-        while let Some((adopted, groups)) = self.groups_before(key, block).await? {
-            let erasable = groups.iter().filter(|group| group.is_erasable);
-            names.extend(erasable.flat_map(|group| group.fields.clone()));
-            block = adopted;
-        }
-        Ok(names)
+        let mut groups = groups_of_all_rulebooks(self, key).await?;
+        groups.retain(|group| group.is_erasable);
+        Ok(groups.into_iter().flat_map(|group| group.fields).collect())
     }
 
     /// Warns of each open agreement of the signer's company that has an erasable value or part for
@@ -389,6 +400,17 @@ impl Opening {
         }
         Ok(())
     }
+}
+
+/// Returns the groups of private fields that any rulebook has declared for the space of `key`.
+pub async fn groups_of_all_rulebooks(entries: &Entries, key: &[u8]) -> Result<Vec<Group>, Error> {
+    let mut all = Vec::new();
+    let mut block = FUTURE;
+    while let Some((adopted, groups)) = entries.groups_before(key, block).await? {
+        all.extend(groups.iter().cloned());
+        block = adopted;
+    }
+    Ok(all)
 }
 
 /// Returns whether the sealed `terms` give a forgettable value to the stored `key`.

@@ -7,7 +7,7 @@
 
 mod agreements;
 mod breach;
-mod erasure;
+pub(crate) mod erasure;
 mod facts;
 mod first_edition;
 pub(super) mod object;

@@ -90,7 +90,7 @@ impl Importer<'_> {
 
             // These checks come before any request, because the key may have a private value.
             self.judge.refuse_if_proposed(&entry, &proposals)?;
-            slips.check(&entry)?;
+            slips.check(&entry, &self.judge.entries).await?;
             self.judge.match_spelling(&mut entry).await?;
 
             let mut placement = self.judge.entries.placement(&entry.key).await?;

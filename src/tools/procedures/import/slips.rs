@@ -3,6 +3,10 @@
 //! Keys are public, and so is a row that misses the space whose rulebook encrypts its fields. A
 //! wrong `--key-column` or `--prefix` would do that to a whole file, and nothing could undo it.
 
+use std::collections::BTreeSet;
+
+use consortium_client::entries::Entries;
+use consortium_client::unstable::groups_of_all_rulebooks;
 use consortium_rulebook::{Field, Rulebook, Space};
 use consortium_sheets::{Entry, means};
 
@@ -42,6 +46,8 @@ pub(super) struct Slips<'a> {
     rulebook: Option<&'a Rulebook>,
     key_columns: Vec<String>,
     allows_near_misses: bool,
+    /// The names of the spaces in which the key columns are known to be public.
+    checked_spaces: BTreeSet<&'a str>,
     /// The name of the space and the columns of the last row, which the next one usually shares.
     passed: Option<(Option<&'a str>, Vec<String>)>,
 }
@@ -53,28 +59,32 @@ impl<'a> Slips<'a> {
         allows_near_misses: bool,
     ) -> Self {
         Self {
-            rulebook: rulebook.filter(|book| book.spaces().iter().any(Space::has_private_fields)),
+            rulebook,
             key_columns,
             allows_near_misses,
+            checked_spaces: BTreeSet::new(),
             passed: None,
         }
     }
 
-    pub(super) fn check(&mut self, row: &Entry) -> Result<(), Error> {
+    pub(super) async fn check(&mut self, row: &Entry, entries: &Entries) -> Result<(), Error> {
         let Some(rulebook) = self.rulebook else {
             return Ok(());
         };
         let own = rulebook.space_of(&row.key);
+        if let Some(space) = own
+            && self.checked_spaces.insert(&space.name)
+        {
+            self.check_key_columns(space, entries).await?;
+        }
+        if !rulebook.spaces().iter().any(Space::has_private_fields) {
+            return Ok(());
+        }
+
         let columns = Vec::from_iter(fields_of(&row.value).unwrap_or_default().into_keys());
         let shape = (own.map(|space| space.name.as_str()), columns);
         if self.passed.as_ref() == Some(&shape) {
             return Ok(());
-        }
-
-        let mut private = own.into_iter().flat_map(private_fields);
-        if let Some(field) = private.find(|field| has_column(&self.key_columns, field)) {
-            let field = field.name.clone();
-            return Err(Error::PrivateKey { field });
         }
 
         for space in rulebook.spaces() {
@@ -89,6 +99,21 @@ impl<'a> Slips<'a> {
             }
         }
         self.passed = Some(shape);
+        Ok(())
+    }
+
+    /// Fails if a key column is a private field of `space`, or was one until it was removed.
+    async fn check_key_columns(&self, space: &Space, entries: &Entries) -> Result<(), Error> {
+        let groups = groups_of_all_rulebooks(entries, &space.prefix).await?;
+        let mut names = Vec::from_iter(groups.into_iter().flat_map(|group| group.fields));
+        names.retain(|name| space.fields.iter().all(|field| field.name != *name));
+        names.extend(private_fields(space).map(|field| field.name.clone()));
+
+        for field in names {
+            if self.key_columns.iter().any(|column| means(column, &field)) {
+                return Err(Error::PrivateKey { field });
+            }
+        }
         Ok(())
     }
 
