@@ -72,20 +72,10 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "mistyped-record",
-        symptoms: &[Decrypted],
-        when: &[&[ByStranger], &[Set]],
-        unless: &[Named],
-        reason: Reason::Fault(
-            "a set is encrypted for the parties of the record before the ledger has checked \
-             that its writer is one of them.",
-        ),
-    },
-    Exception {
         name: "space-name-as-prefix",
         symptoms: &[Published, SentToMember],
         when: &[&[Slip(Mistake::SpaceName)]],
-        unless: &[],
+        unless: &[SecondEdition],
         reason: Reason::Fault(
             "a key outside every space counts as public, even if it begins with the name of a \
              protected space.",
@@ -95,7 +85,7 @@ const EXCEPTIONS: &[Exception] = &[
         name: "short-prefix",
         symptoms: &[Published, SentToMember],
         when: &[&[Slip(Mistake::ShortPrefix)]],
-        unless: &[],
+        unless: &[SecondEdition],
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "Other mistakes are not noticed, such as two wrong letters",
@@ -105,7 +95,7 @@ const EXCEPTIONS: &[Exception] = &[
         name: "write-before-own-approval",
         symptoms: &[Published],
         when: &[&[OnlyProposed]],
-        unless: &[ApprovedByWriter],
+        unless: &[SecondEdition, ApprovedByWriter],
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "do not load data before the last approval.",
@@ -115,7 +105,7 @@ const EXCEPTIONS: &[Exception] = &[
         name: "early-write-reaches-a-member",
         symptoms: &[SentToMember],
         when: &[&[OnlyProposed]],
-        unless: &[],
+        unless: &[SecondEdition],
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "Until a rulebook is in effect, clients send its private fields and forgettable \
@@ -123,20 +113,10 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "former-holder-erases",
-        symptoms: &[ValueLost],
-        when: &[&[ErasedByStranger]],
-        unless: &[],
-        reason: Reason::Fault(
-            "a private field belongs to the company that has written it, and not to the parties \
-             of its record.",
-        ),
-    },
-    Exception {
         name: "stranger-gives-first-value",
         symptoms: &[StrangerWrote],
         when: &[&[NewRecord]],
-        unless: &[],
+        unless: &[SecondEdition],
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "Any writer can give a private field its first value",
@@ -146,7 +126,7 @@ const EXCEPTIONS: &[Exception] = &[
         name: "erasure-unlocks-fixed-field",
         symptoms: &[FixedFieldChanged],
         when: &[&[Erased]],
-        unless: &[],
+        unless: &[SecondEdition],
         reason: Reason::Limit("use/older-ledgers.md", "an erasure unlocks a fixed field"),
     },
     Exception {
@@ -157,7 +137,7 @@ const EXCEPTIONS: &[Exception] = &[
             &[Via(Interface::Import)],
             &[DataRemoved],
         ],
-        unless: &[],
+        unless: &[SecondEdition],
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "This protection ends if `quota remove-data` removes the erased versions.",
@@ -167,7 +147,7 @@ const EXCEPTIONS: &[Exception] = &[
         name: "version-outlasts-erasure",
         symptoms: &[Returned],
         when: &[&[WrittenBack], &[In(Space::People), In(Space::Claims)]],
-        unless: &[Via(Interface::Import), Via(Interface::Desk)],
+        unless: &[SecondEdition, Via(Interface::Import), Via(Interface::Desk)],
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "It keeps its version, so a condition on that does not stop a program from writing \
@@ -178,7 +158,7 @@ const EXCEPTIONS: &[Exception] = &[
         name: "agreement-undoes-erasure",
         symptoms: &[Returned],
         when: &[&[Proposal], &[Put], &[In(Space::Claims)]],
-        unless: &[Via(Interface::Desk)],
+        unless: &[SecondEdition, Via(Interface::Desk)],
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "In a confidential space, terms that `put` the key without requiring a version \
@@ -193,16 +173,6 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit(
             "operate/recover.md",
             "After 24 hours, check the records instead of repeating a request.",
-        ),
-    },
-    Exception {
-        name: "removed-part-blocks-erasure",
-        symptoms: &[Stuck],
-        when: &[&[Forget], &[DataRemoved], &[In(Space::Packs)]],
-        unless: &[],
-        reason: Reason::Fault(
-            "an erasure fails if an earlier version has private fields in a space that a vote \
-             has removed.",
         ),
     },
     Exception {
@@ -234,7 +204,7 @@ const EXCEPTIONS: &[Exception] = &[
                 Via(Interface::Sql),
             ],
         ],
-        unless: &[],
+        unless: &[SecondEdition],
         reason: Reason::Fault(
             "a client sends a value that its key's space does not declare, unless it recognises \
              a whole record with private fields. Only the Rust client does that.",
@@ -265,15 +235,6 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit(
             "use/documents.md",
             "removes a member's uploads, even if their records stay.",
-        ),
-    },
-    Exception {
-        name: "former-field-as-key-column",
-        symptoms: &[Published, SentToMember],
-        when: &[&[Slip(Mistake::KeyColumn)], &[Retired], &[In(Space::Packs)]],
-        unless: &[],
-        reason: Reason::Fault(
-            "an import refuses a private key column only while the rulebook declares its field.",
         ),
     },
     Exception {

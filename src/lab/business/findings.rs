@@ -85,6 +85,10 @@ pub(crate) enum Fact {
     Slip(Slip),
     /// The program whose copy differs.
     Copy(Program),
+    /// The value was written or erased under a rulebook of edition 2.
+    SecondEdition,
+    /// The write is meant to follow an erasure.
+    Rewrite,
     Put,
     Set,
     Delete,
@@ -109,8 +113,7 @@ pub(crate) enum Fact {
     ApprovedByWriter,
     /// Only an earlier rulebook declared the field.
     Retired,
-    /// The writer was no reader of the field.
-    ByStranger,
+
     /// The write named the company that can decrypt it.
     Named,
 
@@ -121,8 +124,7 @@ pub(crate) enum Fact {
     /// The record's history is limited.
     HistoryLimited,
     Erased,
-    /// A company that is no reader of the value has erased the record.
-    ErasedByStranger,
+
     Closing,
     RulebookChanged,
     DataRemoved,

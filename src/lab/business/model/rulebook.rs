@@ -7,6 +7,7 @@ use crate::plan::{Arguments, Company, Edit, Field, Flag, Readers, Space};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rulebook {
+    pub(crate) is_second_edition: bool,
     pub(crate) spaces: BTreeMap<Space, Settings>,
     /// The private fields of `packs`.
     pub(super) private: BTreeMap<Field, Protection>,
@@ -56,6 +57,16 @@ impl Protection {
 
 impl Rulebook {
     pub(crate) fn apply(&mut self, arguments: &Arguments) {
+        self.edit(arguments);
+
+        // In edition 2, an erasable field cannot be fixed.
+        self.is_second_edition |= arguments.flags.contains(&Flag::SecondEdition);
+        for field in self.private.values_mut() {
+            field.is_fixed &= !(self.is_second_edition && field.is_erasable);
+        }
+    }
+
+    fn edit(&mut self, arguments: &Arguments) {
         let Some(edit) = arguments.edit else {
             return;
         };
@@ -176,6 +187,13 @@ impl Rulebook {
 /// Prints the rulebook's file.
 impl fmt::Display for Rulebook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_second_edition {
+            writeln!(f, "edition = 2")?;
+            writeln!(
+                f,
+                "[spaces.control]\nowner = 'alice'\nwriters = ['everybody']"
+            )?;
+        }
         for (&space, settings) in &self.spaces {
             writeln!(f, "[spaces.{space}]")?;
             writeln!(f, "owner = 'alice'")?;

@@ -59,8 +59,6 @@ impl Model {
             if protection.readers(old.parties).contains(&write.company) {
                 named.seller = named.seller.or(old.parties.seller);
                 named.holder = named.holder.or(old.parties.holder);
-            } else {
-                value.origin.facts.insert(Fact::ByStranger);
             }
             value.named.extend(protection.readers(named));
         }
@@ -165,7 +163,11 @@ impl Model {
             .origin
             .facts
             .retain(|fact| !matches!(fact, Fact::Via(_)));
-        value.origin.facts.extend(&write.origin.facts);
+        let facts = write.origin.facts.iter();
+        value
+            .origin
+            .facts
+            .extend(facts.filter(|fact| **fact != Fact::SecondEdition));
 
         if value.presence == Presence::Outdated {
             value.presence = Presence::Erased;
@@ -226,15 +228,18 @@ impl Model {
                 continue;
             }
 
+            value
+                .origin
+                .facts
+                .extend(write.origin.facts.get(&Fact::SecondEdition));
             let is_current = current.fields.get(&value.field) == Some(&Marker(index));
+            let is_foreign = is_current && !value.entitled.contains(&write.company);
             if is_complete && value.erasers.contains(&write.company) {
                 value.presence = Presence::Erased;
                 if is_current {
                     erased_fields.insert(value.field);
                 }
-            } else if is_current && !value.entitled.contains(&write.company) {
-                value.origin.facts.insert(Fact::ErasedByStranger);
-            } else if value.permitted.contains(&write.company) {
+            } else if value.permitted.contains(&write.company) && !is_foreign {
                 value.presence = Presence::Doubtful;
             }
         }
@@ -247,6 +252,10 @@ impl Model {
                 let value = &mut self.values[marker.0];
                 if erased_fields.contains(&field) && value.presence == Presence::Unwritten {
                     value.presence = Presence::Outdated;
+                    value
+                        .origin
+                        .facts
+                        .extend(write.origin.facts.get(&Fact::SecondEdition));
                 }
             }
         }

@@ -3,6 +3,7 @@
 //! A step whose object does not exist does nothing, and most arguments have a default. Removing a
 //! line or an argument from a plan therefore leaves a plan, which is all that shrinking needs.
 
+mod editions;
 pub(crate) mod generate;
 pub(crate) mod shrink;
 mod swarm;

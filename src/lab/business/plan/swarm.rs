@@ -50,8 +50,8 @@ impl Dice {
 
     /// Returns one of `choices` with this probability, if there are any.
     pub(super) fn maybe<T: Copy>(&mut self, probability: u32, choices: &[T]) -> Option<T> {
-        let choice = choices.choose(&mut self.0).copied();
-        choice.filter(|_| self.percent(probability))
+        let choice = *choices.choose(&mut self.0)?;
+        self.percent(probability).then_some(choice)
     }
 
     /// Returns about half of `choices` in a random order, and at least one.

@@ -253,6 +253,10 @@ words! {
         Preview = "preview",
         /// Values have text that programs tend to normalise or escape.
         Unicode = "unicode",
+        /// The write is meant to follow an erasure.
+        Rewrite = "rewrite",
+        /// The rulebook also gets `edition = 2`, after an upgrade of the ledger if that is needed.
+        SecondEdition = "second-edition",
         Erasable = "erasable",
         Fixed = "fixed",
     }

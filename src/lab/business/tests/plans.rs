@@ -78,6 +78,11 @@ fn seeds_pass_and_the_tenth_repeats_exactly() {
 }
 
 #[test]
+fn seeds_pass_on_the_second_edition_and_while_moving_to_it() {
+    business("--second-edition --first 2 --seeds 2 --steps 40", 0);
+}
+
+#[test]
 fn every_interface_writes_with_real_processes() {
     business("plans/every-interface-writes.plan --real", 0);
 }

@@ -13,7 +13,7 @@ use crate::machines::files;
 use crate::machines::process::has_panicked;
 use crate::markers;
 use crate::model::{Origin, Place, View};
-use crate::plan::{Company, Kind, Step, Via};
+use crate::plan::{Company, Flag, Kind, Step, Via};
 
 /// Members overwrite erased values in the background.
 const ERASURE_TIME: Duration = Duration::from_secs(2);
@@ -107,6 +107,9 @@ impl World {
 
             for mut step in steps {
                 step.arguments.via = Some(Via::Command);
+                if step.kind == Kind::Put && self.model.rulebook.is_second_edition {
+                    step.arguments.flags.insert(Flag::Rewrite);
+                }
                 let outcome = Box::pin(self.take(&step)).await?;
                 if outcome != Outcome::Done {
                     let detail = format!("`{step}` gives {outcome:?}");

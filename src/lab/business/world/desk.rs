@@ -158,6 +158,9 @@ fn change_of(write: &Write) -> Value {
     if write.operation != Operation::Delete {
         change["fields"] = write.typed_fields().into();
     }
+    if write.rewrites_erased() {
+        change["rewrite_erased"] = true.into();
+    }
     if write.expected_holder.is_some() {
         change["expected"] = write.expected();
     }

@@ -45,7 +45,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) async fn found(is_real: bool, seed: u64) -> Result<Self> {
+    pub(super) async fn found(is_real: bool, seed: u64, will_upgrade: bool) -> Result<Self> {
         let local = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let addresses = if is_real {
             ports::free_pairs(Company::ALL.len(), &BTreeSet::new())?
@@ -57,6 +57,9 @@ impl Ledger {
 
         let mut options = LedgerOptions::new(4, &Config::default().tables);
         options.founding.names = Company::ALL.iter().map(Company::to_string).collect();
+        if will_upgrade {
+            options.founding.version = 5;
+        }
         options.parameters.application = "records".into();
         options.config.resources.log_file_mib = 8;
         options.config.resources.verify_threads = 1;
@@ -236,6 +239,17 @@ impl Ledger {
             Some(output) => output,
             None => self.run(company, line).await,
         }
+    }
+
+    /// Moves the ledger to the newest format, unless a restore has done so.
+    pub(super) async fn upgrade(&self) -> Result<()> {
+        if self.genesis.rules().format() > 5 {
+            return Ok(());
+        }
+        for &company in Company::ALL {
+            self.run(company, "upgrade consent").await?.success()?;
+        }
+        Ok(())
     }
 
     /// Loses all members, and founds a successor as `docs/operate/recover.md` describes.

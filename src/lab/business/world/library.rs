@@ -55,18 +55,23 @@ impl Application {
 
     pub(super) async fn send(&self, write: &Write) -> Result<Outcome> {
         let key = write.typed_key();
+        let entries = if write.rewrites_erased() {
+            self.entries.rewriting_erased()
+        } else {
+            self.entries.clone()
+        };
         let pending = match (write.operation, write.version) {
-            (Operation::Forget, _) => self.entries.forget(key),
-            (Operation::Delete, _) => self.entries.delete(key),
-            (Operation::Put, None) => self.entries.write(key, write.typed_json()),
-            (Operation::Put, Some(version)) => self.entries.transact(Transaction {
+            (Operation::Forget, _) => entries.forget(key),
+            (Operation::Delete, _) => entries.delete(key),
+            (Operation::Put, None) => entries.write(key, write.typed_json()),
+            (Operation::Put, Some(version)) => entries.transact(Transaction {
                 conditions: vec![(key.clone().into(), Condition::Version(version))],
                 changes: vec![(key.into(), Some(write.typed_json().into()))],
             }),
             (Operation::Set, _) => {
                 let mut set = FieldSet::new([key], write.typed_json());
                 set.expected = write.expected().to_string();
-                self.entries.update(set)
+                entries.update(set)
             }
         };
 

@@ -19,6 +19,11 @@ const DAY: Duration = Duration::from_hours(24);
 
 impl World {
     pub(super) async fn revise(&mut self, step: &Step) -> Result<Outcome> {
+        if step.has(Flag::SecondEdition) {
+            self.ledger.upgrade().await?;
+            tokio::time::sleep(SETTLING_TIME).await;
+        }
+
         let mut rulebook = self.model.rulebook.clone();
         rulebook.apply(&step.arguments);
         self.propose_rulebook(step, rulebook).await

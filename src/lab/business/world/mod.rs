@@ -142,7 +142,8 @@ async fn live(plan: &Plan, settings: &Settings, report: &mut Report) -> Result<(
 
 impl World {
     async fn found(plan: &Plan, settings: &Settings) -> Result<Self> {
-        let ledger = Ledger::found(settings.is_real, plan.seed).await?;
+        let ledger =
+            Ledger::found(settings.is_real, plan.seed, plan.moves_to_second_edition()).await?;
         let mut offices = BTreeMap::new();
         for &company in Company::ALL {
             ledger

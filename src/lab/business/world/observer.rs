@@ -63,7 +63,11 @@ impl Observer {
 
     /// Writes the control value, and returns its block's height. Earlier writes have ended by then.
     pub(super) async fn make_block(&self) -> Result<u64> {
-        let written = self.writer.write("control", CONTROL.to_string()).await?;
+        // Edition 2 takes it only in a space, whose prefix must stay empty until then.
+        let written = match self.writer.write("control", CONTROL.to_string()).await {
+            Ok(written) => written,
+            Err(_) => self.writer.write("control/1", CONTROL.to_string()).await?,
+        };
         Ok(written.height.ok_or("a new write has no height")?.0)
     }
 }

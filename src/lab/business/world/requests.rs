@@ -45,6 +45,12 @@ impl World {
 
         let mut origin = self.model.origin([Fact::In(record.space), Fact::Via(via)]);
         origin.facts.extend(slip.map(Fact::Slip));
+        if self.model.rulebook.is_second_edition {
+            origin.facts.insert(Fact::SecondEdition);
+        }
+        if step.has(Flag::Rewrite) {
+            origin.facts.insert(Fact::Rewrite);
+        }
         origin.facts.insert(match operation {
             Operation::Put => Fact::Put,
             Operation::Set => Fact::Set,
@@ -252,7 +258,13 @@ impl World {
         if write.operation == Operation::Forget {
             // A repetition may only report the first erasure, and leave later values alone.
             let is_complete = outcome == Outcome::Done && step.kind == Kind::Forget;
-            let proposals = Vec::from_iter(self.proposals.iter().map(|proposal| &proposal.write));
+            let mut proposals =
+                Vec::from_iter(self.proposals.iter().map(|proposal| &proposal.write));
+            if self.model.rulebook.is_second_edition {
+                // A request that has yet to be repeated was prepared before the erasure too.
+                let requests = self.requests.iter().map(|request| &request.write);
+                proposals.extend(requests.filter(|write| !write.rewrites_erased()));
+            }
             if !matches!(outcome, Outcome::Refused(_)) {
                 self.model.forgot(&write, is_complete, &proposals);
             }

@@ -36,6 +36,10 @@ impl From<Outcome> for Reply {
 
 /// These methods return a write's parts as its author has typed them, which includes the slip.
 impl Write {
+    pub(super) fn rewrites_erased(&self) -> bool {
+        self.origin.facts.contains(&Fact::Rewrite)
+    }
+
     fn typed_prefix(&self) -> String {
         let prefix = &self.key[..self.key.len() - self.record.number.word().len()];
         let name = self.record.space.word();

@@ -21,6 +21,7 @@ pub(super) async fn send(ledger: &Ledger, settings: &Settings, write: &Write) ->
         "value": write.typed_json(),
         "expected": write.expected().to_string(),
         "version": write.version,
+        "rewrites_erased": write.rewrites_erased(),
     });
 
     let repository = Path::new(REPOSITORY);

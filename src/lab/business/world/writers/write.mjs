@@ -17,6 +17,7 @@ import { Client, ConfidentialError, Key, LedgerError } from "../../../../../clie
  * @property {string} value
  * @property {string} expected
  * @property {number | null} version
+ * @property {boolean} rewrites_erased
  */
 
 const UNCERTAIN_CODES = ["timed_out", "id_in_use", "expired"];
@@ -26,8 +27,8 @@ const UNCERTAIN_CODES = ["timed_out", "id_in_use", "expired"];
  * @param {Request} request
  * @returns {Promise<unknown>}
  */
-function send(client, { id, operation, key, value, expected, version }) {
-  const entries = client.entries();
+function send(client, { id, operation, key, value, expected, version, rewrites_erased }) {
+  const entries = rewrites_erased ? client.entries().rewritingErased() : client.entries();
   if (operation === "set") return entries.set(key, value, { expected, id });
   if (operation === "delete") return entries.delete(key, { id });
   if (operation === "forget") return entries.forget(key, { id });

@@ -21,6 +21,8 @@ def send(client: Client, request: dict[str, Any]) -> None:
         return
 
     entries = client.entries()
+    if request["rewrites_erased"]:
+        entries = entries.rewriting_erased()
     if is_plain_put:
         entries.write(key, value, id=request_id)
     elif request["operation"] == "put":
