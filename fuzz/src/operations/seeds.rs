@@ -2,9 +2,9 @@
 //! together they cover most kinds of operation.
 
 use consortium::application::records::{
-    Agreement, Condition, FieldSet, Keep, Mode, NewSpace, OpenRulebook, Operation, Proposal, Query,
-    RULEBOOK_PROPOSALS, Records, RulebookAnswer, RulebookProposal, Rules, SpaceChange, SpaceTerms,
-    Transaction, Update, Who, check_answer, stand_in, with_size_class,
+    Agreement, Condition, Declarations, FieldSet, Keep, Mode, NewSpace, OpenRulebook, Operation,
+    Proposal, Query, RULEBOOK_PROPOSALS, Records, RulebookAnswer, RulebookProposal, Rules,
+    SpaceChange, SpaceTerms, Transaction, Update, Who, check_answer, stand_in, with_size_class,
 };
 use consortium::application::{Application, kv};
 use consortium::blocks::ViewRules;
@@ -23,7 +23,11 @@ use crate::{input, proofs};
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
     seeds.extend([agreements(), readers(false), readers(true), closing()]);
-    seeds.extend([closing_request(), updates(), rulebook()]);
+    seeds.extend([closing_request(), updates(), rulebook(None)]);
+    seeds.push(rulebook(Some(Declarations::new([(
+        "s/".into(),
+        Vec::new(),
+    )]))));
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -299,14 +303,15 @@ fn closing_request() -> Vec<u8> {
 }
 
 /// Returns an input in which a rulebook is proposed, is rejected by one member, and takes effect.
-fn rulebook() -> Vec<u8> {
+fn rulebook(declarations: Option<Declarations>) -> Vec<u8> {
     let mut terms = SpaceTerms::new("s/".into(), Who::Member("a".into()), rules());
     let mut set = RuleSet::default();
     set.add("small", "new < 10").expect("a valid rule");
     terms.rule_set = set.to_bytes().into();
 
     let basis = RulebookProposal::basis_of(0, []);
-    let proposal = RulebookProposal::new(basis, "text".into(), vec![terms]);
+    let mut proposal = RulebookProposal::new(basis, "text".into(), vec![terms]);
+    proposal.declarations = declarations;
     let propose = Operation::ProposeRulebook(Box::new(proposal));
     let open = stored_proposal(&propose);
 

@@ -21,7 +21,7 @@ import { changes, stored, wholeValue } from "./values.js";
 
 const VERSIONS_SHOWN = 25;
 const OUTSIDE_SPACES =
-  "This key is in no space. Any client that may submit transactions can write keys outside " +
+  "This key is in no space. Unless the rulebook has edition 2, any client can write keys outside " +
   "spaces, except under reserved prefixes such as _tables/ or, from format 3, a member's name.";
 
 /**

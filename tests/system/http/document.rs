@@ -22,7 +22,7 @@ use super::*;
 const ADDRESS: &str = "https://door/openapi.json";
 
 /// Responses that only other tests provoke, because they need a fault, a limit or a rulebook.
-const BEYOND: [&str; 20] = [
+const BEYOND: [&str; 21] = [
     "already_executed",
     "already_rejected",
     "behind",
