@@ -39,7 +39,11 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
     if !plan.sections.is_empty() {
         parts.push(sections_text(&plan.sections));
     }
+
+    // In edition 2, the text itself decides which keys take values.
+    let may_change_declarations = plan.proposal.declarations.is_some() && !plan.sections.is_empty();
     if !plan.changes_spaces()
+        && !may_change_declarations
         && plan.with_new_private_rules.is_empty()
         && !plan.changes_unenforced_fields
     {
