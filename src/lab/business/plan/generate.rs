@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
+use super::probes::with_probes;
 use super::swarm::{Dice, Habits, featured_kinds};
 use super::*;
 use crate::model::Rulebook;
@@ -51,6 +52,7 @@ pub(crate) fn plan(seed: u64, steps: Option<usize>, is_real: bool) -> Plan {
         generator.episode(&[]);
     }
 
+    generator.steps = with_probes(generator.steps);
     generator.steps.truncate(steps.unwrap_or(usize::MAX));
     Plan {
         seed,

@@ -5,6 +5,7 @@
 
 mod editions;
 pub(crate) mod generate;
+mod probes;
 pub(crate) mod shrink;
 mod swarm;
 mod words;
