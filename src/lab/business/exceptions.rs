@@ -39,17 +39,6 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "named-in-a-rejected-write",
-        symptoms: &[Decrypted],
-        when: &[&[Named]],
-        unless: &[],
-        reason: Reason::Limit(
-            "use/private-fields.md",
-            "The companies that a write or a proposal names can decrypt it even if it is \
-             rejected, because it stays in its block.",
-        ),
-    },
-    Exception {
         name: "interrupted-upload",
         symptoms: &[ValueLost],
         when: &[&[JustKilled], &[Erasable]],
@@ -163,16 +152,6 @@ const EXCEPTIONS: &[Exception] = &[
             "use/older-ledgers.md",
             "In a confidential space, terms that `put` the key without requiring a version \
              restore the record when they are accepted.",
-        ),
-    },
-    Exception {
-        name: "late-retry-at-a-restored-desk",
-        symptoms: &[EffectDenied, ExecutedTwice],
-        when: &[&[Via(Interface::Desk)], &[DeskLost], &[DaysPassed]],
-        unless: &[],
-        reason: Reason::Limit(
-            "operate/recover.md",
-            "After 24 hours, check the records instead of repeating a request.",
         ),
     },
     Exception {

@@ -54,6 +54,14 @@ fn the_saved_plans_pass_without_an_exception() {
 }
 
 #[test]
+fn the_plans_with_an_interrupted_upload_need_no_other_exception() {
+    for (_, arguments) in saved("plans/uploads") {
+        let output = business(&arguments, 0).replace("needs the exception interrupted-upload", "");
+        assert!(!output.contains("needs the exception"), "{output}");
+    }
+}
+
+#[test]
 fn every_exception_is_still_needed() {
     for (name, arguments) in saved("plans/exceptions") {
         let output = business(&format!("{arguments} --without {name}"), 1);

@@ -159,7 +159,8 @@ fn change_of(write: &Write) -> Value {
         change["fields"] = write.typed_fields().into();
     }
     if write.rewrites_erased() {
-        change["rewrite_erased"] = true.into();
+        // The model does not count erasures, so the desk must refuse this after a second one.
+        change["erasures"] = 1.into();
     }
     if write.expected_holder.is_some() {
         change["expected"] = write.expected();
