@@ -23,6 +23,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "reveal" => true,
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
+        "client" => command == "desk setup",
         "fields" => command == "disclose",
         "key" => command == "key",
         "prefix" => command == "history",

@@ -1,11 +1,12 @@
 //! Reads and proves single records, and shows records and spaces in the form of the API.
 
-use consortium_application::records::{Mode, Query, Who};
+use consortium_application::records::{Condition, Mode, Query, Who};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_client::closing_query;
 use consortium_client::entries::{Entry, Hidden, HiddenField, QueryOptions};
-use consortium_rulebook::{Field, Kind};
+use consortium_client::unstable::erasure_condition;
+use consortium_rulebook::{Edition, Field, Kind};
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -72,8 +73,26 @@ impl Desk {
     ) -> Result<api::Record, Problem> {
         let book = self.mirror.book();
         let view = caller.view(Right::Read, &book, space)?;
-        let entry = self.read_current(&whole_key(view.space(), key)).await?;
-        Ok(self.show_entry(entry, &view))
+        let key = whole_key(view.space(), key);
+
+        // The count is read first, so that it never covers an erasure of the values that are shown.
+        let mut erasures = None;
+        let space = view.space();
+        let is_erasable =
+            space.settings.is_forgettable || space.groups.iter().any(|group| group.is_erasable);
+        if is_erasable
+            && book.edition() >= Edition::Second
+            && let (_, Condition::Version(count @ 1..)) =
+                Box::pin(erasure_condition(&self.entries, &key)).await?
+        {
+            erasures = Some(count);
+        }
+
+        let entry = self.read_current(&key).await?;
+        Ok(api::Record {
+            erasures,
+            ..self.show_entry(entry, &view)
+        })
     }
 
     /// Fails if the answer may be out of date, because a caller would overlook a mere note.
@@ -208,6 +227,7 @@ impl Desk {
             signers: signers.collect(),
             hidden_fields: row.unreadable_fields().map(show_hidden).collect(),
             breach: row.breach().cloned(),
+            erasures: None,
         }
     }
 

@@ -372,3 +372,28 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
         until_async("a skipped row", is_kept).await;
     }
 }
+
+#[tokio::test]
+async fn a_change_follows_only_the_erasures_that_its_caller_has_read() {
+    let rulebook = include_str!("rulebook.toml");
+    let world = World::with_rulebook(&format!("edition = 2\n{rulebook}"));
+    let desk = world.desk("alice", "");
+    let office = desk.program("office --write people");
+    let path = "/v1/spaces/people/record?key=1";
+    let ada = |version| put("people", "1", version, json!({"name": "Ada"}));
+
+    office.write(&[ada(0)]).await.unwrap();
+    world.run("alice", "forget people/1 --as alice");
+    assert_eq!(problem(office.write(&[ada(1)]).await), "changed");
+
+    let mut rewrite = ada(1);
+    rewrite["erasures"] = office.get(path).await.unwrap()["erasures"].take();
+    assert_eq!(rewrite["erasures"], 1);
+    office.write(&[rewrite.clone()]).await.unwrap();
+
+    // This request is prepared before the second erasure, and arrives after it.
+    rewrite["version"] = 2.into();
+    world.run("alice", "forget people/1 --as alice");
+    assert_eq!(problem(office.write(&[rewrite]).await), "changed");
+    assert_eq!(office.get(path).await.unwrap()["state"], "forgotten");
+}

@@ -44,13 +44,17 @@ pub(super) struct Caller {
 impl World {
     /// Starts Alice and Bob, and gives each a key for its desk.
     pub(super) fn new() -> Self {
+        Self::with_rulebook(RULEBOOK)
+    }
+
+    pub(super) fn with_rulebook(rulebook: &str) -> Self {
         let place = Place::new();
         let world = Self {
             dev: Dev::start(&place, &["--names", "alice,bob"]),
             place,
         };
 
-        fs::write(world.place.path("rulebook.toml"), RULEBOOK).unwrap();
+        fs::write(world.place.path("rulebook.toml"), rulebook).unwrap();
         world.run("alice", "rulebook propose rulebook.toml --as alice");
         world.run("bob", "rulebook approve rulebook.toml --as bob");
         for company in ["alice", "bob"] {

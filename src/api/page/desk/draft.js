@@ -162,14 +162,15 @@ const hasHiddenValue = (row, name) =>
   row.hidden_fields.some((hidden) => hidden.name === name && hidden.reason !== "forgotten");
 
 /**
- * Returns whether a change fills a field that the person saw as erased, and so is meant to follow
- * that erasure.
- * @param {Row | undefined} row @param {Values} values @returns {boolean}
+ * Returns the number of erasures that the person has seen. Edition 1 does not count them, so there
+ * a change states 0 if it fills a field that is shown as erased.
+ * @param {Row | undefined} row @param {Values} values @returns {number | undefined}
  */
-function fillsErased(row, values) {
-  return (row?.hidden_fields ?? []).some(
+function erasuresSeen(row, values) {
+  const fillsErased = (row?.hidden_fields ?? []).some(
     ({ name, reason }) => reason === "forgotten" && Object.hasOwn(values, name),
   );
+  return row?.erasures ?? (fillsErased ? 0 : undefined);
 }
 
 /** @param {Row} row @param {string} name */
@@ -440,7 +441,7 @@ export class Draft {
         key: row.key,
         version: await this.#versionOf(row),
         fields: { ...fields, ...own.get(row) },
-        rewrite_erased: fillsErased(row, fields),
+        erasures: erasuresSeen(row, fields),
       };
       return { change, rows: [row] };
     });
@@ -457,10 +458,11 @@ export class Draft {
     const key = row?.key ?? /** @type {string | undefined} */ (typedKey);
     const version = row?.version ?? 0;
     if (this.space.fields.length === 0) {
-      return { action: "put", space, key, version, text: String(fields[TEXT] ?? row?.text ?? "") };
+      const text = String(fields[TEXT] ?? row?.text ?? "");
+      return { action: "put", space, key, version, text, erasures: row?.erasures };
     }
     const action = row ? "set" : "put";
-    return { action, space, key, version, fields, rewrite_erased: fillsErased(row, fields) };
+    return { action, space, key, version, fields, erasures: erasuresSeen(row, fields) };
   }
 }
 

@@ -67,6 +67,7 @@
  * @property {Signer[]} signers
  * @property {HiddenField[]} hidden_fields
  * @property {string} [breach]
+ * @property {number} [erasures]
  */
 /** @typedef {{value?: string, count: number, totals: Record<string, string>}} Group */
 /**
@@ -90,7 +91,7 @@
  * @property {Values} [fields]
  * @property {string} [text]
  * @property {Values} [expected]
- * @property {boolean} [rewrite_erased]
+ * @property {number} [erasures]
  */
 /** @typedef {{is_accepted: boolean, problem?: Problem, keys: string[]}} Trial */
 /** @typedef {"draft" | "open" | "executed" | "rejected" | "expired"} State */

@@ -43,10 +43,9 @@ pub(crate) struct Change {
     /// For a `set`, the values that fields must still have in every record.
     #[schemars(with = "Option<Fields>")]
     pub(crate) expected: Option<Box<RawValue>>,
-    /// Whether the change may give erasable values to a record that has been erased. Set it only if
-    /// somebody has decided to store them again.
-    #[serde(default)]
-    pub(crate) rewrite_erased: bool,
+    /// The record's `erasures`, as the caller has read them. An erased record takes erasable values
+    /// only with this number, so that no request undoes an erasure of which its caller is unaware.
+    pub(crate) erasures: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

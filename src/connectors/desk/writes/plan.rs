@@ -1,6 +1,6 @@
 //! Turns the changes of a request into the terms that the desk signs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{
@@ -24,8 +24,8 @@ pub(crate) struct Plan {
     pub(crate) terms: Update,
     /// The first key of each change, without its prefix.
     pub(crate) keys: Vec<String>,
-    /// The keys that the caller means to write although they have been erased.
-    pub(crate) rewritten: BTreeSet<Bytes>,
+    /// The numbers of erasures that the caller has stated, by key.
+    pub(crate) erasures: BTreeMap<Bytes, u64>,
 }
 
 impl Plan {
@@ -72,8 +72,9 @@ impl Plan {
             return Err(Code::Invalid.because("the change needs a key"));
         };
         self.keys.push(short_key(space, &first));
-        if change.rewrite_erased {
-            self.rewritten.extend(keys.clone());
+        if let Some(count) = change.erasures {
+            self.erasures
+                .extend(keys.iter().map(|key| (key.clone(), count)));
         }
 
         match change.version {

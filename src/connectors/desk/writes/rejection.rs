@@ -105,6 +105,6 @@ pub(super) fn changed_meanwhile() -> Problem {
 pub(super) fn erased(what: &str) -> Problem {
     Code::Changed.because(format!(
         "{what} has been erased, so nothing was written. To write it again on purpose, send the \
-         change with rewrite_erased"
+         change with the number that a read of the record gives as erasures, or else with 0"
     ))
 }

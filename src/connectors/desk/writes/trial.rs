@@ -50,9 +50,10 @@ impl Desk {
             Box::pin(self.add_set(&mut plan.terms, set, book)).await?;
         }
 
-        // A draft keeps these conditions, so it cannot undo an erasure that follows it.
-        for key in &plan.rewritten {
-            let condition = erasure_condition(&self.entries, key).await?;
+        // The counts come from the request, so no retry or draft can undo a later erasure.
+        for (key, count) in &plan.erasures {
+            let (count_key, _) = erasure_condition(&self.entries, key).await?;
+            let condition = (count_key, Condition::Version(*count));
             plan.terms.transaction.conditions.push(condition);
         }
         Ok(plan)
