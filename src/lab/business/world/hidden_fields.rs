@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::World;
 use super::copies::Records;
 use super::desk::token;
+use super::observer::CONTROL;
 use crate::findings::Symptom;
 use crate::model::{Origin, View};
 use crate::plan::Company;
@@ -67,6 +68,7 @@ impl World {
 
             // Only a search has a marker in its path.
             let mut shown = markers::find(&body);
+            shown.retain(|marker| *marker != CONTROL); // It is public, and in no hidden field.
             if count > Some(0) {
                 shown.extend(markers::find(&path));
             }
