@@ -192,6 +192,9 @@ fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
     let Some(mut rig) = solo(&["--checkpoint-blocks=8"], SHORT_EXPIRY) else {
         return;
     };
+
+    // The first checkpoint prunes all earlier events at once, so it must precede the requests.
+    rig.pass_a_window();
     rig.outbox(&[]);
     rig.kill("apply");
     rig.local("SELECT ledger.put('done', 't/done', '1')");
