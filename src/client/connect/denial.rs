@@ -59,7 +59,6 @@ impl AskError {
     }
 
     /// Returns whether enough members refused a query or its proof because of the token's scopes.
-    #[cfg(feature = "confidential")]
     #[doc(hidden)]
     pub fn is_beyond_scopes(&self) -> bool {
         self.is_proof_withheld() || self.has_code(FORBIDDEN)
