@@ -651,12 +651,16 @@ fn a_log_that_is_being_written_and_pruned_is_seen_as_a_consistent_prefix() {
     let (log, _) = Log::open(&dir, STORE, options, |_| {}).expect("opens");
     let group = Arc::new(GroupCommit::start(log, GroupOptions::default()).expect("a thread"));
     let writer = Arc::clone(&group);
+    let first_kept = Arc::new(std::sync::Mutex::new(0));
+    let announced = Arc::clone(&first_kept);
     let written = std::thread::spawn(move || {
         for n in 0..3_000_u32 {
             let bytes = Bytes::from(n.to_le_bytes().repeat(1 + n as usize % 90));
             let positions = writer.commit(vec![(1, bytes)]).expect("durable");
             if n % 100 == 0 {
-                writer.prune(positions[0].file.saturating_sub(2), |_| {});
+                let file = positions[0].file.saturating_sub(2);
+                *announced.lock().unwrap() = file;
+                writer.prune(file, |_| {});
             }
         }
     });
@@ -664,7 +668,11 @@ fn a_log_that_is_being_written_and_pruned_is_seen_as_a_consistent_prefix() {
         let mut next: Option<u32> = None;
         let report = verify_log(&dir, STORE, |record| {
             let n = u32::from_le_bytes(*record.payload.first_chunk().expect("four bytes"));
-            assert!(next.is_none_or(|next| next == n), "{n} follows {next:?}");
+
+            // If the pruning overtakes the reader, the reader skips the files that are gone.
+            let follows_pruned_file = record.position.file <= *first_kept.lock().unwrap();
+            let is_in_order = |next| next == n || (next < n && follows_pruned_file);
+            assert!(next.is_none_or(is_in_order), "{n} follows {next:?}");
             next = Some(n + 1);
         })
         .expect("lists");
