@@ -182,7 +182,7 @@ function publicFields(rules) {
  * Returns whether `value` looks like a record that has more than its public fields `names`.
  * @param {Uint8Array} value @param {string[]} names @param {boolean} isUpdate
  */
-function looksLikeRecord(value, names, isUpdate) {
+export function looksLikeRecord(value, names, isUpdate) {
   const fields = fieldsIn(value);
   if (!fields) return false;
 

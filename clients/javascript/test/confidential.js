@@ -11,7 +11,7 @@ import { CONTENT_BYTES_MAX, verifyDisclosure } from "../disclosure.js";
 import * as hpke from "../hpke.js";
 import { matches } from "../near-miss.js";
 import { fileOf, Pins } from "../pins.js";
-import { looksLikeRecord } from "../private-fields.js";
+import { looksLikeRecord } from "../first-edition.js";
 import { Spaces } from "../space-search.js";
 
 const vectors = JSON.parse(
