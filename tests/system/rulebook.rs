@@ -155,14 +155,15 @@ fn two_companies_plan_approve_and_prove_the_versions_of_a_rulebook() {
 
 fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
     let plan = run(place, "rulebook plan first", 0);
-    assert_contains(&plan, &["It needs the approval of alice and bob."]);
+    let (plan, _) = plan.split_once("note: ").expect("a note about edition 1");
+    assert_contains(plan, &["It needs the approval of alice and bob."]);
     says(
         place,
         "rulebook propose first --as alice",
         0,
-        &[&plan, "It waits for bob."],
+        &[plan, "It waits for bob."],
     );
-    says(place, "member pending bob", 0, &[&plan, "rulebook approve"]);
+    says(place, "member pending bob", 0, &[plan, "rulebook approve"]);
     says(place, "member pending alice", 0, &["nothing is waiting"]);
     place.until("a warning for bob", || {
         let status = place.run(&["status", "--check", "--dir", "ledger/bob"]);

@@ -149,9 +149,8 @@ def start_desk() -> str:
     """Returns a token for the desk."""
     desk.start()
     create_certificate("desk", "desk")
-    for words in ["create secret", "cp genesis.json desk-0", "consent alice", "client add"]:
+    for words in ["create secret", "cp genesis.json desk-0", "consent alice", "desk setup"]:
         follow(words)
-    follow("client readers")
 
     run(*member["member"].command(["tee", "/tmp/rulebook.toml"]), input=RULEBOOK)
     consortium(member["member"], "rulebook propose /tmp/rulebook.toml")

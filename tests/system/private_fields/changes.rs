@@ -383,7 +383,8 @@ fn a_removed_field_that_the_writer_cannot_read_is_dropped_only_on_request() {
     shell.adopt(&RULEBOOK.replace(TERMS, ""));
     shell.put(2, r#""total":9"#);
 
-    let propose = |change: &str| format!("agreement propose --as carol --with bob {change}");
+    let propose =
+        |change: &str| format!("agreement propose --as carol --with bob --with alice {change}");
     let put = |fields: &str| propose(&format!("put invoices/1 '{}'", invoice(fields)));
     for line in [propose("set invoices/1 total:=8"), put(r#""total":8"#)] {
         shell.fails(&line, 1, "invalid_record: could lose terms");

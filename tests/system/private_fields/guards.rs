@@ -440,7 +440,7 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
     // carol can still ask to take the record over, if she leaves the erased field empty.
     let fields = r#"{"buyer":"carol","total":6000,"terms":null,"contact":null}"#;
     let set = FieldSet::new(["invoices/3"], fields);
-    let take_over = propose(carol, &["bob"], set.into()).await;
+    let take_over = propose(carol, &["alice", "bob"], set.into()).await;
     let take_over = take_over.expect("a proposal");
     let checked = bob.entries.refuse_erased_terms(&take_over).await;
     checked.expect("terms that respect the erasure");
