@@ -17,7 +17,7 @@ use crate::space::Space;
 /// The longest message that a rule can have.
 const MESSAGE_BYTES_MAX: usize = 200;
 
-/// What a generated rule checks.
+/// The kind of a generated rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuleKind {
     /// A field is present and has its type.

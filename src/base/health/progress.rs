@@ -19,7 +19,7 @@ pub(crate) struct Progress {
     tasks: BTreeMap<Task, Track>,
 }
 
-/// What is known of one task. Each `Instant` in a pair is the time of the reading.
+/// The state of one task. Each `Instant` in a pair is the time of the reading.
 #[derive(Debug)]
 struct Track {
     expected_at: Instant,

@@ -107,7 +107,7 @@ impl Step<'_, '_> {
     }
 
     fn raise_count(&mut self, count_key: &[u8], head: Option<Head>) {
-        // The version has no value, so listings skip it. These settings retain it for ever.
+        // The version has no value, so listings skip it. These settings retain it permanently.
         let retention = Space {
             prefix: Bytes::new(),
             owner: Who::Everybody,

@@ -39,7 +39,7 @@ pub(crate) struct Spaces {
     pub(crate) requests: ClosingRequests,
     pub(crate) ruled: RuleSets,
     pub(crate) confidential: ConfidentialSpaces,
-    /// What the rulebook in effect declares, if it has edition 2.
+    /// The declarations of the rulebook in effect, if it has edition 2.
     pub(crate) declarations: Option<Declarations>,
 }
 

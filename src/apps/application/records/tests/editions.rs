@@ -1,4 +1,4 @@
-//! What a ledger and its members enforce once the rulebook has edition 2.
+//! Tests the checks that a ledger and its members make under edition 2.
 
 use super::field_spaces::{envelope, field_space};
 use super::rulebooks::{four, ruled, terms};
