@@ -1,24 +1,24 @@
 //! Members replace their consensus keys by themselves when a view is too old.
 //!
-//! The period is an hour, and time passes because the members restart under `faketime`.
+//! The period is an hour, and time passes because the members restart with a wrong clock.
 
 use std::num::NonZeroU32;
 use std::path::Path;
-use std::process::Command;
 
 use crate::judge::judge;
 use crate::load::{Load, Size};
 use crate::members::Members;
 use crate::support::{Place, code};
 use crate::views::{holds, secret};
+use crate::wrong_clock::WrongClock;
 
 /// With a period of an hour, the last of four members has had its turn after eight seconds.
 const ALL_TURNS_SECONDS: f64 = 10.0;
 
 /// Creates the directories of four members, or returns `None` if the test cannot run.
 fn four_members(place: &Place) -> Option<Members> {
-    if Command::new("faketime").arg("--version").output().is_err() {
-        consortium_testing::skip("faketime is not installed");
+    if WrongClock::new("+0m").is_none() {
+        consortium_testing::skip("libfaketime is not installed");
         return None;
     }
 
@@ -28,11 +28,17 @@ fn four_members(place: &Place) -> Option<Members> {
 
 /// Starts the members `numbers` with `key_rotation_hours` and with clocks that are `minutes` ahead.
 fn start(members: &mut Members, numbers: &[usize], hours: u32, minutes: u64) {
-    let wrapper = format!(
-        "env CONSORTIUM_KEY_ROTATION_HOURS={hours} faketime -m --exclude-monotonic -f +{minutes}m"
-    );
+    let clock = WrongClock::new(&format!("+{minutes}m")).expect("libfaketime");
+    let mut wrapper = vec![
+        "env".to_owned(),
+        format!("CONSORTIUM_KEY_ROTATION_HOURS={hours}"),
+    ];
+    for (name, value) in clock.environment() {
+        wrapper.push(format!("{name}={value}"));
+    }
+
     for number in numbers {
-        members.start_under(*number, &Vec::from_iter(wrapper.split(' ')));
+        members.start_under(*number, &wrapper);
     }
 }
 
