@@ -17,6 +17,7 @@ import { LedgerError } from "./errors.js";
 import { throwWithKey } from "./failed-key.js";
 import { Patch } from "./field-patch.js";
 import { readTransaction } from "./format3.js";
+import { idInUse } from "./ids.js";
 import { toJson } from "./json.js";
 import * as operations from "./operations.js";
 import { momentOf } from "./queries.js";
@@ -131,7 +132,12 @@ class Entries {
     let plain = operations.transact(transaction);
     if (this.#mode.rewritesErased) plain = await this.#withCounts(plain);
     const { members } = this.#parts.ledger;
-    return written(this.#submit(plain, once).catch((error) => throwWithKey(members, plain, error)));
+    const submitted = this.#submit(plain, once).catch((error) => {
+      // A retry states a higher count after another erasure, which a new id would undo.
+      if (this.#mode.rewritesErased && error.code === "conflict") throw idInUse();
+      return throwWithKey(members, plain, error);
+    });
+    return written(submitted);
   }
 
   /** @param {Data} key @param {Once} [once] @param {unknown[]} surplus */

@@ -21,10 +21,10 @@ from .entry_follower import Follower
 from .entry_listing import EntryListing
 from .entry_reader import EntryReader
 from .erasure_counts import present_counts
-from .errors import Error
+from .errors import Error, Refused
 from .exact_json import compact_json
 from .fields import Patch
-from .ids import checked_id
+from .ids import checked_id, id_in_use
 from .interface import ClientInterface
 from .records import Moment, Query, check_moment
 from .terms import Transaction
@@ -146,7 +146,13 @@ class Entries:
             keys = [step.key for step in transaction.changes if step.value is not None]
             conditions = transaction.conditions + present_counts(self._client, keys)
             transaction = replace(transaction, conditions=conditions)
-        return entry_writer.transact(self._client, transaction, checked_id(id))
+        try:
+            return entry_writer.transact(self._client, transaction, checked_id(id))
+        except Refused as error:
+            # A retry states a higher count after another erasure, which a new id would undo.
+            if self._rewrites_erased and error.code == "conflict":
+                raise id_in_use() from None
+            raise
 
     def read(self, key: Text) -> Entry:
         """Returns the entry of `key`, also if it is absent, forgotten, unreadable or closed."""

@@ -27,6 +27,7 @@ use super::{Entries, Error};
 #[cfg(feature = "confidential")]
 use crate::confidential::{ConfidentialError, Keyring, Storage, is_private_write};
 use crate::confidential::{is_possible, private_keys};
+use crate::write::first_attempt::id_in_use;
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// An operation with plain keys and values that has passed the guard. Submit it at once, because
@@ -346,6 +347,21 @@ impl Entries {
 
     /// Encrypts, salts, signs and uploads as the spaces require. A rejection is not an error here.
     pub async fn submit(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, Error> {
+        match Box::pin(self.submit_checked(checked, id, wait)).await {
+            // A retry states a higher count after another erasure, which a new id would undo.
+            Err(Error::Client(ClientError::Conflict)) if self.rewrites_erased => {
+                Err(id_in_use().into())
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn submit_checked(
         &self,
         checked: &Checked,
         id: Option<(&Keystore, &str)>,

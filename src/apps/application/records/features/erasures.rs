@@ -249,7 +249,7 @@ impl Step<'_, '_> {
             .spaces
             .of(key)
             .expect("an erased key must have a space");
-        let why = "the record has been erased, and this write could restore it";
+        let why = "a version of the record has been erased, and this write could restore it";
         space.refused(Code::Erased, why)
     }
 }
