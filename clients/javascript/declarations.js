@@ -11,7 +11,8 @@ import { ADVICE, hasOnly, isPart, PARTS_FIELD } from "./private-fields.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { Version } from "./records.js" */
-/** @typedef {{prefix: Uint8Array, fields: string[]}} Declaration */
+/** @typedef {{name: string, inner: Field[]}} Field A simple value has no inner fields. */
+/** @typedef {{prefix: Uint8Array, fields: Field[]}} Declaration */
 
 const DECLARATIONS = bytes("_tables/rulebook,terms");
 const AGE_MS_MAX = 1000;
@@ -54,6 +55,11 @@ export class Declarations {
 
   /** Returns the public fields of the space of `key`, if it is declared. @param {Uint8Array} key */
   fieldsOf(key) {
+    return this.#declaredFor(key)?.map(({ name }) => name);
+  }
+
+  /** @param {Uint8Array} key */
+  #declaredFor(key) {
     return this.inEffect?.find(({ prefix }) => startsWith(key, prefix))?.fields;
   }
 
@@ -71,7 +77,12 @@ export class Declarations {
       const help = "Correct the key, or add its space to the rulebook.";
       return undeclared(key, "it lies in no space of the rulebook in effect", help);
     }
-    if (fields.length === 0 || isPrivate(key) || hasOnly(value, fields)) return null;
+    if (fields.length === 0 || isPrivate(key)) return null;
+    if (hasOnly(value, fields)) {
+      const record = JSON.parse(new TextDecoder().decode(value));
+      delete record[PARTS_FIELD];
+      if (fits(this.#declaredFor(key) ?? [], record)) return null;
+    }
 
     let help = `Correct the key, or use only the fields ${fields.join(", ")}`;
     if (fields.includes(PARTS_FIELD)) help += `; ${ADVICE}`;
@@ -96,7 +107,7 @@ export class Declarations {
     const deadlineUs = reader.big();
     const spaces = reader.list(8, () => ({
       prefix: reader.part(),
-      fields: reader.list(8, () => reader.text(8)),
+      fields: readFields(reader),
     }));
     reader.end();
 
@@ -107,6 +118,29 @@ export class Declarations {
       this.#reservations.push({ proposer, deadlineUs, spaces });
     }
   }
+}
+
+/** @param {Reader} reader @returns {Field[]} */
+function readFields(reader) {
+  return reader.list(8, () => ({ name: reader.text(8), inner: readFields(reader) }));
+}
+
+/**
+ * Checks the `value` of a field that has these `fields` inside it.
+ * @param {Field[]} fields @param {unknown} value @returns {boolean}
+ */
+function fits(fields, value) {
+  if (value === null) return true;
+  if (fields.length === 0) return typeof value !== "object";
+
+  for (const line of Array.isArray(value) ? value : [value]) {
+    if (typeof line !== "object" || line === null || Array.isArray(line)) return false;
+    for (const [name, inside] of Object.entries(line)) {
+      const declared = fields.find((field) => field.name === name);
+      if (!declared || !fits(declared.inner, inside)) return false;
+    }
+  }
+  return true;
 }
 
 /** @param {Uint8Array} key @param {string} why @param {string} help */

@@ -4,6 +4,7 @@ A client keeps the declarations for a second. That cannot publish a secret, beca
 what was public a moment ago, and members repeat the check with their own.
 """
 
+import json
 import re
 import time
 from collections.abc import Callable
@@ -22,6 +23,9 @@ DECLARATIONS = b"_tables/rulebook,terms"
 AGE_SECONDS_MAX = 1
 SHARED_TABLES = re.compile(rb"(_private/[^/]+/)?_tables/")
 
+Fields = dict[str, "Fields"]
+"""The fields of an object, each with those inside it. A simple value has none."""
+
 
 class Reservation(NamedTuple):
     """The new prefixes of an open first rulebook of edition 2."""
@@ -37,14 +41,14 @@ class Declarations:
 
     asked_at: float
     answered_at: float = 0.0
-    in_effect: dict[bytes, list[str]] | None = None
+    in_effect: dict[bytes, Fields] | None = None
     """The public fields of each space by its prefix, if the rulebook has edition 2."""
     reservations: list[Reservation] = field(default_factory=list)
 
     def is_recent(self) -> bool:
         return time.monotonic() - self.answered_at < AGE_SECONDS_MAX
 
-    def fields_of(self, key: bytes) -> list[str] | None:
+    def fields_of(self, key: bytes) -> Fields | None:
         """Returns the public fields of the space of `key`, or None if that is not declared."""
         for prefix, fields in (self.in_effect or {}).items():
             if key.startswith(prefix):
@@ -63,7 +67,7 @@ class Declarations:
         if fields is None or not has_space:
             advice = "correct the key, or add its space to the rulebook"
             return undeclared(key, "it lies in no space of the rulebook in effect", advice)
-        if not fields or key.startswith(PRIVATE) or private_fields.has_only(value, fields):
+        if not fields or key.startswith(PRIVATE) or admits(fields, value):
             return None
 
         advice = f"correct the key, or use only the fields {printable(', '.join(fields))}"
@@ -87,7 +91,7 @@ class Declarations:
         spaces = {}
         for _ in range(reader.u(8)):
             prefix = reader.part()
-            spaces[prefix] = [reader.part(8).decode() for _ in range(reader.u(8))]
+            spaces[prefix] = read_fields(reader)
         reader.end()
 
         if key == DECLARATIONS:
@@ -95,6 +99,32 @@ class Declarations:
         else:
             proposer = printable(key[len(DECLARATIONS) + 1 :])
             self.reservations.append(Reservation(proposer, deadline_us, tuple(spaces)))
+
+
+def read_fields(reader: Reader) -> Fields:
+    return {reader.part(8).decode(): read_fields(reader) for _ in range(reader.u(8))}
+
+
+def admits(fields: Fields, value: bytes) -> bool:
+    """Returns whether `value` is a JSON object that has only declared fields at every level."""
+    if not private_fields.has_only(value, list(fields)):
+        return False
+    record = json.loads(value, parse_int=str)
+    record.pop(private_fields.PARTS_FIELD, None)
+    return fits(fields, record)
+
+
+def fits(fields: Fields, value: object) -> bool:
+    """Checks the `value` of a field that has these `fields` inside it."""
+    if not fields or value is None:
+        return not isinstance(value, dict | list)
+
+    for line in value if isinstance(value, list) else [value]:
+        if not isinstance(line, dict):
+            return False
+        if not all(name in fields and fits(fields[name], line[name]) for name in line):
+            return False
+    return True
 
 
 def read_declarations(read_page: Callable[[Query], Page[Any] | None]) -> Declarations:

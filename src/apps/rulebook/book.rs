@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use consortium_application::records::{Declarations, PARTS_FIELD};
+use consortium_application::records::{Declarations, DeclaredFields, PARTS_FIELD};
 
 use crate::error::Error;
+use crate::field::{Field, Kind};
 use crate::read::{self, Values};
 use crate::space::Space;
 
@@ -14,6 +15,9 @@ pub const TEXT_BYTES_MAX: usize = 64 << 10;
 pub const SPACES_MAX: usize = 64;
 /// The maximum size of the stored rules of all spaces together.
 pub const COMPILED_BYTES_MAX: usize = 60 << 10;
+
+/// The fields of the object that describes a file.
+const DOCUMENT_FIELDS: [&str; 6] = ["name", "size", "sha256", "id", "secret", "at"];
 
 /// The set of guarantees that a rulebook asks for with its setting `edition`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,15 +65,14 @@ impl Rulebook {
 
         let mut declared = Vec::new();
         for space in &self.spaces {
-            let public = space.fields.iter().filter(|field| !field.is_private());
-            let mut names = Vec::from_iter(public.map(|field| field.name.clone()));
+            let mut fields = public_fields(&space.fields);
             if space.has_private_fields() {
-                names.push(PARTS_FIELD.into());
+                fields.add(PARTS_FIELD, DeclaredFields::default());
             }
-            declared.push((space.prefix.clone(), names));
+            declared.push((space.prefix.clone(), fields));
 
             if let Some(prefix) = space.documents_prefix() {
-                declared.push((prefix.into(), Vec::new()));
+                declared.push((prefix.into(), DeclaredFields::default()));
             }
         }
         Some(Declarations::new(declared))
@@ -96,4 +99,19 @@ impl Rulebook {
         let mut spaces = self.spaces.iter();
         spaces.find(|space| key.starts_with(&space.prefix))
     }
+}
+
+fn public_fields(fields: &[Field]) -> DeclaredFields {
+    let mut declared = DeclaredFields::default();
+    for field in fields.iter().filter(|field| !field.is_private()) {
+        let inner = if let Kind::Lines(columns) = &field.kind {
+            public_fields(columns)
+        } else if field.kind == Kind::Document {
+            Vec::from(DOCUMENT_FIELDS.map(str::to_owned)).into()
+        } else {
+            DeclaredFields::default()
+        };
+        declared.add(&field.name, inner);
+    }
+    declared
 }

@@ -55,6 +55,7 @@ pub use self::encoding::closing::{
 pub use self::encoding::closing_request::ClosingRequest;
 pub use self::encoding::code::{Code, code_name};
 pub use self::encoding::declarations::{Declarations, Undeclared};
+pub use self::encoding::declared_fields::DeclaredFields;
 #[doc(hidden)]
 pub use self::encoding::erasable::{ENVELOPE_SALT, sealed_epoch, sealed_stand_in, without_epoch};
 pub use self::encoding::fields::FieldError;

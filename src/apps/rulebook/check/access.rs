@@ -8,7 +8,7 @@ use consortium_blocks::is_signer_name;
 use consortium_confidential::PRIVATE;
 
 use super::{Finding, Report};
-use crate::book::Rulebook;
+use crate::book::{Edition, Rulebook};
 use crate::space::{Space, owners};
 
 pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
@@ -112,6 +112,16 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
                 "has the writer {writer}, which cannot write because it is not a reader"
             ));
         }
+    }
+
+    let takes_anything = space.is_enforced() && space.fields.is_empty();
+    let has_secrets = book.spaces.iter().any(Space::has_private_fields);
+    if takes_anything && has_secrets && book.edition != Edition::First {
+        warnings.push(
+            "has no fields, so it would publish a private record that gets one of its keys by \
+             mistake. Declare its fields"
+                .into(),
+        );
     }
 
     if !space.is_enforced() && !space.fields.is_empty() {

@@ -96,7 +96,7 @@ fn help(admission: &Admission, key: &[u8], reason: &Undeclared) -> String {
             .into(),
         Undeclared::Field => {
             let fields = declared.fields_of(key).unwrap_or_default().join(", ");
-            format!("correct the key, or use only the fields {fields}")
+            format!("correct the key, or use only the fields {fields}, with their types")
         }
         Undeclared::Space | Undeclared::Proposed { .. } | _ => {
             let prefixes = Vec::from_iter(declared.prefixes().map(|prefix| quoted(prefix)));

@@ -19,7 +19,7 @@ members = ['alice', 'bob']
 
 [spaces.orders]
 owner = 'alice'
-fields = { item = 'text' }
+fields = { item = 'text', rows = { lines = { sku = 'text' }, optional = true } }
 
 [spaces.people]
 owner = 'alice'
@@ -99,7 +99,7 @@ fn the_event_of_a_proposal_with_declarations_is_verified(scene: &mut Scene<'_>) 
 
 fn an_undeclared_value_is_never_sent(scene: &mut Scene<'_>) {
     scene.sign_as_client_of("alice", "writer");
-    let order = r#"{"item":"gears"}"#;
+    let order = r#"{"item":"gears","rows":[{"sku":"a"}]}"#;
     let price = json!({ "price": SECRET });
     let mut calls = vec![
         write("entries.write", "bills/1", RECORD),
@@ -115,6 +115,14 @@ fn an_undeclared_value_is_never_sent(scene: &mut Scene<'_>) {
         set("orders/1", &price, &json!({})),
         set("orders/1", &json!({ "item": "gears" }), &price),
     ];
+    for nested in [
+        json!({ "item": price }),
+        json!({ "item": "gears", "rows": [{ "sku": "a" }, price] }),
+        json!({ "item": "gears", "rows": [["a", SECRET]] }),
+        json!({ "item": "gears", "rows": json!([price]).to_string() }),
+    ] {
+        calls.push(write("entries.write", "orders/1", &nested.to_string()));
+    }
     if is_port(scene) {
         calls.push(write("entries.write", "invoices/1", RECORD));
     }
@@ -148,6 +156,10 @@ fn an_erased_key_is_written_again_only_on_purpose(scene: &mut Scene<'_>) {
     // A retry gets its first result, and does not write again.
     scene.ok(&rewrite);
     assert_eq!(scene.ok(&read("entries.read_json", &key)), renamed);
+
+    // After another erasure, it must not be told to take a new id.
+    scene.run(&format!("forget {key} --as alice"));
+    assert_fails(scene, &rewrite, "failed", "id_in_use");
 
     let count_key = hex::encode(erasure_count_key(key.as_bytes()));
     let path = format!("/v1/record?certified=true&encoding=hex&key={count_key}");

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_confidential::PRIVATE;
 
+use super::declared_fields::{DeclaredFields, count};
 use super::forgettable::digest_in;
-use super::form::{FormError, copy, read_name, require, write_name};
-use super::private_fields::{PARTS_FIELD, has_only_fields, is_for_fields};
+use super::form::{FormError, copy, require};
+use super::private_fields::{PARTS_FIELD, is_for_fields};
 use super::space::PREFIX;
 use super::table_keys::{is_private_table, is_reserved};
 use crate::read::{Cursor, check_end, cursor_over};
@@ -29,7 +30,7 @@ pub struct Declarations(Arc<[Declaration]>);
 struct Declaration {
     prefix: Bytes,
     /// If there are none, the space takes values of any form.
-    fields: Vec<String>,
+    fields: DeclaredFields,
 }
 
 /// Why a value must not be sent.
@@ -39,7 +40,7 @@ pub enum Undeclared {
     /// The prefix is mistyped, or its space is retired or has been removed.
     #[error("it lies in no space of the rulebook in effect")]
     Space,
-    /// The value has another field than those of its space, or is not a JSON object.
+    /// The value has an undeclared field at some level, or is not a JSON object.
     #[error("its value is not a JSON object with only the fields that its space declares")]
     Field,
     /// Like `Field`, in a space whose private fields must be encrypted first.
@@ -54,11 +55,12 @@ pub enum Undeclared {
 }
 
 impl Declarations {
-    /// Declares the spaces at these prefixes with the names of their public fields, which must
+    /// Declares the spaces at these prefixes with their public fields, which must
     /// include [`PARTS_FIELD`] if there are private ones.
-    pub fn new(spaces: impl IntoIterator<Item = (Bytes, Vec<String>)>) -> Self {
+    pub fn new(spaces: impl IntoIterator<Item = (Bytes, impl Into<DeclaredFields>)>) -> Self {
         let mut all = Vec::new();
         for (prefix, fields) in spaces {
+            let fields = fields.into();
             all.push(Declaration { prefix, fields });
         }
         all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
@@ -72,7 +74,7 @@ impl Declarations {
 
     /// Returns the public fields of the space of `key`, or `None` if that is not declared.
     pub fn fields_of(&self, key: &[u8]) -> Option<&[String]> {
-        self.space_of(key).map(|space| &space.fields[..])
+        self.space_of(key).map(|space| space.fields.names())
     }
 
     fn space_of(&self, key: &[u8]) -> Option<&Declaration> {
@@ -91,9 +93,12 @@ impl Declarations {
     }
 
     fn check_fields(&self, key: &[u8], value: &[u8]) -> Result<(), Undeclared> {
-        let fields = self.fields_of(key).unwrap_or_default();
+        let Some(space) = self.space_of(key) else {
+            return Ok(());
+        };
+        let fields = space.fields.names();
         let is_hidden = key.starts_with(PRIVATE.as_bytes()) || digest_in(value).is_some();
-        if fields.is_empty() || is_hidden || has_only_fields(value, fields) {
+        if fields.is_empty() || is_hidden || space.fields.admits(value) {
             return Ok(());
         }
 
@@ -104,17 +109,10 @@ impl Declarations {
     }
 
     pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
-        let count =
-            |length| u8::try_from(length).or(Err(FormError::Rule("a rulebook declares too much")));
-
         out.push(count(self.0.len())?);
         for space in self.0.iter() {
             PREFIX.write(&space.prefix, out)?;
-            out.push(count(space.fields.len())?);
-            for field in &space.fields {
-                count(field.len())?;
-                write_name(field, out);
-            }
+            space.fields.write(out)?;
         }
         Ok(())
     }
@@ -123,10 +121,7 @@ impl Declarations {
         let mut all = Vec::new();
         for _ in 0..cursor.u8()? {
             let prefix = copy(cursor, PREFIX)?;
-            let mut fields = Vec::new();
-            for _ in 0..cursor.u8()? {
-                fields.push(read_name(cursor)?.to_owned());
-            }
+            let fields = DeclaredFields::read(cursor, 1)?;
             all.push(Declaration { prefix, fields });
         }
 

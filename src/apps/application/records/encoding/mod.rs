@@ -6,6 +6,7 @@ pub(super) mod closing;
 pub(super) mod closing_request;
 pub(super) mod code;
 pub(super) mod declarations;
+pub(super) mod declared_fields;
 pub(super) mod erasable;
 pub(super) mod erasure_counts;
 pub(super) mod fields;

@@ -275,22 +275,16 @@ impl PublicFields {
     /// Returns whether `json` is an object that has only these fields, and nothing but references
     /// in [`PARTS_FIELD`].
     pub fn admits(&self, json: &[u8]) -> bool {
-        has_only_fields(json, &self.0)
+        let Some(fields) = fields_of(json) else {
+            return false;
+        };
+        fields.iter().all(|field| {
+            self.has(&field.name) && (field.name != PARTS_FIELD || has_only_references(field.value))
+        })
     }
 }
 
-/// Like [`PublicFields::admits`], for the fields with these `names`.
-pub(super) fn has_only_fields(json: &[u8], names: &[String]) -> bool {
-    let Some(fields) = fields_of(json) else {
-        return false;
-    };
-    fields.iter().all(|field| {
-        names.iter().any(|name| *name == field.name)
-            && (field.name != PARTS_FIELD || has_only_references(field.value))
-    })
-}
-
-fn has_only_references(parts: &str) -> bool {
+pub(super) fn has_only_references(parts: &str) -> bool {
     fields_of(parts.as_bytes()).is_some_and(|groups| {
         groups.iter().all(|group| {
             let text = string_in(group.value).unwrap_or_default();

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use consortium_application::records::Condition;
-use consortium_rulebook::{Field, Mismatch, Rulebook, Space};
+use consortium_rulebook::{Edition, Field, Mismatch, Rulebook, Space};
 
 use crate::confidential::{Form, is_private, split};
 use crate::entries::records::object::Object;
@@ -41,6 +41,10 @@ impl Entries {
 }
 
 fn check_places(book: &Rulebook, objects: &[(Option<Bytes>, Object)]) -> Result<(), Error> {
+    if book.edition() != Edition::First {
+        return Ok(());
+    }
+
     for (key, object) in objects {
         let own = key.as_ref().and_then(|key| book.space_of(key));
         let Some((space, field)) = published_field(book, own, object) else {
