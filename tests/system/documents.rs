@@ -383,7 +383,7 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
     let put = r#"submit put packs/2026/1 {"holder":"alice","checks":[{}]} --id first"#;
     let put = format!("{put} --attach log=log --attach checks.0.photo=rulebook.toml");
     ledger.done(&put);
-    ledger.fails(&put, 1, "conflict");
+    ledger.fails(&put, 1, "id_in_use");
     assert!(stored_bytes() >= before + log.len() as u64);
     ledger.fails(
         "file get packs/2026/1",

@@ -55,7 +55,7 @@ impl AttachOptions {
             let can_proceed = attachments.set_id(id).await;
             if !can_proceed.map_err(|error| explain(writer, error))? {
                 return Err(Failure::refused(
-                    ErrorName::Conflict,
+                    ErrorName::Code("id_in_use".into()),
                     "a write with this --id was signed before, so nothing was uploaded or sent",
                     "look for the first one with `consortium history KEY` or `consortium agreement \
                      list MEMBER`. If it has failed, use a new --id",

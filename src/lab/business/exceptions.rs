@@ -200,13 +200,6 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "repeated-attachment",
-        symptoms: &[EffectDenied],
-        when: &[&[Attachment], &[Repeated]],
-        unless: &[],
-        reason: Reason::Limit("use/documents.md", "Any other repetition fails."),
-    },
-    Exception {
         name: "document-removed-with-its-uploader",
         symptoms: &[FileLost],
         when: &[&[DataRemoved]],
