@@ -72,8 +72,7 @@ pub(crate) fn members(space: &Space, members: &BTreeSet<String>) -> Option<Gener
 pub(crate) fn other_groups(space: &Space) -> Generated {
     let names = list(space.groups.iter().map(|group| &group.name));
     let is_kept = format!("g in {names} || new.{PARTS_FIELD}[g] == old.{PARTS_FIELD}[g]");
-    let is_by_party =
-        format!(r#"old.{PARTS_FIELD}[g].split("/")[1].split(",").exists(c, signed(c))"#);
+    let is_by_party = is_signed_by_party();
 
     let expression = format!(
         "(new == null || !has(new.{PARTS_FIELD}) || new.{PARTS_FIELD}.all(g, {is_kept})) \
@@ -125,16 +124,19 @@ pub(crate) fn group_rules(space: &Space, group: &Group, number: usize) -> [Gener
     ]
 }
 
-/// Returns the rule of edition 2 that covers what [`group_rules`] leaves open, which is a record
-/// that had no parties before this write.
-pub(crate) fn first_value(space: &Space, group: &Group, number: usize) -> Generated {
+/// Returns the rules of edition 2 that cover what [`group_rules`] leaves open, which is a record
+/// that is new, or that lacks a field which now names a reader.
+pub(crate) fn first_value_rules(space: &Space, group: &Group, number: usize) -> Vec<Generated> {
     let terms = Terms { space, group };
-    let mut had_parties = "old != null".to_owned();
+    let fields = group.fields.join(", ");
+    let mut had_parties = vec!["old != null".to_owned()];
     for field in terms.fields(&group.reader_fields) {
         if !field.is_optional {
-            had_parties += &format!(" && has(old.{})", field.name);
+            had_parties.push(format!("has(old.{})", field.name));
         }
     }
+    let can_lack_parties = had_parties.len() > 1;
+    let had_parties = had_parties.join(" && ");
 
     let expression = format!(
         "new == null || {had_parties} || !has(new.{PARTS_FIELD}) || {} \
@@ -142,12 +144,34 @@ pub(crate) fn first_value(space: &Space, group: &Group, number: usize) -> Genera
         terms.lacks_reference("new"),
         terms.parties("new")
     );
-    let fields = group.fields.join(", ");
     let message = detailed_or(
         format!("only a reader of {fields} can give them their first values"),
         format!("only a reader can give the private fields of group {number} their first values"),
     );
-    generated(message, expression)
+    let mut rules = vec![generated(message, expression)];
+    if !can_lack_parties {
+        return rules;
+    }
+
+    // After a rulebook has renamed or added a reader's field, only the references name the parties.
+    let names = space.groups.iter().map(|other| &other.name);
+    let others = list(names.filter(|name| **name != group.name));
+    let expression = format!(
+        "old == null || {had_parties} || !has(old.{PARTS_FIELD}) \
+         || old.{PARTS_FIELD}.all(g, g in {others} || {})",
+        is_signed_by_party()
+    );
+    let message = detailed_or(
+        format!("only the present parties of a record can name the new readers of {fields}"),
+        format!("only the present parties of a record can name the new readers of group {number}"),
+    );
+    rules.push(generated(message, expression));
+    rules
+}
+
+/// Returns the condition that a party of the old record's reference `g` signs.
+fn is_signed_by_party() -> String {
+    format!(r#"old.{PARTS_FIELD}[g].split("/")[1].split(",").exists(c, signed(c))"#)
 }
 
 /// The parts of a group's rules.

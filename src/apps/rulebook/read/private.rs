@@ -231,7 +231,7 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
     for (index, group) in space.groups.iter().enumerate() {
         of_groups.extend(compile::group_rules(space, group, index + 1));
         if compiler.edition >= Edition::Second {
-            of_groups.push(compile::first_value(space, group, index + 1));
+            of_groups.extend(compile::first_value_rules(space, group, index + 1));
         }
     }
     of_groups.push(compile::other_groups(space));

@@ -17,10 +17,16 @@ pub(super) fn take_fields(space: &mut Space) -> Result<(), String> {
     for field in &space.fields {
         let name = &field.name;
         let writer = Who::Member(name.clone());
-        if field.kind != Kind::Member || !space.settings.writers.remove(&writer) {
+        if !space.settings.writers.remove(&writer) {
             continue;
         }
 
+        if field.kind != Kind::Member {
+            return Err(format!(
+                "the field {name} can name a writer only if its type is member. If you mean a \
+                 company, give the field another name"
+            ));
+        }
         if field.is_private() || !space.is_enforced() {
             return Err(format!(
                 "the members cannot see the field {name}, so it cannot name a writer"

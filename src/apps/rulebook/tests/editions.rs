@@ -80,6 +80,29 @@ fn only_a_party_gives_a_private_field_its_first_value() {
 }
 
 #[test]
+fn a_record_keeps_its_parties_when_a_rulebook_renames_or_adds_the_field_of_a_reader() {
+    let renamed = Some(r#"{"holder":"bob","_private":{"holder":"bob/bob/00"}}"#);
+    let now_required = Some(r#"{"_private":{"seller":"bob/bob,carol/00"}}"#);
+    let of_dave = Some(r#"{"seller":"dave","_private":{"seller":"dave/dave/00"}}"#);
+    for (old, new, signer, expected) in [
+        (renamed, of_dave, "dave", false),
+        (renamed, of_dave, "bob/erp", true),
+        (now_required, of_dave, "dave", false),
+        (now_required, None, "dave", false),
+        (now_required, of_dave, "carol", true),
+        (Some(r#"{"_private":{}}"#), of_dave, "dave", true),
+        (None, of_dave, "dave", true),
+    ] {
+        let message = "only the present parties of a record can name the new readers of scan";
+        assert_eq!(
+            allows(message, old, new, signer),
+            expected,
+            "{old:?} {new:?} {signer}"
+        );
+    }
+}
+
+#[test]
 fn the_declarations_have_the_public_fields_and_the_spaces_for_documents() {
     assert_eq!(parse(INVOICES).declarations(), None);
     assert!(parse(INVOICES).members().contains("seller"));
@@ -103,6 +126,7 @@ fn what_edition_2_could_not_enforce_is_refused() {
         "fields.a = { type = 'text', readers = ['alice'], fixed = true, erasable = true }",
         "writers = ['a']\nfields.a = { type = 'member', readers = ['alice'] }",
         "writers = ['a']\nfields.a = 'member'\nforgettable = true",
+        "writers = ['a']\nfields.a = 'text'",
         "writers = ['a', 'everybody']\nfields.a = 'member'",
     ] {
         parse(&with_space(rest));
