@@ -70,7 +70,10 @@ pub enum Error {
     },
     /// The write could bring back a private field that has been erased, so nothing was sent. To
     /// fill the field on purpose, use [`rewriting_erased`](super::Entries::rewriting_erased).
-    #[error("the field {field} of '{}' has been erased, so nothing was sent", key.escape_ascii())]
+    #[error(
+        "the field {field} of '{}' has a version that has been erased, so nothing was sent",
+        key.escape_ascii()
+    )]
     #[non_exhaustive]
     Erased {
         /// The record's key.

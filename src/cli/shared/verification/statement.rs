@@ -4,6 +4,7 @@
 //! transaction has the signer's key but not its name, and a header that may be later than the
 //! transaction's block. The proof of a query has the names and times that the application stored.
 
+use crate::application::records::unstable::is_erasure_count;
 use crate::application::records::{Answer, Entry, Query};
 use crate::blocks::proof::Proved;
 use crate::blocks::{Genesis, Header, Step, time};
@@ -224,14 +225,20 @@ pub(crate) fn change(entry: &Entry) -> String {
         return "that version is no longer retained".into();
     };
 
+    let number = version.number;
+    let height = version.height;
+    let time = time::write(version.time_us);
+    if is_erasure_count(&entry.key) {
+        return format!(
+            "the ledger counted erasure {number} of a record in block {height}, at {time}"
+        );
+    }
+
     let what = match &version.value {
         Some(_) if version.is_forgotten => "wrote a value that has since been forgotten".into(),
         Some(value) => format!("wrote {}", described(value)),
         None => "deleted the key".into(),
     };
-    let number = version.number;
-    let height = version.height;
-    let time = time::write(version.time_us);
     format!(
         "{} {what} as version {number} in block {height}, at {time}",
         signer(version.signer.as_deref(), &version.client)

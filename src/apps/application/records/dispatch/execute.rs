@@ -88,7 +88,10 @@ impl Step<'_, '_> {
                 prefix,
                 replaces,
                 rule_set,
-            } => return self.set_rules(&prefix, replaces, &rule_set, bytes),
+            } => {
+                self.check_may_set_rules(&prefix)?;
+                return self.set_rules(&prefix, replaces, &rule_set, bytes);
+            }
             Operation::AnnounceReadingKey(key) => self.announce_reading_key(key, None)?,
             Operation::AnnounceSignedKey(key, signature) => {
                 self.announce_reading_key(key, Some(signature))?;

@@ -6,14 +6,16 @@
 //!
 //! Invariants:
 //! - A ledger never returns to edition 1. Enforced by `check_edition`.
+//! - An owner alone cannot change the rules that tie private fields to their parties. Enforced by
+//!   `check_may_set_rules`.
 //! - A proposal reserves only prefixes that its proposer could claim. Enforced by `reservation`.
 
 use super::reserved::check_member_space;
 use super::step::Step;
-use crate::Outcome;
 use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::declarations::Declarations;
 use crate::records::encoding::rulebook::{OpenRulebook, RulebookProposal};
+use crate::{Outcome, Signer};
 
 /// Longer prefixes are not reserved, because every writer reads the reservations of all members.
 const RESERVED_PREFIX_BYTES_MAX: usize = 128;
@@ -27,6 +29,21 @@ impl Step<'_, '_> {
         if self.spaces.of(key).is_none() || !declarations.covers(key) {
             let why = "the key lies in no space of the rulebook in effect";
             return Err(refused(Code::Undeclared, why));
+        }
+        Ok(())
+    }
+
+    /// Checks that the signer may replace the rules at `prefix` without a rulebook. Even one further
+    /// rule could keep the parties from erasing their private fields.
+    pub(crate) fn check_may_set_rules(&self, prefix: &[u8]) -> Result<(), Outcome> {
+        if self.spaces.declarations.is_some()
+            && *self.signer != Signer::Vote
+            && let Some(space) = self.spaces.at(prefix)
+            && space.rules.has_private_fields()
+        {
+            let why =
+                "only a rulebook or a vote can change the rules of a space with private fields";
+            return Err(space.refused(Code::NeedsVote, why));
         }
         Ok(())
     }

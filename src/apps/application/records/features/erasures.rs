@@ -98,12 +98,34 @@ impl Step<'_, '_> {
         let count = self.head(&count_key, true)?;
 
         // A former party could otherwise outdate the present ones' writes as often as it likes.
-        let head = self.head(key, false)?;
-        let is_repeated = head.is_some_and(|head| head.forgotten >= head.version.number);
-        if is_repeated && count.is_some() {
-            return Ok(None);
+        if let Some(record) = record_of_part(key)
+            && count.is_some()
+            && self.is_former_party(record)?
+        {
+            let head = self.head(key, false)?;
+            if head.is_some_and(|head| head.forgotten >= head.version.number) {
+                return Ok(None);
+            }
         }
         Ok(Some((count_key, count)))
+    }
+
+    /// Returns whether the private fields of `record` now belong only to other companies.
+    fn is_former_party(&mut self, record: &[u8]) -> Result<bool, Outcome> {
+        if self.is_dropped(record) || *self.signer == Signer::Vote {
+            return Ok(false);
+        }
+
+        let value = self
+            .head(record, false)?
+            .and_then(|head| head.version.value);
+        let references = value.and_then(|value| references_in(&value));
+        let references = references.unwrap_or_default();
+        let company = self.signer.account();
+        let is_party = references
+            .values()
+            .any(|reference| reference.space.parties.contains(company));
+        Ok(!references.is_empty() && !is_party)
     }
 
     fn raise_count(&mut self, count_key: &[u8], head: Option<Head>) {

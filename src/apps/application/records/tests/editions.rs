@@ -180,7 +180,6 @@ fn an_erasure_outlasts_a_deletion_the_removal_of_all_data_and_ten_years() {
     let write = || person("people/1");
     assert_eq!(ledger.transacts(write()), "done");
     assert_eq!(ledger.forgets("alice", "people/1"), "done");
-    assert_eq!(ledger.forgets("alice", "people/1"), "done");
 
     let digest = stand_in(b"people/1", &[1; 32], b"Ada");
     assert_eq!(
@@ -235,6 +234,48 @@ fn only_a_party_erases_a_part_and_only_if_the_rules_of_its_record_allow_it() {
     assert_eq!(ledger.transacts(pack("packs/kept", 1)), "done");
     assert_eq!(ledger.forgets("bob", &part_key("packs/kept", 1)), "rule");
     assert_eq!(ledger.forgets("vote", &part_key("packs/kept", 1)), "done");
+}
+
+#[test]
+fn a_repeated_erasure_outdates_prepared_writes_unless_it_comes_from_a_former_party() {
+    let mut ledger = ledger();
+    ledger.declare(&spaces());
+    assert_eq!(
+        ledger.code("alice", field_space(FOR_BOB, &["alice", "bob"])),
+        "done"
+    );
+
+    let part = part_key("packs/1", 1);
+    for (first, again, signer, key) in [
+        (person("people/1"), person("people/1"), "alice", "people/1"),
+        (pack("packs/1", 1), pack("packs/1", 2), "bob", &part),
+    ] {
+        assert_eq!(ledger.transacts(first), "done");
+        assert_eq!(ledger.forgets(signer, key), "done");
+        assert_eq!(ledger.forgets(signer, key), "done");
+        assert_eq!(ledger.transacts(knowing(again.clone(), 1)), "unmet");
+        assert_eq!(ledger.transacts(knowing(again, 2)), "done");
+    }
+
+    let of_carol = format!(r#"{{"_private":{{"holder":"alice/carol/{:032}"}}}}"#, 3);
+    assert_eq!(ledger.says("alice", put("packs/1", &of_carol)), "done");
+    assert_eq!(ledger.forgets("bob", &part), "done");
+    assert_eq!(ledger.transacts(knowing(pack("packs/1", 4), 2)), "done");
+}
+
+#[test]
+fn an_owner_alone_changes_no_rule_of_a_space_with_private_fields() {
+    let mut ledger = ledger();
+    ledger.declare(&spaces());
+
+    let stricter = ["onForget(key != 'packs/kept')", "onForget(false)"];
+    let set_rules = || Operation::SetRules {
+        prefix: "packs/".into(),
+        replaces: 1,
+        rule_set: ruled(terms("packs/", "alice", &[]), &stricter).rule_set,
+    };
+    assert_eq!(ledger.code("alice", set_rules()), "needs_vote");
+    assert_eq!(ledger.code("vote", set_rules()), "done");
 }
 
 #[test]
