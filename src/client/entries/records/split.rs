@@ -377,8 +377,8 @@ impl Write<'_> {
         !self.cosigners.is_empty()
     }
 
-    /// Checks that the writer is a party, or proposes the write to companies that it has named. The
-    /// ledger would reject a stranger's write too, but the parties could then decrypt it.
+    /// Checks that the writer is a party, and that a proposal is only for companies that it names.
+    /// The ledger would reject a stranger's write too, but the parties could then decrypt it.
     fn check_party(&self, group: &Group) -> Result<(), Mismatch> {
         let old = &self.old.fields;
         let exists = old.names().next().is_some() || !self.old.references.is_empty();
@@ -391,12 +391,9 @@ impl Write<'_> {
         }
 
         let record = if has_parties { old } else { &self.new };
-        if group.parties(&record.to_json()).contains(self.writer) {
-            return Ok(());
-        }
-
+        let is_party = group.parties(&record.to_json()).contains(self.writer);
         let fields = group.fields.join(", ");
-        if !self.is_proposed() {
+        if !is_party && !self.is_proposed() {
             let action = if has_parties {
                 "change them or their readers"
             } else {
@@ -409,10 +406,15 @@ impl Write<'_> {
             return Err(Mismatch::new(None, message));
         }
 
+        // A party's own write is tried first instead, but any proposal can still be rejected.
+        let is_first_edition = self.book.edition() == Edition::First;
+        if is_party && (!self.is_proposed() || is_first_edition) {
+            return Ok(());
+        }
         if let Some(company) = self.unnamed_readers(group).first() {
             let message = format!(
-                "{company} could read {fields} as soon as this is proposed. Check the key, or make \
-                 {company} a party to the agreement"
+                "{company} could read {fields} as soon as this is proposed. Check the key, and \
+                 name {company} in an expected value or as a party to the agreement"
             );
             return Err(Mismatch::new(None, message));
         }

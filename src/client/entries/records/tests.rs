@@ -177,6 +177,13 @@ fn a_value_is_encrypted_only_by_a_party_or_for_companies_that_its_writer_names()
             propose(&["alice", "bob"], price),
             ["alice bob"; 2],
         ),
+        (
+            Filled,
+            "alice",
+            propose(&["dave"], price),
+            ["alice bob", "refused"],
+        ),
+        (Filled, "alice", propose(&["bob"], price), ["alice bob"; 2]),
         (Filled, "alice", set(hand_over), ["carol tried"; 2]),
         (Filled, "alice", set(r#""holder":"carol""#), ["refused"; 2]),
         (
