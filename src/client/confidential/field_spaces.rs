@@ -30,6 +30,15 @@ use super::{Change, ConfidentialError, Keyring};
 /// How often a field space is read and corrected. Other keys of the parties can change it too.
 const CORRECTIONS_MAX: usize = 4;
 
+/// The current state of a field space, with the checks that do not depend on the companies' lists.
+struct Examined {
+    seen: Arc<Seen>,
+    /// Whether one of its readers has signed the list of readers.
+    is_signed: bool,
+    /// Whether all readers still have their names. A correction removes the others.
+    names: Result<(), ConfidentialError>,
+}
+
 impl Keyring {
     /// Returns the keys that read private fields for `company`. Its identity key is always one.
     ///
@@ -151,7 +160,7 @@ impl Keyring {
         for _ in 0..CORRECTIONS_MAX {
             let companies = space.companies().into_iter();
             let lists = try_join_all(companies.map(|company| self.declared_keys(company)));
-            let (lists, found) = join(lists, self.current(&prefix)).await;
+            let (lists, found) = join(lists, self.examine(&prefix)).await;
             let wanted: Readers = lists?.into_iter().flatten().collect();
 
             let own = wanted.get(&self.client().public());
@@ -169,16 +178,16 @@ impl Keyring {
                     Box::pin(self.create_space(new, &readers, Names::Visible)).await?
                 }
                 Err(error) => return Err(error),
-                Ok(seen) if !self.0.opener.is_reader(&seen.space) => {
+                Ok(Examined { seen, .. }) if !self.0.opener.is_reader(&seen.space) => {
                     if has_identity(&seen, &wanted, &space.writer) {
                         return Err(not_declared());
                     }
                     let company = space.writer.clone();
                     return Err(ConfidentialError::NotAdmitted { company, prefix });
                 }
-                Ok(seen) => match self.correction(&seen, space, &wanted).await? {
+                Ok(found) => match self.correction(&found, space, &wanted).await? {
                     Some(change) => Box::pin(self.change_readers(&prefix, &change)).await?,
-                    None => return Ok(seen),
+                    None => return found.names.map(|()| found.seen),
                 },
             });
             self.0.opener.expire();
@@ -189,13 +198,24 @@ impl Keyring {
         Err(ConfidentialError::invalid(reason))
     }
 
+    async fn examine(&self, prefix: &[u8]) -> Result<Examined, ConfidentialError> {
+        let seen = self.current(prefix).await?;
+        let (signer, names) = join(self.signer_of(&seen), self.check_names(&seen)).await;
+        Ok(Examined {
+            is_signed: signer?.is_some(),
+            names,
+            seen,
+        })
+    }
+
     /// Returns the change that the field space needs before it is used, if any.
     async fn correction(
         &self,
-        seen: &Seen,
+        found: &Examined,
         space: &FieldSpace,
         wanted: &Readers,
     ) -> Result<Option<Change>, ConfidentialError> {
+        let seen = &found.seen;
         let readers = &seen.space.readers;
         let mut change = Change::default();
         for (key, reader) in readers {
@@ -218,12 +238,10 @@ impl Keyring {
         }
 
         // A party that starts an epoch could give another party a grant that does not open.
-        let epoch = seen.space.epoch;
-        let opener = &self.0.opener;
-        let (signer, grant) = try_join(self.signer_of(seen), opener.grant(seen, epoch)).await?;
+        let grant = self.0.opener.grant(seen, seen.space.epoch).await?;
         let granter = grant.and_then(|grant| readers.get(&grant.granter));
         let is_own_epoch = granter.is_some_and(|by| by.who.member() == Some(&space.writer));
-        if signer.is_none() || !is_own_epoch {
+        if !found.is_signed || !is_own_epoch {
             change = change.new_epoch();
         }
 

@@ -62,8 +62,9 @@ pub(super) struct Inner {
     pub(super) pins: Pins,
     /// The sealers by prefix, each with the time at which its epoch was current.
     pub(super) sealers: Mutex<BTreeMap<Bytes, (Instant, Sealer)>>,
-    /// Lets many concurrent writes share one request for the current epoch.
-    pub(super) refreshing: tokio::sync::Mutex<()>,
+    /// Lets many concurrent writes share one request for the current epoch. Each field space has a
+    /// lock under its prefix, so that no partner waits for another. All others share the empty one.
+    pub(super) refreshing: Mutex<BTreeMap<Bytes, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 /// The members, as a source of states that include the keyring's own transactions.
@@ -151,7 +152,7 @@ impl Keyring {
             opener: Opener::new(pages, chain, Some(secret)),
             pins: Pins(Memory::new(keystore, chain, predecessor)),
             sealers: Mutex::default(),
-            refreshing: tokio::sync::Mutex::default(),
+            refreshing: Mutex::default(),
         }))
     }
 

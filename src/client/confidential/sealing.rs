@@ -27,6 +27,7 @@ use super::{ConfidentialError, Keyring, is_private};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::Execution;
 use crate::write::ids::{ATTEMPTS_MAX, id_of_attempt};
+use crate::write::preparation::ask_ahead;
 use crate::{Client, ClientError, ForgettableSpace, Keystore, lock};
 
 /// A condition that no key fulfils.
@@ -413,15 +414,22 @@ impl Keyring {
 
     /// Returns the sealer for the current epoch of the space that contains `key`.
     pub async fn sealer(&self, key: &[u8]) -> Result<Sealer, ConfidentialError> {
+        let field_space = FieldSpace::of(key).map(|(space, _)| space);
+        let name = field_space.as_ref().map(FieldSpace::prefix);
+        let turn = Arc::clone(
+            lock(&self.0.refreshing)
+                .entry(name.unwrap_or_default())
+                .or_default(),
+        );
+
         // The lock is fair, so concurrent writes continue in the order in which they started.
-        let _alone = self.0.refreshing.lock().await;
-        let cached = covering(&lock(&self.0.sealers), key).cloned();
-        if let Some((_, sealer)) = cached.filter(|(at, _)| at.elapsed() < SPACE_AGE) {
+        let _alone = turn.lock().await;
+        if let Some(sealer) = self.recent_sealer(key) {
             return Ok(sealer);
         }
 
-        let seen = match FieldSpace::of(key) {
-            Some((space, _)) => Box::pin(self.field_space(&space)).await?,
+        let seen = match &field_space {
+            Some(space) => Box::pin(self.field_space(space)).await?,
             None => self.checked(key).await?,
         };
         let sealer = self.sealer_of(&seen, seen.space.epoch).await?;
@@ -435,12 +443,36 @@ impl Keyring {
                 ),
             });
         }
-        self.check_names(&seen).await?;
+        // The names of a field space's readers have been checked beside the companies' lists.
+        if field_space.is_none() {
+            self.check_names(&seen).await?;
+        }
 
         let mut sealers = lock(&self.0.sealers);
         sealers.retain(|_, (at, _)| at.elapsed() < SPACE_AGE);
         sealers.insert(seen.space.prefix.clone(), (seen.at, sealer.clone()));
         Ok(sealer)
+    }
+
+    /// Starts to refresh the sealer for the part at `key` while its write is still being tried. It
+    /// does so only for a field space that the keyring has used, so a slip creates no space.
+    pub(crate) fn refresh_ahead(&self, key: &Bytes) {
+        let is_used =
+            |(space, _): (FieldSpace, _)| lock(&self.0.refreshing).contains_key(&space.prefix());
+        if self.recent_sealer(key).is_some() || !FieldSpace::of(key).is_some_and(is_used) {
+            return;
+        }
+
+        // A failure is reported when the write asks for the sealer itself.
+        let keyring = self.clone();
+        let key = key.clone();
+        ask_ahead(Box::pin(async move { drop(keyring.sealer(&key).await) }));
+    }
+
+    fn recent_sealer(&self, key: &[u8]) -> Option<Sealer> {
+        let sealers = lock(&self.0.sealers);
+        let (at, sealer) = covering(&sealers, key)?;
+        (at.elapsed() < SPACE_AGE).then(|| sealer.clone())
     }
 
     async fn sealer_of(&self, seen: &Seen, epoch: u32) -> Result<Sealer, ConfidentialError> {
@@ -453,7 +485,7 @@ impl Keyring {
 
     /// Fails if a correct member says that a reader's key has lost its name. The ledger would
     /// reject the write, but whoever has stolen that key could open the attempt.
-    async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
+    pub(super) async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
         let keys = Vec::from_iter(seen.space.readers.keys().copied());
         let lists = self.signers(Some(&keys)).await;
 

@@ -84,7 +84,7 @@ use self::records::Depth;
 #[doc(hidden)]
 pub use self::records::ErasableParts;
 #[cfg(feature = "confidential")]
-pub(crate) use self::records::{erasure, queued};
+pub(crate) use self::records::{erasure, queued, read_ahead};
 #[cfg(feature = "confidential")]
 #[doc(hidden)]
 pub use self::resumable::Placement;

@@ -11,6 +11,8 @@ use consortium_committee::Height;
 use serde::Serialize;
 
 use super::reader::Fetching;
+#[cfg(feature = "confidential")]
+use super::records::read_ahead::read_ahead_of;
 use super::retries::unless_attempted;
 use super::source::Origin;
 use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
@@ -315,6 +317,24 @@ impl Entries {
 }
 
 impl Action {
+    #[cfg(feature = "confidential")]
+    fn read_ahead(&self, entries: &Entries, id: Option<&str>) {
+        let writer = entries.writer.as_ref();
+        if writer.is_none_or(|writer| writer.planned_spaces.is_empty()) {
+            return;
+        }
+
+        match self {
+            Self::Set(key, Some(value)) => {
+                let put = Transaction::default().put(key.clone(), value.clone());
+                read_ahead_of(entries, &put, id);
+            }
+            Self::Transact(transaction) => read_ahead_of(entries, transaction, id),
+            Self::Update(update) => read_ahead_of(entries, &update.outline(), id),
+            Self::Set(_, None) | Self::Forget(_) | Self::Accept(_) => {}
+        }
+    }
+
     /// Returns the action for `update`, which is an ordinary transaction if it has no sets.
     pub(super) fn of_update(update: Update) -> Self {
         if update.sets.is_empty() {
@@ -371,6 +391,9 @@ impl IntoFuture for PendingWrite {
         Box::pin(async move {
             let write = Box::pin(async {
                 let action = action?;
+                #[cfg(feature = "confidential")]
+                action.read_ahead(&entries, id.as_deref());
+
                 if let Action::Update(update) = action {
                     return Box::pin(entries.execute_update(update, id.as_deref())).await;
                 }

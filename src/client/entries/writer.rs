@@ -114,6 +114,8 @@ pub(super) struct Writer {
     own_name: tokio::sync::OnceCell<Who>,
     #[cfg(feature = "confidential")]
     pub(super) record_locks: super::records::RecordLocks,
+    #[cfg(feature = "confidential")]
+    pub(super) planned_spaces: super::records::PlannedSpaces,
     /// Whether the ledger is known to reserve `_private/`, or `None` before the first lookup.
     is_reserved: Mutex<Option<bool>>,
 }
@@ -127,6 +129,8 @@ impl Writer {
             own_name: Default::default(),
             #[cfg(feature = "confidential")]
             record_locks: Default::default(),
+            #[cfg(feature = "confidential")]
+            planned_spaces: Default::default(),
             #[cfg(feature = "confidential")]
             keyring: Default::default(),
             is_reserved: Mutex::default(),

@@ -11,15 +11,17 @@
 //!   Tested by `the_first_process_to_keep_an_id_decides_its_bytes`.
 
 mod expiry_index;
+mod id_store;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
-use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, sha256};
 use consortium_keyfiles::protected;
 use consortium_util::fs::sync_parent;
 use rand::TryRng;
@@ -27,6 +29,7 @@ use rand::rngs::SysRng;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+pub use self::id_store::IdStore;
 use super::ClientError;
 
 /// The maximum length of a submission's id, in bytes.
@@ -41,6 +44,7 @@ const KEY_HEAD: &str = "consortium client key 1";
 #[derive(Clone, Debug)]
 pub struct Keystore {
     folder: PathBuf,
+    id_store: Option<Arc<dyn IdStore>>,
 }
 
 /// A signed transaction that is saved under an id, so that a retry sends the same bytes.
@@ -72,7 +76,7 @@ impl Keystore {
             .filter(|path| !path.as_os_str().is_empty())
             .or_else(usual)
         {
-            Some(folder) => Ok(Self { folder }),
+            Some(folder) => Ok(Self::at(folder)),
             None => Err(ClientError::Home {
                 path: "~/.consortium".into(),
                 reason: "neither CONSORTIUM_HOME nor HOME is set".into(),
@@ -82,8 +86,10 @@ impl Keystore {
 
     /// Returns the keystore in the directory `folder`, which is created on first use.
     pub fn at(folder: impl Into<PathBuf>) -> Self {
-        let folder = folder.into();
-        Self { folder }
+        Self {
+            folder: folder.into(),
+            id_store: None,
+        }
     }
 
     /// Returns the key called `name`, and creates it if it does not exist. Concurrent processes get
@@ -154,6 +160,11 @@ impl Keystore {
         client: &PublicKey,
         id: &str,
     ) -> Result<Option<Kept>, ClientError> {
+        if let Some(store) = &self.id_store {
+            let found = store.get(&name_in_store(chain, client, id));
+            return found.map_err(store_failed);
+        }
+
         let path = self.id_path(chain, client, id);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
@@ -212,6 +223,23 @@ impl Keystore {
         Ok(kept.unwrap_or(fresh))
     }
 
+    /// Like [`Keystore::keep`], but uses the program's own store if it has given one.
+    pub(crate) async fn save(
+        &self,
+        chain: &Digest,
+        client: &PublicKey,
+        fresh: Kept,
+        height: Height,
+    ) -> Result<Kept, ClientError> {
+        let Some(store) = &self.id_store else {
+            return self.keep(chain, client, fresh, height);
+        };
+
+        let name = name_in_store(chain, client, &fresh.id);
+        store.put(&name, &fresh).await.map_err(store_failed)?;
+        Ok(fresh)
+    }
+
     /// Returns the private directory for files of one `kind` about `chain`, which it creates.
     #[cfg(feature = "confidential")]
     #[doc(hidden)]
@@ -227,6 +255,23 @@ impl Keystore {
         let ids = self.folder.join("ids").join(chain.to_string());
         ids.join(format!("{name}.json"))
     }
+}
+
+/// Returns a keystore like `keystore` that saves the transactions with an id in `store`.
+pub fn with_id_store(keystore: Keystore, store: Arc<dyn IdStore>) -> Keystore {
+    Keystore {
+        id_store: Some(store),
+        ..keystore
+    }
+}
+
+fn name_in_store(chain: &Digest, client: &PublicKey, id: &str) -> Digest {
+    sha256(&[chain.as_bytes(), id_digest(client, id).as_bytes()])
+}
+
+fn store_failed(reason: String) -> ClientError {
+    let path = "the store of signed transactions".into();
+    ClientError::Home { path, reason }
 }
 
 /// Derives a transaction's sequence number from a hash of the client's key and the idempotency

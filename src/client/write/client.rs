@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::block_pace::BlockPace;
 use super::ledger_height::LastSurvey;
 use super::link::Link;
+use super::preparation::forget_answers;
 use super::result_quorum::{ResultQuorum, TransactionResult};
 use super::route::{Submission, route};
 use super::session::{Job, Session};
@@ -191,8 +192,9 @@ impl Client {
     /// execute. Use [`Client::submit_named`] if you need to retry safely.
     pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
         let receiver = self.enqueue(operation, wait).await?;
-        let submitted = receiver.await.map_err(|_| ClientError::Closed)??;
-        Ok(*submitted)
+        let submitted = receiver.await.map_err(|_| ClientError::Closed)?;
+        forget_answers();
+        Ok(*submitted?)
     }
 
     /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
@@ -357,6 +359,7 @@ impl Shared {
             result_quorum,
         )
         .await;
+        forget_answers();
 
         let Some(height) = results
             .iter()

@@ -15,6 +15,7 @@
 //! - A retry gets [`ClientError::Conflict`] only if the id provably has another operation, and
 //!   otherwise the code `id_in_use`. Tested by `a_retry_that_cannot_be_compared_is_refused_safely`.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 use tokio::time::Instant;
 
+use super::preparation::{Question, ask_once};
 use crate::error::malformed;
 use crate::read::prover::Prover;
 use crate::{AskError, Client, ClientError, Keystore, Shared, Shown, sequence_of};
@@ -299,8 +301,12 @@ impl Shared {
         let signer = self.secret.public();
         let prove = |member, limit| prover.attempt(member, signer, id, limit);
 
-        let (_, proved) = link.hedge.first(self.options.limit, prove).await.ok()?;
-        Some(proved)
+        let look_up = Box::pin(async {
+            let found = link.hedge.first(self.options.limit, prove).await;
+            Ok::<_, Infallible>(found.ok().map(|(_, proved)| proved))
+        });
+        let Ok(proved) = ask_once(Question::Attempt(id.to_owned()), look_up).await;
+        proved
     }
 }
 

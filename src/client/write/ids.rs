@@ -169,12 +169,11 @@ impl Shared {
         let earlier = keystore.kept(chain, &client, id)?;
         let is_repeated = earlier.is_some();
 
-        // A cached height could be lower than the one that another machine's attempt has used.
         let height = async {
             if is_repeated {
                 return Ok(());
             }
-            self.ask_height_since(height_needed_since()).await
+            self.height_for_id(height_needed_since()).await
         };
         let former = self.result_of_former_key(id, &operation, start);
         if let ((), Some(first)) = try_join(height, former).await? {
@@ -185,7 +184,8 @@ impl Shared {
             Some(kept) => kept,
             None => {
                 let fresh = self.sign_with_id(id, operation.clone(), self.expiry_with_id());
-                keystore.keep(chain, &client, fresh, self.known_height())?
+                let height = self.known_height();
+                keystore.save(chain, &client, fresh, height).await?
             }
         };
         if kept.operation != digest || kept.group.client != client {

@@ -1,27 +1,66 @@
 //! Lets the requests that precede a write share one round trip.
 //!
-//! A write needs the spaces or an epoch, the height and, if it has an id, the former keys of its
-//! signer. None of these depends on another, but they are used by consecutive steps. The outermost
-//! call therefore requests the height and the former keys at its start. The later steps still ask
-//! for them, and then get those answers, so no check depends on this module.
+//! A write needs the spaces, the height, the rulebook, its records and, if it has an id, the earlier
+//! attempts. None of these depends on another, but they are used by consecutive steps, and some by
+//! several. The outermost call therefore begins a *preparation*, which asks ahead and keeps the
+//! answers. The steps still ask for what they need, so no check depends on this module.
 //!
-//! The dry run, the plan and the checks also share one read of the spaces and of the rulebook.
+//! Invariants:
+//! - An answer serves only a write that began before it was requested, and only for [`FACTS_AGE`].
+//!   Enforced by `current`.
+//! - No answer serves a write after that has sent a transaction. Enforced by `forget_answers`.
 
+use std::any::Any;
+use std::collections::BTreeMap;
 use std::future::pending;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join;
+use bytes::Bytes;
+use consortium_blocks::Feature;
+use futures_util::future::{BoxFuture, join};
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::client::HEIGHT_AGE;
-use crate::Client;
+use crate::{Client, ClientError, Shared, lock};
 
 /// A write that takes longer than this reads its facts again, so that it notices a new rulebook.
 const FACTS_AGE: Duration = Duration::from_secs(1);
 
+/// What several steps of one write ask. Each variant has one type of answer.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(not(feature = "confidential"), expect(dead_code))]
+pub(crate) enum Question {
+    /// The transaction that has executed with this id.
+    Attempt(String),
+    /// The records that the write changes.
+    Records,
+    /// The number of erasures of this key.
+    Erasures(Bytes),
+}
+
+struct Preparation {
+    began_at: Instant,
+    /// It is false in a dry run that is not part of a write.
+    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
+    will_sign: bool,
+    answers: Mutex<BTreeMap<Question, Arc<dyn Any + Send + Sync>>>,
+}
+
 tokio::task_local! {
-    /// When the caller began the write that is being polled.
-    static BEGAN_AT: Instant;
+    /// The preparation of the write that is being polled.
+    static PREPARATION: Arc<Preparation>;
+}
+
+impl Preparation {
+    fn begin(will_sign: bool) -> Arc<Self> {
+        Arc::new(Self {
+            began_at: Instant::now(),
+            will_sign,
+            answers: Mutex::default(),
+        })
+    }
 }
 
 impl Client {
@@ -29,16 +68,17 @@ impl Client {
     /// what signing it will need.
     #[doc(hidden)]
     pub async fn preparing<T>(&self, has_id: bool, write: impl Future<Output = T> + Unpin) -> T {
-        if BEGAN_AT.try_with(|_| ()).is_ok() {
+        if PREPARATION.try_with(|_| ()).is_ok() {
             return write.await;
         }
 
         // A failure is reported by the step that needs the answer.
         let shared = &self.shared;
-        let began_at = Instant::now();
+        let preparation = Preparation::begin(true);
+        let began_at = preparation.began_at;
         let ask_ahead = async {
             if has_id {
-                let _asked = join(shared.ask_height_since(began_at), shared.listed_keys()).await;
+                let _asked = join(shared.height_for_id(began_at), shared.listed_keys()).await;
             } else {
                 let _asked = shared.refresh_height().await;
             }
@@ -47,31 +87,118 @@ impl Client {
 
         tokio::select! {
             biased;
-            result = BEGAN_AT.scope(began_at, write) => result,
+            result = PREPARATION.scope(preparation, write) => result,
             never = ask_ahead => never,
         }
     }
 }
 
+impl Shared {
+    /// Updates the height for a write with an id that began at `began_at`.
+    ///
+    /// Earlier formats remember an id only until its expiry, so they need a height that is not lower
+    /// than the one that another machine's attempt has used.
+    pub(super) async fn height_for_id(
+        self: &Arc<Self>,
+        began_at: Instant,
+    ) -> Result<(), ClientError> {
+        let genesis = self.rules.genesis();
+        if genesis.is_some_and(|genesis| genesis.rules().has(Feature::LastingIds)) {
+            return self.refresh_height().await;
+        }
+        self.ask_height_since(began_at).await
+    }
+}
+
 /// Returns the time after which the height for the current write must have been requested.
 pub(super) fn height_needed_since() -> Instant {
-    start_within(HEIGHT_AGE)
+    current(HEIGHT_AGE).map_or_else(Instant::now, |preparation| preparation.began_at)
 }
 
 /// Like [`height_needed_since`], for the spaces and the rulebook.
 pub(crate) fn facts_needed_since() -> Instant {
-    start_within(FACTS_AGE)
+    current(FACTS_AGE).map_or_else(Instant::now, |preparation| preparation.began_at)
 }
 
 /// Lets the `steps` of a write that is not submitted yet share their facts.
 #[cfg(feature = "confidential")]
 pub(crate) async fn sharing_facts<T>(steps: impl Future<Output = T> + Unpin) -> T {
-    BEGAN_AT.scope(facts_needed_since(), steps).await
+    let preparation = current(FACTS_AGE).unwrap_or_else(|| Preparation::begin(false));
+    PREPARATION.scope(preparation, steps).await
 }
 
-fn start_within(age: Duration) -> Instant {
-    match BEGAN_AT.try_with(|began_at| *began_at) {
-        Ok(began_at) if began_at.elapsed() < age => began_at,
-        Ok(_) | Err(_) => Instant::now(),
+/// Returns the current write's answer to `question`, and runs `ask` only if it has none.
+pub(crate) async fn ask_once<T, E>(
+    question: Question,
+    ask: BoxFuture<'_, Result<T, E>>,
+) -> Result<T, E>
+where
+    T: Clone + Send + Sync + 'static,
+{
+    let Some(preparation) = current(FACTS_AGE) else {
+        return ask.await;
+    };
+
+    let empty = || Arc::new(OnceCell::<T>::new()) as Arc<dyn Any + Send + Sync>;
+    let answer = Arc::clone(
+        lock(&preparation.answers)
+            .entry(question)
+            .or_insert_with(empty),
+    );
+    let answer = answer.downcast::<OnceCell<T>>();
+    let answer = answer.expect("a question must have one type of answer");
+    answer.get_or_try_init(|| ask).await.cloned()
+}
+
+/// Runs `requests` beside the current write, which will find their answers. It does nothing in a
+/// dry run, which has no later steps.
+#[cfg(feature = "confidential")]
+pub(crate) fn ask_ahead(requests: BoxFuture<'static, ()>) {
+    if let Some(preparation) = current(FACTS_AGE)
+        && preparation.will_sign
+    {
+        tokio::spawn(PREPARATION.scope(preparation, requests));
+    }
+}
+
+/// Makes the current write ask again, because it knows that the ledger has changed.
+pub(crate) fn forget_answers() {
+    if let Some(preparation) = current(FACTS_AGE) {
+        lock(&preparation.answers).clear();
+    }
+}
+
+fn current(age_max: Duration) -> Option<Arc<Preparation>> {
+    let preparation = PREPARATION.try_with(Arc::clone).ok()?;
+    (preparation.began_at.elapsed() < age_max).then_some(preparation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Asks for the records, whose answer would now be `newest`.
+    async fn ask(newest: Result<u32, ()>) -> Result<u32, ()> {
+        ask_once(Question::Records, Box::pin(async move { newest })).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_serves_one_write_until_it_sends_or_takes_too_long() {
+        let write = async {
+            assert_eq!(ask(Err(())).await, Err(()));
+            assert_eq!(ask(Ok(1)).await, Ok(1));
+            assert_eq!(ask(Ok(2)).await, Ok(1));
+
+            forget_answers();
+            assert_eq!(ask(Ok(3)).await, Ok(3));
+
+            let other_write = PREPARATION.scope(Preparation::begin(true), ask(Ok(4)));
+            assert_eq!(other_write.await, Ok(4));
+
+            tokio::time::sleep(FACTS_AGE).await;
+            assert_eq!(ask(Ok(5)).await, Ok(5));
+        };
+        PREPARATION.scope(Preparation::begin(true), write).await;
+        assert_eq!(ask(Ok(6)).await, Ok(6));
     }
 }

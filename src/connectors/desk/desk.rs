@@ -10,6 +10,7 @@ use consortium_api::BOOTSTRAPPING;
 use consortium_application::records::{Query, RULEBOOK};
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
+use consortium_client::unstable::with_id_store;
 use consortium_client::{Client, Keystore};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use consortium_procedures::{Ledger, RequestError};
@@ -24,6 +25,7 @@ use crate::config::Config;
 use crate::mirror::Mirror;
 use crate::problem::Problem;
 use crate::store::Store;
+use crate::writes::signed::SignedTransactions;
 
 const STORE_FILE: &str = "state.redb";
 /// The most requests that have a thread while they wait for the members. Further ones queue.
@@ -113,7 +115,7 @@ pub(crate) struct Desk {
     pub(crate) entries: Entries,
     pub(crate) keystore: Keystore,
     pub(crate) files: Files,
-    pub(crate) store: Store,
+    pub(crate) store: Arc<Store>,
     pub(crate) mirror: Mirror,
     pub(crate) two_people_prefixes: Mutex<two_people::Prefixes>,
     locks: Mutex<HashMap<Digest, Weak<Semaphore>>>,
@@ -152,10 +154,12 @@ impl Desk {
             );
         }
         let store = match Store::open(&dir.join(STORE_FILE), &key) {
-            Ok(store) => store,
+            Ok(store) => Arc::new(store),
             Err(redb::Error::DatabaseAlreadyOpen) => return Err(StartError::InUse(dir)),
             Err(error) => return Err(StartError::file(dir.join(STORE_FILE), error)),
         };
+
+        let keystore = with_id_store(keystore, Arc::new(SignedTransactions::new(&store)));
 
         let created = files.create_pseudonym_key();
         created.map_err(|error| StartError::file(&dir, error))?;

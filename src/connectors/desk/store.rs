@@ -49,6 +49,7 @@ pub(crate) enum Shelf {
     DecidedDraft = 6,
     TwoPeople = 7,
     // Release 0.5.0 has used 8 and 9.
+    Signed = 20,
 }
 
 /// The value that is stored under a key.

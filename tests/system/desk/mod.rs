@@ -15,3 +15,4 @@ mod routes;
 mod sign_in;
 mod two_people;
 mod world;
+mod write_requests;

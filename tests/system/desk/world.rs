@@ -30,6 +30,8 @@ pub(super) struct Desk<'a> {
     world: &'a World,
     company: &'static str,
     pub(super) url: String,
+    /// Further options for its next start, each after a space.
+    pub(super) options: String,
     process: Option<Running>,
 }
 
@@ -96,6 +98,7 @@ impl World {
             world: self,
             company,
             url: String::new(),
+            options: String::new(),
             process: None,
         };
         desk.restart();
@@ -116,7 +119,8 @@ impl Desk<'_> {
     pub(super) fn restart_with(&mut self, clock: Option<&WrongClock>) {
         self.kill();
         let log = self.world.place.path(&format!("{}/desk.log", self.company));
-        let mut command = self.world.command(self.company, "desk start --key desk");
+        let line = format!("desk start --key desk{}", self.options);
+        let mut command = self.world.command(self.company, &line);
         if let Some(clock) = clock {
             clock.apply(&mut command);
         }

@@ -116,7 +116,8 @@ impl Opening {
     }
 
     async fn current_with_erasures(&self, key: &Bytes) -> Result<Current, Error> {
-        let both = try_join(self.current(key, None), self.ledger.erasure_count(key));
+        let erasures = self.ledger.shared_erasure_count(key.clone());
+        let both = try_join(self.current(key, None), erasures);
         let (mut current, erasures) = both.await?;
 
         // A value that was read before the count may be one that the count includes as erased.

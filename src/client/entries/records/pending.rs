@@ -138,7 +138,11 @@ impl Opening {
     pub(super) async fn current(&self, key: &Bytes, number: Option<u64>) -> Result<Current, Error> {
         let entry = match (number, self.supplied(key)) {
             (None, Some(entry)) => entry,
-            (None, None) => read_boxed(&self.ledger, key.clone()).await?,
+            (None, None) => {
+                let entry = read_boxed(&self.ledger, key.clone()).await?;
+                self.supply(entry.clone());
+                entry
+            }
             (Some(_), _) => {
                 let found = self.stored_versions(key, number, 1).await?.pop();
                 let found = found.filter(|entry| entry.version == number);

@@ -9,11 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::{Condition, FieldSet, Operation, Transaction, Who};
+use consortium_application::records::{Condition, FieldSet, Transaction, Who};
 use consortium_crypto::Digest;
 use consortium_rulebook::{Mismatch, Rulebook, Space};
 
 use super::object::Object;
+use super::read_ahead::outline_of;
 use super::split::{check_names, is_declared_in, is_deletion, is_private_in};
 use crate::confidential::{Form, split};
 use crate::entries::Error;
@@ -221,10 +222,6 @@ fn take_sets(form: &mut Form) -> Vec<FieldSet> {
 
 /// Returns the keys that `operation` writes.
 pub(super) fn written_keys(operation: &[u8]) -> BTreeSet<Bytes> {
-    let decoded = Operation::from_bytes(operation).ok();
-    let all = match decoded.as_ref().and_then(Operation::outline) {
-        Some(outline) => outline.into_owned(),
-        None => split(operation).map(|(_, all)| all).unwrap_or_default(),
-    };
-    all.changes.into_iter().map(|(key, _)| key).collect()
+    let changes = outline_of(operation).changes;
+    changes.into_iter().map(|(key, _)| key).collect()
 }

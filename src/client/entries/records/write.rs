@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use consortium_api::{DryRun, Problem, Submitted, Wait};
+use consortium_api::{DryRun, Outcome, Problem, Submitted, Wait};
 use consortium_crypto::{Digest, sha256};
 use consortium_membership::register::LimitRefusal;
 use consortium_rulebook::Mismatch;
@@ -19,19 +19,18 @@ use futures_util::FutureExt;
 use futures_util::future::try_join3;
 use tokio::sync::OwnedMutexGuard;
 
-use super::open::{Opening, read_boxed};
 use super::plan::{Plan, plan};
+use super::read_ahead::{first_old_record, outline_of};
 use super::request::{Request, Terms, is_marked, undeclared, written_keys};
 use super::rules::Seen;
 use crate::confidential::{join, split};
 use crate::entries::error::describe_rejection;
 use crate::entries::fields::{ROUNDS_MAX, unmet_condition, unmet_index};
-use crate::entries::reader::Fetching;
 use crate::entries::retries::unless_executed;
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
-use crate::write::preparation::sharing_facts;
+use crate::write::preparation::{forget_answers, sharing_facts};
 use crate::{ClientError, Keystore, lock};
 
 /// The bytes of the shortest envelope.
@@ -57,7 +56,12 @@ impl RecordLocks {
 
         let mut guards = Vec::new();
         for held in wanted {
+            // What was read ahead cannot include the write that this one waits for.
+            let is_held = held.try_lock().is_err();
             guards.push(held.lock_owned().await);
+            if is_held {
+                forget_answers();
+            }
         }
         guards
     }
@@ -103,25 +107,16 @@ impl Entries {
         seed: Digest,
         earlier: Option<&[u8]>,
     ) -> Result<Plan, Error> {
-        let opening = Opening::new(&Self {
-            fetching: Fetching::All,
-            ..self.clone()
-        });
-
         // Reading ahead lets the first record share a round trip with the rulebook.
-        let first = written_keys(operation)
-            .into_iter()
-            .find(|key| is_marked(marked, key));
-        let read_first = async {
-            if let Some(key) = first
-                && earlier.is_none()
-            {
-                opening.supply(read_boxed(&opening.ledger, key).await?);
+        let opening = async {
+            if earlier.is_some() {
+                return Ok(Arc::new(self.new_opening()));
             }
-            Ok(())
+            let first = first_old_record(&outline_of(operation), |key| is_marked(marked, key));
+            self.shared_opening(first).await
         };
         let own_name = self.writer()?.own_name();
-        let (book, writer, ()) = try_join3(opening.ledger.rulebook(), own_name, read_first).await?;
+        let (book, writer, opening) = try_join3(self.rulebook(), own_name, opening).await?;
         let book = book.ok_or_else(|| undeclared(&Bytes::new()))?;
 
         let terms = Terms {
@@ -132,6 +127,7 @@ impl Entries {
 
         // Erasing its type keeps the futures of callers within the compiler's recursion limit.
         let facts = opening.facts(&request, terms, writer).boxed().await?;
+        self.writer()?.planned_spaces.remember(&facts);
         let mut plan = plan(&request, &facts)?;
         if earlier.is_some() {
             return Ok(plan);
@@ -152,7 +148,45 @@ impl Entries {
         opening
             .check_pending(&book, effects, changes, &signers)
             .await?;
+
+        for (key, _) in &plan.parts {
+            self.writer()?.keyring()?.refresh_ahead(key);
+        }
         Ok(plan)
+    }
+
+    /// Like [`Entries::plan_write`], but also fails if the plan needs a dry run and the ledger would
+    /// reject it. A rejected write stays in its block, where all its readers can decrypt it.
+    async fn tried_plan(
+        &self,
+        operation: &[u8],
+        marked: &BTreeSet<Bytes>,
+        seed: Digest,
+        earlier: Option<&[u8]>,
+    ) -> Result<Plan, Error> {
+        let mut rounds = 0;
+        loop {
+            rounds += 1;
+            let plan = Box::pin(self.plan_write(operation, marked, seed, earlier)).await?;
+            let (Some(key), None) = (&plan.needs_dry_run, earlier) else {
+                return Ok(plan);
+            };
+
+            let tried = Box::pin(self.with_placeholders(plan.clone())).await?;
+            let result = Box::pin(self.writer()?.client.dry_run(&tried))
+                .await?
+                .result;
+            if result.code == 0 {
+                return Ok(plan);
+            }
+
+            // If a record has just changed, the dry run says nothing about the rest of the write.
+            let has_lost = unmet_index(&result).is_some_and(|index| plan.guards.contains(&index));
+            if !has_lost || rounds == ROUNDS_MAX {
+                return Err(refusal(key, &result));
+            }
+            forget_answers();
+        }
     }
 
     /// Like [`Entries::submit`], for an operation that has values for spaces with private fields.
@@ -179,12 +213,9 @@ impl Entries {
             };
 
             let signed = earlier.as_ref().map(|earlier| &earlier.operation[..]);
-            let plan = Box::pin(self.plan_write(operation, marked, seed, signed)).await;
+            let plan = Box::pin(self.tried_plan(operation, marked, seed, signed)).await;
             let plan = plan.map_err(|error| unless_executed(earlier.as_ref(), error))?;
             let guards = plan.guards.clone();
-            if signed.is_none() {
-                Box::pin(self.try_first(&plan)).await?;
-            }
 
             // Only the result says which condition failed, but a later round may have succeeded.
             let is_last = round == ROUNDS_MAX;
@@ -215,35 +246,6 @@ impl Entries {
         let marked = &checked.with_private_fields;
         let plan = self.plan_write(checked.operation(), marked, seed, None);
         self.with_placeholders(Box::pin(plan).await?).await
-    }
-
-    /// Fails if `plan` needs a dry run, and the ledger would reject it. A rejected write stays in
-    /// its block, where all its readers can decrypt it.
-    async fn try_first(&self, plan: &Plan) -> Result<(), Error> {
-        let Some(key) = &plan.needs_dry_run else {
-            return Ok(());
-        };
-
-        let operation = self.with_placeholders(plan.clone()).await?;
-        let result = self.writer()?.client.dry_run(&operation).await?.result;
-
-        // If the record has just changed, the write loses its round, and the next one is tried too.
-        let has_lost = unmet_index(&result).is_some_and(|index| plan.guards.contains(&index));
-        if result.code == 0 || has_lost {
-            return Ok(());
-        }
-
-        if result.code == LimitRefusal::Limited.code() {
-            let message = "this key is read-only, or is limited to other prefixes";
-            let help = "use a key that may write the record, or ask its member to change the limit \
-                        with `consortium client allow`";
-            let problem = Problem::new(422, "limited", message, help);
-            return Err(ClientError::Refused { problem }.into());
-        }
-
-        let why = describe_rejection(result.code, &result.value);
-        let message = format!("the ledger would reject it: {why}");
-        Err(Error::record(key, Mismatch::new(None, message)))
     }
 
     async fn with_placeholders(&self, mut plan: Plan) -> Result<Bytes, Error> {
@@ -283,13 +285,24 @@ impl Entries {
         }
 
         let seed = sha256(&[b"parts", seed]);
-        let plan = self.plan_write(&operation, &marked, seed, executed);
-        let plan = Box::pin(plan).await?;
-        if executed.is_none() {
-            Box::pin(self.try_first(&plan)).await?;
-        }
-        plan.encode()
+        let plan = self.tried_plan(&operation, &marked, seed, executed);
+        Box::pin(plan).await?.encode()
     }
+}
+
+/// Returns the error for a write of the record `key` whose dry run has this `result`.
+fn refusal(key: &Bytes, result: &Outcome) -> Error {
+    if result.code == LimitRefusal::Limited.code() {
+        let message = "this key is read-only, or is limited to other prefixes";
+        let help = "use a key that may write the record, or ask its member to change the limit \
+                    with `consortium client allow`";
+        let problem = Problem::new(422, "limited", message, help);
+        return ClientError::Refused { problem }.into();
+    }
+
+    let why = describe_rejection(result.code, &result.value);
+    let message = format!("the ledger would reject it: {why}");
+    Error::record(key, Mismatch::new(None, message))
 }
 
 fn id_of_round(id: &str, round: u32) -> String {

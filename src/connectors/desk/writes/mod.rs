@@ -3,10 +3,12 @@
 pub(crate) mod journal;
 pub(crate) mod plan;
 pub(crate) mod rejection;
+pub(crate) mod signed;
 mod signing;
 pub(crate) mod trial;
 
 use consortium_application::records::Update;
+use consortium_client::unstable::read_ahead;
 use consortium_rulebook::Space;
 
 use self::journal::{Failure, Ticket};
@@ -69,6 +71,7 @@ impl Desk {
         };
 
         let written = self.once(ticket, |attempt| async move {
+            read_ahead(&self.entries, &terms, Some(&attempt.id.to_string()));
             let checked = self.check_write(&terms, &book).await;
             self.heed(checked, attempt).await?;
 
@@ -80,7 +83,7 @@ impl Desk {
             }
         });
 
-        // The dry run and the write share one read of the spaces and of the rulebook.
+        // The dry run and the write share their reads.
         Ok(self.client.preparing(true, Box::pin(written)).await?)
     }
 

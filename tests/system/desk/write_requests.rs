@@ -1,0 +1,148 @@
+//! What a desk asks the members before it sends a write. Each further round costs a distant
+//! company a round trip, so a new request must not slip in unnoticed.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Condvar, Mutex};
+
+use consortium_testing::until_async;
+use serde_json::{Value, json};
+
+use super::world::{Caller, World, put, set};
+use crate::client::liar::Liar;
+
+const RULEBOOK: &str = r#"
+edition = 2
+
+[spaces.notes]
+owner = "alice"
+fields = { text = "text" }
+
+[spaces.invoices]
+owner = "alice"
+fields = { buyer = "member", total = { type = "integer", readers = ["alice", "buyer"] } }
+"#;
+
+/// The requests that reach one member.
+#[derive(Default)]
+struct Requests {
+    state: Mutex<State>,
+    released: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    kinds: Vec<&'static str>,
+    is_held: bool,
+}
+
+impl Requests {
+    fn on_request(&self, path: &str) {
+        let mut state = self.state.lock().unwrap();
+        state.kinds.extend(kind_of(path));
+        drop(self.released.wait_while(state, |state| state.is_held));
+    }
+
+    fn hold(&self, is_held: bool) {
+        self.state.lock().unwrap().is_held = is_held;
+        self.released.notify_all();
+    }
+
+    fn take(&self) -> Vec<&'static str> {
+        std::mem::take(&mut self.state.lock().unwrap().kinds)
+    }
+}
+
+/// Returns `None` for the requests that are cached for a time, or that the desk's copy makes too.
+fn kind_of(path: &str) -> Option<&'static str> {
+    let has_key = |prefix: &str| path.contains(&format!("key={}", hex::encode(prefix)));
+    match path.split('?').next()? {
+        "/v1/spaces" => Some("spaces"),
+        "/v1/record" if has_key("invoices/") || has_key("notes/") => Some("record"),
+        "/v1/dry-run" => Some("dry run"),
+        "/v1/transactions" => Some("submission"),
+        route if route.starts_with("/v1/transactions/") => Some("earlier attempt"),
+        _ => None,
+    }
+}
+
+/// Repeats the write that `change` makes of a number, until it needs exactly the `expected`
+/// requests. A slow machine adds some, because the client then distrusts its answers.
+async fn assert_requests(
+    erp: &Caller,
+    members: &[Arc<Requests>],
+    change: impl Fn(u32) -> Value,
+    expected: &[&str],
+) {
+    let mut number = 0;
+    let write = async || {
+        number += 1;
+        members.iter().for_each(|requests| drop(requests.take()));
+        erp.write(&[change(number)]).await.unwrap();
+
+        let mut kinds = Vec::from_iter(members.iter().flat_map(|requests| requests.take()));
+        kinds.sort_unstable();
+        println!("{kinds:?}");
+        (kinds == expected).then_some(())
+    };
+    until_async(&format!("a write that needs {expected:?}"), write).await;
+}
+
+#[tokio::test]
+async fn a_write_asks_each_question_once_and_all_in_one_round() {
+    let world = World::with_rulebook(RULEBOOK);
+    let members = [Arc::<Requests>::default(), Arc::default()];
+    let mut fronts = Vec::new();
+    for (name, requests) in ["alice", "bob"].into_iter().zip(members.clone()) {
+        let url = format!(
+            "http://{}",
+            world.place.api_address(&format!("ledger/{name}"))
+        );
+        let ask = move |path: &str| {
+            requests.on_request(path);
+            path.to_owned()
+        };
+        fronts.push(Liar::new(&url, ask, |_, line| line.to_owned()));
+    }
+
+    let mut desk = world.desk("alice", "");
+    let urls = Vec::from_iter(fronts.iter().map(Liar::url)).join(",");
+    desk.options = format!(" --api {urls} --genesis ledger/genesis.json");
+    desk.restart();
+    let erp = desk.program("erp --write *");
+
+    // A current read needs both members, and so does finding out that an id is new.
+    let note = |number: u32| put("notes", &number.to_string(), 0, json!({"text": "new"}));
+    let public = ["spaces", "spaces", "submission"];
+    assert_requests(&erp, &members, note, &public).await;
+    let edit = |number: u32| set("notes", &["1"], json!({"text": number.to_string()}));
+    assert_requests(&erp, &members, edit, &public).await;
+
+    let fields = json!({"buyer": "bob", "total": 0});
+    let invoice = |number: u32| put("invoices", &number.to_string(), 0, fields.clone());
+    let private = [
+        &["dry run", "earlier attempt", "earlier attempt"],
+        &public[..],
+    ]
+    .concat();
+    assert_requests(&erp, &members, invoice, &private).await;
+
+    let total = |number: u32| set("invoices", &["1"], json!({"total": number}));
+    let mut with_record = [&private[..], &["record", "record"]].concat();
+    with_record.sort_unstable();
+    assert_requests(&erp, &members, total, &with_record).await;
+
+    // No member responds until all three questions have been asked.
+    members.iter().for_each(|requests| requests.hold(true));
+    let release = async {
+        let mut asked = BTreeSet::new();
+        let has_asked_all = async || {
+            asked.extend(members.iter().flat_map(|requests| requests.take()));
+            (asked == ["earlier attempt", "record", "spaces"].into()).then_some(())
+        };
+        until_async("the first round of requests", has_asked_all).await;
+        members.iter().for_each(|requests| requests.hold(false));
+    };
+    let changes = [total(0)];
+    let (written, ()) = tokio::join!(erp.write(&changes), release);
+    written.unwrap();
+}
