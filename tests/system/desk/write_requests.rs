@@ -12,6 +12,7 @@ use crate::client::liar::Liar;
 
 const RULEBOOK: &str = r#"
 edition = 2
+members = ["alice", "bob"]
 
 [spaces.notes]
 owner = "alice"
@@ -19,7 +20,8 @@ fields = { text = "text" }
 
 [spaces.invoices]
 owner = "alice"
-fields = { buyer = "member", total = { type = "integer", readers = ["alice", "buyer"] } }
+fields.buyer = { type = "member", fixed = true }
+fields.total = { type = "integer", readers = ["alice", "buyer"] }
 "#;
 
 /// The requests that reach one member.
@@ -119,11 +121,8 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
 
     let fields = json!({"buyer": "bob", "total": 0});
     let invoice = |number: u32| put("invoices", &number.to_string(), 0, fields.clone());
-    let private = [
-        &["dry run", "earlier attempt", "earlier attempt"],
-        &public[..],
-    ]
-    .concat();
+    let before = ["dry run", "dry run", "earlier attempt", "earlier attempt"];
+    let private = [&before[..], &public[..]].concat();
     assert_requests(&erp, &members, invoice, &private).await;
 
     let total = |number: u32| set("invoices", &["1"], json!({"total": number}));
