@@ -391,9 +391,13 @@ impl Write<'_> {
         }
 
         let record = if has_parties { old } else { &self.new };
-        let is_party = group.parties(&record.to_json()).contains(self.writer);
+        let parties = group.parties(&record.to_json());
+        let is_party = parties.contains(self.writer);
+
+        // A bare key may belong to any company.
+        let may_be_party = |who: &Who| who.member().is_none_or(|company| parties.contains(company));
         let fields = group.fields.join(", ");
-        if !is_party && !self.is_proposed() {
+        if !is_party && !self.cosigners.iter().any(may_be_party) {
             let action = if has_parties {
                 "change them or their readers"
             } else {

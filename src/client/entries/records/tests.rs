@@ -160,6 +160,7 @@ fn a_value_is_encrypted_only_by_a_party_or_for_companies_that_its_writer_names()
     use Pack::{Absent, Filled};
     let price = r#""price":7"#;
     let hand_over = r#""holder":"carol","patient":"Ada""#;
+    let named = format!(r#""seller":"alice","buyer":"bob",{price}"#);
 
     // The last columns are the results in editions 1 and 2.
     for (pack, writer, operation, expected) in [
@@ -184,6 +185,7 @@ fn a_value_is_encrypted_only_by_a_party_or_for_companies_that_its_writer_names()
             ["alice bob", "refused"],
         ),
         (Filled, "alice", propose(&["bob"], price), ["alice bob"; 2]),
+        (Filled, "carol", propose(&["dave"], &named), ["refused"; 2]),
         (Filled, "alice", set(hand_over), ["carol tried"; 2]),
         (Filled, "alice", set(r#""holder":"carol""#), ["refused"; 2]),
         (
