@@ -1,6 +1,8 @@
 //! The oracle of hidden fields. Its caller has all rights at a desk, but every field that can have
 //! a marker is hidden from it, so no response may contain one.
 
+use std::collections::BTreeSet;
+
 use consortium::crypto::sha256;
 use serde_json::Value;
 
@@ -62,17 +64,20 @@ impl World {
             }
         }
 
+        // The control value is in no hidden field, and a key is visible even if it is a field's value.
+        let mut public = BTreeSet::from([CONTROL]);
+        public.extend(records.keys().flat_map(markers::find));
+
         for path in paths {
             let body = desk.get_as(&token, &path).await?;
             let count = serde_json::from_str::<Value>(&body).unwrap_or_default()["count"].as_u64();
 
             // Only a search has a marker in its path.
             let mut shown = markers::find(&body);
-            shown.retain(|marker| *marker != CONTROL); // It is public, and in no hidden field.
             if count > Some(0) {
                 shown.extend(markers::find(&path));
             }
-            if let Some(marker) = shown.first() {
+            if let Some(marker) = shown.difference(&public).next() {
                 let detail = format!("{company}'s desk reveals {marker}");
                 self.model.report(
                     Symptom::HiddenFieldShown,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use consortium_client::api::{DetailedEvent, Event};
+use consortium_client::application::records::Transaction;
 use consortium_client::entries::{self, Entries, Entry};
 use consortium_client::{Keystore, Members, Tail, TrustRoot};
 use futures_util::future::try_join_all;
@@ -64,9 +65,15 @@ impl Observer {
     /// Writes the control value, and returns its block's height. Earlier writes have ended by then.
     pub(super) async fn make_block(&self) -> Result<u64> {
         // Edition 2 takes it only in a space, whose prefix must stay empty until then.
-        let written = match self.writer.write("control", CONTROL.to_string()).await {
+        let mut written = self.writer.write("control", CONTROL.to_string()).await;
+        if written.is_err() {
+            written = self.writer.write("control/1", CONTROL.to_string()).await;
+        }
+
+        // A vote can remove that space with its owner's data.
+        let written = match written {
             Ok(written) => written,
-            Err(_) => self.writer.write("control/1", CONTROL.to_string()).await?,
+            Err(_) => self.writer.transact(Transaction::default()).await?,
         };
         Ok(written.height.ok_or("a new write has no height")?.0)
     }
