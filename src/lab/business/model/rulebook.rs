@@ -189,10 +189,6 @@ impl fmt::Display for Rulebook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_second_edition {
             writeln!(f, "edition = 2")?;
-            writeln!(
-                f,
-                "[spaces.control]\nowner = 'alice'\nwriters = ['everybody']"
-            )?;
         }
         for (&space, settings) in &self.spaces {
             writeln!(f, "[spaces.{space}]")?;

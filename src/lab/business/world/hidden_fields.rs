@@ -9,7 +9,6 @@ use serde_json::Value;
 use super::World;
 use super::copies::Records;
 use super::desk::token;
-use super::observer::CONTROL;
 use crate::findings::Symptom;
 use crate::model::{Origin, View};
 use crate::plan::Company;
@@ -46,7 +45,12 @@ impl World {
             paths.push(format!("/v1/changes?after={last}-{ledger}"));
         }
 
+        // A key is visible, even if an import has taken it from a public field.
+        let mut public = BTreeSet::new();
         for (space, prefix) in self.model.rulebook.prefixes() {
+            let listed = desk.list(space, &prefix).await?;
+            public.extend(listed.keys().flat_map(markers::find));
+
             let start = format!("/v1/spaces/{space}");
             paths.push(format!("{start}/records"));
             paths.push(format!("{start}/records?group_by=note"));
@@ -63,10 +67,6 @@ impl World {
                 }
             }
         }
-
-        // The control value is in no hidden field, and a key is visible even if it is a field's value.
-        let mut public = BTreeSet::from([CONTROL]);
-        public.extend(records.keys().flat_map(markers::find));
 
         for path in paths {
             let body = desk.get_as(&token, &path).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consortium_client::api::{DetailedEvent, Event};
-use consortium_client::application::records::Transaction;
+use consortium_client::application::records::{Condition, Transaction};
 use consortium_client::entries::{self, Entries, Entry};
 use consortium_client::{Keystore, Members, Tail, TrustRoot};
 use futures_util::future::try_join_all;
@@ -62,19 +62,11 @@ impl Observer {
         Ok(entry.version.map(|version| Newest { version, is_absent }))
     }
 
-    /// Writes the control value, and returns its block's height. Earlier writes have ended by then.
+    /// Sends the control value, and returns its block's height. Earlier writes have ended by then.
     pub(super) async fn make_block(&self) -> Result<u64> {
-        // Edition 2 takes it only in a space, whose prefix must stay empty until then.
-        let mut written = self.writer.write("control", CONTROL.to_string()).await;
-        if written.is_err() {
-            written = self.writer.write("control/1", CONTROL.to_string()).await;
-        }
-
-        // A vote can remove that space with its owner's data.
-        let written = match written {
-            Ok(written) => written,
-            Err(_) => self.writer.transact(Transaction::default()).await?,
-        };
+        // A condition needs no space, so no rulebook or vote can keep it out of the block.
+        let control = Transaction::default().only_if(CONTROL.to_string(), Condition::Absent);
+        let written = self.writer.transact(control).await?;
         Ok(written.height.ok_or("a new write has no height")?.0)
     }
 }
