@@ -437,7 +437,7 @@ fn refused(name: &str, code: u16) -> Failure {
             ". If it has removed hundreds recently, wait until their transactions expire",
         ]
     } else if refusal == Refusal::KeyUsed {
-        "a key can have only one name, so give a different KEY".into()
+        "a key can have only one name, so use another key, or another CONSORTIUM_HOME".into()
     } else {
         list()
     };

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use consortium_application::records::{PERSON_BYTES_MAX, is_person};
+use consortium_client::is_invisible;
 use consortium_crypto::sha256;
 use consortium_util::fs::{FileMode, create_then_rename, draft_path, sync_parent};
 use consortium_util::fs::{replace_file, write_then_rename};
@@ -299,7 +300,7 @@ impl Files {
     pub fn sign_out(&self, name: &str) -> io::Result<usize> {
         let mut subjects = BTreeSet::new();
         for (path, person) in self.all::<Person>(PEOPLE)? {
-            if person.name == name || stem(&path) == name {
+            if link_subject(&person.name) == link_subject(name) || stem(&path) == name {
                 subjects.insert(person.subject);
             }
         }
@@ -583,7 +584,8 @@ impl Files {
 
 /// Without a provider, only their names tell people apart.
 pub(crate) fn link_subject(name: &str) -> String {
-    let normalized = String::from_iter(name.nfkc()).to_lowercase();
+    let is_seen = |letter: &char| letter.is_whitespace() || !is_invisible(*letter);
+    let normalized = String::from_iter(name.chars().filter(is_seen).nfkc()).to_lowercase();
     let words = Vec::from_iter(normalized.split_whitespace());
     format!("link {}", words.join(" "))
 }

@@ -227,6 +227,19 @@ async fn a_session_of_an_earlier_release_continues_but_cannot_end_others() {
 }
 
 #[test]
+fn names_that_look_the_same_are_one_person() {
+    let person = super::files::link_subject;
+    for name in [
+        "ann  miller",
+        "\u{feff}Ann Miller",
+        "Ann\u{a0}Mil\u{ad}ler\u{200b}",
+    ] {
+        assert_eq!(person(name), person("Ann Miller"), "{name:?}");
+    }
+    assert_ne!(person("AnnMiller"), person("Ann Miller"));
+}
+
+#[test]
 fn a_link_needs_a_name_and_a_short_lifetime() {
     let desk = Fixture::new();
     for (name, days, is_valid) in [("Clerk", 7, true), ("Clerk", 8, false), (" ", 1, false)] {
