@@ -38,6 +38,8 @@ pub(crate) enum Question {
     Records,
     /// The number of erasures of this key.
     Erasures(Bytes),
+    /// The result that this operation with plain values would have.
+    DryRun(Bytes),
 }
 
 struct Preparation {

@@ -30,7 +30,7 @@ use crate::entries::retries::unless_executed;
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
-use crate::write::preparation::{forget_answers, sharing_facts};
+use crate::write::preparation::{Question, ask_once, forget_answers, sharing_facts};
 use crate::{ClientError, Keystore, lock};
 
 /// The bytes of the shortest envelope.
@@ -75,11 +75,12 @@ impl Entries {
     /// Fails like a [`PendingWrite`](crate::entries::PendingWrite), except that a rejection by the
     /// ledger is part of the result.
     pub async fn dry_run(&self, operation: Bytes) -> Result<DryRun, Error> {
+        let question = Question::DryRun(operation.clone());
         let steps = async {
             let sealed = self.seal_for_dry_run(operation).await?;
             Ok(self.writer()?.client.dry_run(&sealed).await?)
         };
-        sharing_facts(steps.boxed()).await
+        sharing_facts(ask_once(question, steps.boxed()).boxed()).await
     }
 
     /// Returns the companies that can decrypt private fields of an encoded write or proposal as
@@ -172,10 +173,13 @@ impl Entries {
                 return Ok(plan);
             };
 
-            let tried = Box::pin(self.with_placeholders(plan.clone())).await?;
-            let result = Box::pin(self.writer()?.client.dry_run(&tried))
-                .await?
-                .result;
+            // If the caller has just tried this operation, its plan had the same facts.
+            let question = Question::DryRun(Bytes::copy_from_slice(operation));
+            let try_plan = async {
+                let sealed = self.with_placeholders(plan.clone()).await?;
+                Ok::<_, Error>(self.writer()?.client.dry_run(&sealed).await?)
+            };
+            let result = ask_once(question, try_plan.boxed()).await?.result;
             if result.code == 0 {
                 return Ok(plan);
             }

@@ -6,13 +6,14 @@ pub(crate) mod rejection;
 pub(crate) mod signed;
 mod signing;
 pub(crate) mod trial;
+pub(crate) mod unconfirmed;
 
 use consortium_application::records::Update;
 use consortium_client::unstable::read_ahead;
 use consortium_rulebook::Space;
 
 use self::journal::{Failure, Ticket};
-use self::plan::Plan;
+use self::plan::{Plan, signed_by};
 use crate::access::caller::Caller;
 use crate::api::{Change, Trial, Written};
 use crate::desk::Desk;
@@ -72,11 +73,14 @@ impl Desk {
 
         let written = self.once(ticket, |attempt| async move {
             read_ahead(&self.entries, &terms, Some(&attempt.id.to_string()));
-            let checked = self.check_write(&terms, &book).await;
+
+            // The client repeats no dry run of exactly the terms that it signs.
+            let person = &caller.identity.person;
+            let named = signed_by(terms.clone(), person)?;
+            let checked = self.check_write(&named, &book).await;
             self.heed(checked, attempt).await?;
 
             self.confirm(caller)?;
-            let person = &caller.identity.person;
             match self.sign_write(&terms, person, attempt, &book).await {
                 Ok(height) => Ok(Written { height, keys }),
                 Err(failure) => Err(self.explain(failure, &terms, &book).await),
