@@ -26,6 +26,7 @@ use crate::mirror::Mirror;
 use crate::problem::Problem;
 use crate::store::Store;
 use crate::writes::signed::SignedTransactions;
+use crate::writes::unconfirmed::Unconfirmed;
 
 const STORE_FILE: &str = "state.redb";
 /// The most requests that have a thread while they wait for the members. Further ones queue.
@@ -118,6 +119,7 @@ pub(crate) struct Desk {
     pub(crate) store: Arc<Store>,
     pub(crate) mirror: Mirror,
     pub(crate) two_people_prefixes: Mutex<two_people::Prefixes>,
+    pub(crate) unconfirmed: Unconfirmed,
     locks: Mutex<HashMap<Digest, Weak<Semaphore>>>,
     threads: Arc<Semaphore>,
     searches: Arc<Semaphore>,
@@ -190,6 +192,7 @@ impl Desk {
             files,
             store,
             two_people_prefixes: Mutex::new(prefixes),
+            unconfirmed: Unconfirmed::default(),
             locks: Mutex::default(),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),

@@ -30,6 +30,7 @@ const LAG: Failure = (
     "lag",
     "the desk is behind the ledger, so lists may be out of date",
 );
+const WRITES: Failure = ("writes", "the desk's writes do not reach the ledger");
 const KEY: Failure = ("key", "the desk's key has lost its name, so it cannot sign");
 const MEMORY: Failure = (
     "memory",
@@ -58,9 +59,10 @@ const PARTNER: Failure = (
     "some private fields cannot be written until the desk's operator accepts the new key of",
 );
 const CLOCK: Failure = ("clock", "the desk's clock differs from the ledger's");
-const CHECKS: [Failure; 11] = [
+const CHECKS: [Failure; 12] = [
     LEDGER,
     LAG,
+    WRITES,
     KEY,
     MEMORY,
     DISK,
@@ -205,6 +207,7 @@ impl Health {
         let checks = [
             (LEDGER, is_cut_off),
             (LAG, copy.warning.is_some() && !is_explained),
+            (WRITES, desk.unconfirmed.age() > PATIENCE),
             (KEY, !readings.has_name),
             (MEMORY, is_cut),
             (DISK, desk.store.has_failed()),

@@ -8,6 +8,7 @@ use reqwest::header::{COOKIE, HeaderMap, SET_COOKIE};
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 
+use crate::client::liar::Liar;
 use crate::support::{Dev, Place, Running, code, err};
 use crate::wrong_clock::WrongClock;
 
@@ -31,7 +32,7 @@ pub(super) struct Desk<'a> {
     company: &'static str,
     pub(super) url: String,
     /// Further options for its next start, each after a space.
-    pub(super) options: String,
+    options: String,
     process: Option<Running>,
 }
 
@@ -63,6 +64,10 @@ impl World {
             world.run(company, &format!("desk setup --as {company}"));
         }
         world
+    }
+
+    pub(super) fn member_urls(&self) -> [String; 2] {
+        ["ledger/alice", "ledger/bob"].map(|dir| format!("http://{}", self.place.api_address(dir)))
     }
 
     /// Runs a command on the machine of `company`, and returns its output.
@@ -109,6 +114,13 @@ impl World {
 impl Desk<'_> {
     pub(super) fn kill(&mut self) {
         self.process.take();
+    }
+
+    /// Starts the desk again, so that it reaches the members only through these `fronts`.
+    pub(super) fn restart_behind(&mut self, fronts: &[Liar]) {
+        let urls = Vec::from_iter(fronts.iter().map(Liar::url)).join(",");
+        self.options = format!(" --api {urls} --genesis ledger/genesis.json");
+        self.restart();
     }
 
     /// Kills the desk if it runs, and starts it on another port.

@@ -1,14 +1,17 @@
 //! What a desk asks the members before it sends a write. Each further round costs a distant
-//! company a round trip, so a new request must not slip in unnoticed.
+//! company a round trip, so a new request must not slip in unnoticed. A write that gets no answer
+//! must show in the desk's health.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 
 use consortium_testing::until_async;
+use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::world::{Caller, World, put, set};
-use crate::client::liar::Liar;
+use super::world::{Caller, World, problem, put, set};
+use crate::client::liar::{Handling, Liar};
 
 const RULEBOOK: &str = r#"
 edition = 2
@@ -94,11 +97,7 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
     let world = World::with_rulebook(RULEBOOK);
     let members = [Arc::<Requests>::default(), Arc::default()];
     let mut fronts = Vec::new();
-    for (name, requests) in ["alice", "bob"].into_iter().zip(members.clone()) {
-        let url = format!(
-            "http://{}",
-            world.place.api_address(&format!("ledger/{name}"))
-        );
+    for (url, requests) in world.member_urls().into_iter().zip(members.clone()) {
         let ask = move |path: &str| {
             requests.on_request(path);
             path.to_owned()
@@ -107,9 +106,7 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
     }
 
     let mut desk = world.desk("alice", "");
-    let urls = Vec::from_iter(fronts.iter().map(Liar::url)).join(",");
-    desk.options = format!(" --api {urls} --genesis ledger/genesis.json");
-    desk.restart();
+    desk.restart_behind(&fronts);
     let erp = desk.program("erp --write *");
 
     // A current read needs both members, and so does finding out that an id is new.
@@ -144,4 +141,40 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
     let changes = [total(0)];
     let (written, ()) = tokio::join!(erp.write(&changes), release);
     written.unwrap();
+}
+
+#[tokio::test]
+async fn a_desk_that_can_only_read_is_unhealthy_until_it_could_write_again() {
+    let world = World::with_rulebook(RULEBOOK);
+    let is_blocked = Arc::new(AtomicBool::new(false));
+    let fronts = world.member_urls().map(|url| {
+        let is_blocked = Arc::clone(&is_blocked);
+        Liar::intercepting(&url, move |body| {
+            if is_blocked.load(Ordering::Relaxed) {
+                return Handling::Respond(json!({"status": 502}));
+            }
+            Handling::Forward(body)
+        })
+    });
+    let mut desk = world.desk("alice", "");
+    desk.restart_behind(&fronts);
+    let erp = desk.program("erp --write *");
+
+    is_blocked.store(true, Ordering::Relaxed);
+    let written = erp
+        .write(&[put("notes", "1", 0, json!({"text": "new"}))])
+        .await;
+    assert_eq!(problem(written), "unavailable");
+    let has_problems = async |expected: Value| {
+        let response = erp.request(Method::GET, "/health").send().await.ok()?;
+        let health: Value = response.json().await.ok()?;
+        (health["problems"] == expected).then_some(())
+    };
+    until_async("a problem with writes", async || {
+        has_problems(json!(["writes"])).await
+    })
+    .await;
+
+    is_blocked.store(false, Ordering::Relaxed);
+    until_async("a healthy desk", async || has_problems(json!([])).await).await;
 }

@@ -9,6 +9,7 @@ use consortium_client::ClientError;
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries::Error;
 use consortium_crypto::Digest;
+use tokio::time::Instant;
 
 use super::journal::{Attempt, Failure, key_reused, outcome_unknown};
 use super::plan::{encode, proposal_of, proposed_terms, signed_by, terms_of};
@@ -85,7 +86,15 @@ impl Desk {
             Ok(_) => false,
             Err(failure) => failure.problem().code == Code::KeyReused,
         };
+        let began_at = Instant::now();
         let sent = Box::pin(send()).await;
+        match &sent {
+            Ok(_) | Err(Failure::Verdict(_)) => self.unconfirmed.on_verdict(),
+            Err(Failure::Local(problem)) if problem.code.is_inconclusive() => {
+                self.unconfirmed.on_failure(began_at);
+            }
+            Err(Failure::Local(_)) => {}
+        }
         if !is_conflict(&sent) {
             return sent;
         }
