@@ -1,13 +1,20 @@
 //! Helpers for our own crates. They are not part of the public API, and can change in any release.
 
+pub use crate::entries::entry::has_erasable_value;
 #[cfg(feature = "confidential")]
 pub use crate::entries::erasure::groups_of_all_rulebooks;
 pub use crate::entries::erasure_counts::erasure_condition;
+pub use crate::entries::follow::follower_of;
+#[cfg(feature = "confidential")]
+pub use crate::entries::followed::open_changed_record;
+#[cfg(feature = "confidential")]
+pub use crate::entries::opened_change::step_opened;
 #[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
 #[cfg(feature = "confidential")]
 pub use crate::entries::read_ahead::read_ahead;
 pub use crate::entries::retries::unless_attempted;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
+pub use crate::feed::position::{amid_removal, is_amid_removal};
 pub use crate::keystore::{IdStore, with_id_store};
 pub use crate::write::failed_key::rejection_of;

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use super::Error;
 use crate::StaleReason;
 use crate::confidential::ConfidentialError;
+use crate::feed::Change;
 
 /// A key with its content, and the facts about the write that gave it that content.
 ///
@@ -51,6 +52,13 @@ pub struct Entry {
     /// Why the record's private fields cannot be trusted. The ledger cannot check them, so each
     /// reader does.
     pub breach: Option<Breach>,
+    pub(super) has_erasable_value: bool,
+}
+
+/// Returns whether an erasure can remove the value of `entry` or one of its readable fields. The
+/// present rulebook cannot tell, because the value may be older.
+pub fn has_erasable_value(entry: &Entry) -> bool {
+    entry.has_erasable_value
 }
 
 /// A private field that the reader cannot see.
@@ -219,7 +227,16 @@ impl Entry {
             stale_reason: None,
             hidden_fields: Vec::new(),
             breach: None,
+            has_erasable_value: false,
         }
+    }
+
+    /// Adds the facts about the transaction of `change`.
+    pub(super) fn set_write(&mut self, change: &Change) {
+        self.height = Some(change.height);
+        self.time_us = Some(change.time_us);
+        self.client = change.client;
+        self.signers.clone_from(&change.signers);
     }
 
     /// Adds the facts about the write of `version`.

@@ -1,7 +1,8 @@
 //! Follows the changes of entries, for a program that keeps a copy of them.
 //!
 //! The feed finds and decrypts the changes. This module gives each its [`Content`], and decides
-//! what a follower learns about forgettable values.
+//! what a follower learns about forgettable values. The puts that have arrived together are opened
+//! together, but are returned in the ledger's order.
 //!
 //! Invariants:
 //! - A forgettable value is not returned unless the program has asked for that. Enforced by
@@ -9,12 +10,17 @@
 //! - A change is passed only after it has been opened, so none is lost if a call fails or is
 //!   cancelled. Enforced by `peek`.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::Query;
 use consortium_confidential::Names;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::Instant;
 
+use super::backlog::{Backlog, Step};
 use super::reader::{Fetching, Stored};
 use super::source::Origin;
 use super::{Content, Entries, Entry, Error, StoredForm, Unreadable};
@@ -22,6 +28,11 @@ use crate::AskError;
 use crate::confidential::ConfidentialError;
 use crate::feed::meaning::{Meaning, News, meaning};
 use crate::feed::{self, Feed, Kind, Position, before_tag};
+
+/// How many keys are opened at once. Each can have a connection to every member.
+const OPENINGS_MAX: usize = 32;
+/// After this time, the changes that have been opened are returned before further ones are begun.
+const OPENING_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// What a [`Follower`] reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,9 +54,7 @@ pub enum Change {
 
 /// The changes of the entries under one prefix, in ledger order.
 pub struct Follower {
-    feed: Feed,
-    /// The change that has been taken from the feed, but has not been returned yet.
-    pending: Option<feed::Change>,
+    backlog: Backlog,
     position: Position,
     opening: Opening,
 }
@@ -54,7 +63,6 @@ pub struct Follower {
 struct Opening {
     entries: Entries,
     prefix: Bytes,
-    fetching: Fetching,
 }
 
 impl fmt::Debug for Follower {
@@ -89,25 +97,26 @@ impl Entries {
         }
 
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
-        let feed = live
-            .members()?
-            .changes(prefix.clone(), from, self.reader.trust())?;
+        let feed = live.members()?.changes(prefix, from, self.reader.trust())?;
         #[cfg(feature = "confidential")]
         let feed = match &self.reader.secret {
             Some(secret) => feed.read_as(secret.clone()),
             None => feed,
         };
 
-        Ok(Follower {
-            position: feed.position(),
-            feed,
-            pending: None,
-            opening: Opening {
-                entries: self.clone(),
-                prefix,
-                fetching: Fetching::Nothing,
-            },
-        })
+        Ok(follower_of(self, feed))
+    }
+}
+
+/// Returns a follower that opens the changes of `feed`, which must have the reader of `entries`.
+pub fn follower_of(entries: &Entries, feed: Feed) -> Follower {
+    Follower {
+        position: feed.position(),
+        opening: Opening {
+            entries: entries.withholding(),
+            prefix: feed.prefix().clone(),
+        },
+        backlog: Backlog::new(feed),
     }
 }
 
@@ -120,7 +129,10 @@ impl Follower {
     /// seconds is reported as such, and no later change says that it has arrived.
     #[must_use]
     pub fn reveal(mut self) -> Self {
-        self.opening.fetching = Fetching::All;
+        self.opening.entries.fetching = Fetching::All;
+        for step in &mut self.backlog.steps {
+            step.entry = None;
+        }
         self
     }
 
@@ -137,13 +149,7 @@ impl Follower {
     /// position.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
-            let Some(change) = self.peek().await? else {
-                continue;
-            };
-
-            let change = Box::pin(self.opening.describe(&change)).await?;
-            self.pass();
-            if let Some(change) = change {
+            if let Some((_, Some(change))) = self.advance().await? {
                 return Ok(change);
             }
         }
@@ -152,72 +158,161 @@ impl Follower {
     /// Returns what [`Feed::step`] does, with what [`Follower::next`] would make of it.
     #[doc(hidden)]
     pub async fn advance(&mut self) -> Result<Option<(feed::Change, Option<Change>)>, Error> {
-        let Some(raw) = self.peek().await? else {
-            return Ok(None);
-        };
-
-        let change = Box::pin(self.opening.describe(&raw)).await?;
-        self.pass();
-        Ok(Some((raw, change)))
+        self.peek().await?;
+        let step = &self.backlog.steps[0];
+        let mut change = None;
+        if let Some(raw) = &step.change {
+            change = Box::pin(self.opening.describe(raw, step.entry.as_ref())).await?;
+        }
+        Ok(self.pass().change.map(|raw| (raw, change)))
     }
 
     /// Like [`Feed::step`]. After [`Follower::reveal`], a put has its value instead of a salted
     /// digest, or becomes an erasure if that value is forgotten, or else is unreadable.
     #[doc(hidden)]
     pub async fn step(&mut self) -> Result<Option<feed::Change>, Error> {
-        let Some(mut change) = self.peek().await? else {
+        Ok(self.step_with_record().await?.map(|(change, _)| change))
+    }
+
+    /// Like [`Follower::step`]. A plain value comes with its entry, which has the private fields.
+    pub(super) async fn step_with_record(
+        &mut self,
+    ) -> Result<Option<(feed::Change, Option<Entry>)>, Error> {
+        self.peek().await?;
+        let step = self.pass();
+        let Some(mut change) = step.change else {
             return Ok(None);
         };
-
-        if self.opening.fetching == Fetching::All && change.kind == Kind::Put {
-            let entry = Box::pin(self.opening.put(&change)).await?;
-            if let Content::Value(value) = entry.content {
-                // A hidden name outside the prefix stays as the feed has it.
-                if entry.key.starts_with(&self.opening.prefix) {
-                    change.key = entry.key;
-                    change.value = Some(value);
-                }
-            } else {
-                change.kind = if entry.content == Content::Forgotten {
-                    Kind::Forget
-                } else {
-                    Kind::Unreadable
-                };
-                change.value = None;
-                change.problem = Some(format!("the value is {}", entry.content));
-            }
+        if change.kind == Kind::Reload {
+            self.opening.entries.expire_spaces();
         }
 
-        self.pass();
-        Ok(Some(change))
+        let entry = match step.entry {
+            Some(entry) if !self.opening.is_plain(&change) => entry,
+            record => return Ok(Some((change, record))),
+        };
+        if let Content::Value(value) = entry.content {
+            // A hidden name outside the prefix stays as the feed has it.
+            if entry.key.starts_with(&self.opening.prefix) {
+                change.key = entry.key;
+                change.value = Some(value);
+            }
+        } else {
+            change.kind = if entry.content == Content::Forgotten {
+                Kind::Forget
+            } else {
+                Kind::Unreadable
+            };
+            change.value = None;
+            change.problem = Some(format!("the value is {}", entry.content));
+        }
+        Ok(Some((change, None)))
     }
 
     /// Returns the most recent error of the stream, like [`Feed::trouble`].
     #[doc(hidden)]
     pub fn trouble(&self) -> Option<&AskError> {
-        self.feed.trouble()
+        self.backlog.feed.trouble()
     }
 
-    /// Returns the next change without passing it, or `None` after a transaction that has none.
-    async fn peek(&mut self) -> Result<Option<feed::Change>, Error> {
-        if self.pending.is_none() {
-            self.pending = self.feed.step().await?;
+    /// Waits until the first of the steps is there and has been opened.
+    async fn peek(&mut self) -> Result<(), Error> {
+        self.backlog.fill().await?;
+        let steps = &mut self.backlog.steps;
+        if let Some(change) = &steps[0].change {
+            self.opening.entries.include(change.height);
         }
-        if self.pending.is_none() {
-            self.pass();
+        if !self.opening.is_due(&steps[0]) {
+            return Ok(());
         }
-        Ok(self.pending.clone())
+
+        #[cfg(feature = "confidential")]
+        if let Some(period_us) = self.backlog.feed.same_rulebook_us.clone() {
+            self.opening.entries.note_same_rulebook(period_us).await;
+        }
+
+        // The failure of a later change is reported when it is that change's turn.
+        let opened = Box::pin(self.opening.open_puts(steps)).await;
+        if self.opening.is_due(&steps[0]) {
+            opened?;
+        }
+        Ok(())
     }
 
-    fn pass(&mut self) {
-        self.pending = None;
-        self.position = self.feed.position();
+    fn pass(&mut self) -> Step {
+        let step = self.backlog.steps.pop_front().expect("a step was peeked");
+        self.position = step.position;
+        step
     }
 }
 
 impl Opening {
-    /// Returns what `change` means for a copy of the entries, if anything.
-    async fn describe(&self, change: &feed::Change) -> Result<Option<Change>, Error> {
+    /// Returns whether the value of `change` is neither an envelope nor a salted digest.
+    fn is_plain(&self, change: &feed::Change) -> bool {
+        let value = change.value.as_deref().unwrap_or_default();
+        let reader = &self.entries.reader;
+        change.is_decrypted || reader.form(&change.stored_key, value) == StoredForm::Plain
+    }
+
+    /// Returns whether `step` is a put that must still be opened ahead of its turn.
+    fn is_due(&self, step: &Step) -> bool {
+        let Some(change) = &step.change else {
+            return false;
+        };
+        change.kind == Kind::Put
+            && step.entry.is_none()
+            && (self.entries.fetching == Fetching::All || self.is_plain(change))
+    }
+
+    /// Opens the first step, and as many others as it can in the meantime.
+    async fn open_puts(&self, steps: &mut VecDeque<Step>) -> Result<(), Error> {
+        // The versions of one key take turns, because each check of a history builds on the last.
+        let mut changes = Vec::new();
+        let mut places = BTreeMap::new();
+        let mut by_key = Vec::new();
+        for step in steps {
+            if self.is_due(step)
+                && let Some(change) = &step.change
+            {
+                self.entries.include(change.height);
+                changes.push(change);
+                let place = *places.entry(&change.stored_key).or_insert(by_key.len());
+                by_key.resize_with(places.len(), Vec::new);
+                by_key[place].push((change, &mut step.entry));
+            }
+        }
+
+        #[cfg(feature = "confidential")]
+        let records = &super::followed::FollowedRecords::of(&self.entries, &changes).await;
+        let mut openings = Vec::new();
+        let start = Instant::now();
+        let first = changes[0];
+        for versions in by_key {
+            openings.push(async move {
+                for (change, opened) in versions {
+                    if start.elapsed() > OPENING_TIME_MAX && !std::ptr::eq(change, first) {
+                        break;
+                    }
+                    let mut entry = self.put(change).await?;
+                    entry.set_write(change);
+                    #[cfg(feature = "confidential")]
+                    records.open(&mut entry).await?;
+                    *opened = Some(entry);
+                }
+                Ok(())
+            });
+        }
+        let openings = stream::iter(openings).buffered(OPENINGS_MAX);
+        openings.try_collect().await
+    }
+
+    /// Returns what `change` means for a copy of the entries, if anything. A put may have been
+    /// `opened` already.
+    async fn describe(
+        &self,
+        change: &feed::Change,
+        opened: Option<&Entry>,
+    ) -> Result<Option<Change>, Error> {
         let with_content = |content| {
             let mut entry = Entry::new(change.stored_key.clone(), content);
             if !change.key.is_empty() {
@@ -227,7 +322,10 @@ impl Opening {
         };
 
         let mut entry = match change.kind {
-            Kind::Put => self.put(change).await?,
+            Kind::Put => match opened {
+                Some(entry) => entry.clone(),
+                None => self.put(change).await?,
+            },
             Kind::Delete => with_content(Content::Absent),
             Kind::Unreadable => with_content(self.unreadable(change)),
             Kind::Forget => match self.space_of_hidden_name(change).await? {
@@ -243,31 +341,15 @@ impl Opening {
             return Ok(None);
         }
 
-        entry.height = Some(change.height);
-        entry.time_us = Some(change.time_us);
-        entry.client = change.client;
-        entry.signers.clone_from(&change.signers);
-        #[cfg(feature = "confidential")]
-        self.open_record(&mut entry).await?;
+        entry.set_write(change);
         Ok(Some(Change::Entry(Box::new(entry))))
-    }
-
-    /// Adds the private fields to a public record that has just been written.
-    #[cfg(feature = "confidential")]
-    async fn open_record(&self, entry: &mut Entry) -> Result<(), Error> {
-        let entries = Entries {
-            fetching: self.fetching,
-            ..self.entries.clone()
-        };
-        entries.include(entry.height.unwrap_or_default());
-        entries.open_record(entry).await
     }
 
     async fn put(&self, change: &feed::Change) -> Result<Entry, Error> {
         let reader = &self.entries.reader;
         let key = &change.stored_key;
         let value = change.value.clone().unwrap_or_default();
-        if change.is_decrypted || reader.form(key, &value) == StoredForm::Plain {
+        if self.is_plain(change) {
             let mut entry = Entry::new(key.clone(), Content::Value(value));
             entry.key = change.key.clone();
             return Ok(entry);
@@ -280,7 +362,7 @@ impl Opening {
             client: change.client,
             height: change.height,
         };
-        let mut entry = reader.open(stored, self.fetching).await?;
+        let mut entry = reader.open(stored, self.entries.fetching).await?;
 
         // No forgettable space has the key now. If the key is gone too, it may have had one.
         if entry.content == Content::Value(value) {

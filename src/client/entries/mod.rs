@@ -29,14 +29,15 @@
 //! `writer` chooses how a value is stored, and `reader` reverses that choice. The other modules
 //! build the calls on these two, and `records` adds private fields above them.
 
-mod entry;
+mod backlog;
+pub(crate) mod entry;
 pub(crate) mod erasure_counts;
 mod error;
 mod fields;
-mod follow;
+pub(crate) mod follow;
 mod listing;
 #[cfg(feature = "confidential")]
-mod opened_change;
+pub(crate) mod opened_change;
 mod operations;
 mod pages_proof;
 mod read;
@@ -84,7 +85,7 @@ use self::records::Depth;
 #[doc(hidden)]
 pub use self::records::ErasableParts;
 #[cfg(feature = "confidential")]
-pub(crate) use self::records::{erasure, queued, read_ahead};
+pub(crate) use self::records::{erasure, followed, queued, read_ahead};
 #[cfg(feature = "confidential")]
 #[doc(hidden)]
 pub use self::resumable::Placement;

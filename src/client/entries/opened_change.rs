@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{Breach, Content, Entries, Entry, Error, HiddenField};
+use super::followed::open_changed_record;
+use super::{Breach, Content, Entries, Entry, Error, Follower, HiddenField};
 use crate::feed::{Change, Kind};
 
 /// A change whose value is the whole record, as far as the reader may see it.
@@ -18,6 +19,17 @@ pub struct OpenedChange {
 }
 
 impl OpenedChange {
+    fn new(mut change: Change, entry: Entry) -> Self {
+        if let (Some(value), Content::Value(whole)) = (&mut change.value, entry.content) {
+            *value = whole;
+        }
+        Self {
+            change,
+            hidden_fields: entry.hidden_fields,
+            breach: entry.breach,
+        }
+    }
+
     /// Returns the line that `tail --changes -o json` prints.
     pub fn to_json(&self) -> Value {
         let mut line = self.change.to_json();
@@ -34,11 +46,25 @@ impl OpenedChange {
     }
 }
 
+/// Like [`Follower::step`] followed by [`Entries::open_change`], but many records share their
+/// requests. It is safe to cancel.
+///
+/// # Errors
+///
+/// Fails like [`Follower::next`].
+pub async fn step_opened(follower: &mut Follower) -> Result<Option<OpenedChange>, Error> {
+    let Some((change, record)) = follower.step_with_record().await? else {
+        return Ok(None);
+    };
+    let record = record.unwrap_or_else(|| Entry::new(Default::default(), Content::Absent));
+    Ok(Some(OpenedChange::new(change, record)))
+}
+
 #[doc(hidden)]
 impl Entries {
     /// Opens the record in `change`, if it has one. Pass all changes of a feed in their order,
     /// because a reload can make further fields readable.
-    pub async fn open_change(&self, mut change: Change) -> Result<OpenedChange, Error> {
+    pub async fn open_change(&self, change: Change) -> Result<OpenedChange, Error> {
         self.include(change.height);
         if change.kind == Kind::Reload {
             self.expire_spaces();
@@ -46,19 +72,8 @@ impl Entries {
 
         let content = change.value.clone().map_or(Content::Absent, Content::Value);
         let mut entry = Entry::new(change.stored_key.clone(), content);
-        entry.height = Some(change.height);
-        entry.time_us = Some(change.time_us);
-        entry.client = change.client;
-        entry.signers.clone_from(&change.signers);
-        self.open_record(&mut entry).await?;
-
-        if let Content::Value(whole) = entry.content {
-            change.value = Some(whole);
-        }
-        Ok(OpenedChange {
-            change,
-            hidden_fields: entry.hidden_fields,
-            breach: entry.breach,
-        })
+        entry.set_write(&change);
+        open_changed_record(self, &change, &mut entry).await?;
+        Ok(OpenedChange::new(change, entry))
     }
 }

@@ -208,13 +208,15 @@ impl Reader {
         let mut entry = Entry::new(stored.key.clone(), Content::Value(stored.value.clone()));
 
         // The boxes keep the future small for the many values that need no request.
-        let opened = match self.form(stored.key, stored.value) {
+        let form = self.form(stored.key, stored.value);
+        let opened = match form {
             StoredForm::Plain => return Ok(entry),
             StoredForm::Envelope => Box::pin(self.decrypt(stored, &mut entry.key)).await,
             StoredForm::Digest => Box::pin(self.fetch(stored, fetching, &mut entry.key)).await,
         };
 
         entry.content = opened.or_else(content_of)?;
+        entry.has_erasable_value = form == StoredForm::Digest;
         Ok(entry)
     }
 

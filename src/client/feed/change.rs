@@ -57,6 +57,8 @@ pub struct Change {
     pub(crate) is_decrypted: bool,
     /// The error behind `problem`, if a value did not open for the reader.
     pub(crate) error: Option<Box<ConfidentialError>>,
+    /// The stored keys and values of the parts that the transaction has written for this record.
+    pub(crate) parts: Vec<(Bytes, Bytes)>,
     pub(super) detail: Option<Detail>,
 }
 
@@ -141,6 +143,7 @@ impl Change {
             rank: 0,
             is_decrypted: false,
             error: None,
+            parts: Vec::new(),
             detail: None,
         }
     }

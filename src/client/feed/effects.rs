@@ -1,5 +1,7 @@
 //! Lists what a verified event has changed, with keys and values as the ledger stores them.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use consortium_api::Event;
 use consortium_application::kv;
@@ -178,8 +180,19 @@ fn write(base: &Change, key: Bytes, value: Option<Bytes>) -> Change {
 }
 
 fn writes(base: &Change, transaction: Transaction) -> Vec<Change> {
+    let mut parts: BTreeMap<Bytes, Vec<(Bytes, Bytes)>> = BTreeMap::new();
+    for (key, value) in &transaction.changes {
+        if let (Some(record), Some(value)) = (record_of_part(key), value) {
+            let of_record = parts.entry(key.slice_ref(record)).or_default();
+            of_record.push((key.clone(), value.clone()));
+        }
+    }
+
     let changes = transaction.changes.into_iter();
-    Vec::from_iter(changes.map(|(key, value)| write(base, key, value)))
+    Vec::from_iter(changes.map(|(key, value)| Change {
+        parts: parts.remove(&key).unwrap_or_default(),
+        ..write(base, key, value)
+    }))
 }
 
 fn agreement(base: &Change, event: AgreementEvent) -> Vec<Change> {

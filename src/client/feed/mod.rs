@@ -17,11 +17,12 @@ mod change;
 mod decrypter;
 mod effects;
 pub(crate) mod meaning;
-mod position;
+pub(crate) mod position;
 mod stored;
 mod votes;
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use consortium_api::{Chosen, DetailedEvent, EventFilter, Usage};
@@ -76,6 +77,8 @@ pub struct Feed {
     ready: VecDeque<Change>,
     /// The height at which the members last reported on their removals.
     removals_height: Height,
+    /// The times of two blocks, up to the latest event. No rulebook has taken effect between them.
+    pub(crate) same_rulebook_us: Option<RangeInclusive<u64>>,
 }
 
 impl Members {
@@ -119,6 +122,7 @@ impl Members {
             event: None,
             ready: VecDeque::new(),
             removals_height: Height(0),
+            same_rulebook_us: None,
         })
     }
 }
@@ -168,6 +172,15 @@ impl Feed {
     /// nothing under the prefix.
     pub fn position(&self) -> Position {
         self.position
+    }
+
+    pub(crate) fn prefix(&self) -> &Bytes {
+        &self.interest.prefix
+    }
+
+    /// Returns whether the next step has its event already.
+    pub(crate) fn has_verified(&self) -> bool {
+        !self.ready.is_empty() || self.tail.has_ready()
     }
 
     /// Returns the most recent error of the stream, like [`Tail::trouble`].
@@ -232,6 +245,15 @@ impl Feed {
             effects.clear();
         }
 
+        // A step of a rulebook or a vote has no effect on a follower that it does not concern.
+        let is_ordinary = event.result.code != 0
+            || !effects.is_empty() && effects.iter().all(|effect| effect.kind != Kind::Reload);
+        let since_us = match &self.same_rulebook_us {
+            Some(period) if is_ordinary => *period.start(),
+            Some(_) | None => time_us,
+        };
+        self.same_rulebook_us = Some(since_us..=time_us);
+
         self.queue(&base, effects, base.sequence + 1).await?;
         self.event = None;
         Ok(())
@@ -247,6 +269,7 @@ impl Feed {
             return Err(pruned);
         }
 
+        self.same_rulebook_us = None;
         let base = Change::new(Kind::Reload, sequence, header.height, header.timestamp_us);
         let reload = base.reload(Cause::Pruned, &self.interest.prefix);
         self.queue(&base, vec![reload], header.receipts.size)

@@ -39,6 +39,19 @@ impl Position {
     }
 }
 
+/// Returns whether keys may be disappearing at `position`, which only a later reload will report.
+pub fn is_amid_removal(position: Position) -> bool {
+    position.is_removing
+}
+
+/// Returns `position` for a follower that starts during a removal, and so needs that reload too.
+pub fn amid_removal(position: Position) -> Position {
+    Position {
+        is_removing: true,
+        ..position
+    }
+}
+
 impl From<u64> for Position {
     fn from(sequence: u64) -> Self {
         Self {

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use consortium_application::records::Who;
 use consortium_client::entries::{Hidden, HiddenField};
 use consortium_client::feed::{Change, Feed, Kind};
-use consortium_client::unstable::{Meaning, News, meaning};
+use consortium_client::unstable::{Meaning, News, follower_of, meaning, step_opened};
 
 use crate::event::Event;
 use crate::source::{Outlet, Step};
@@ -13,41 +13,40 @@ use crate::{Plan, Selection};
 
 pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) -> Infallible {
     let mut feed = feed.without_unrelated_votes();
-    // `forget` could not reach the receiver's copy of an erasable field.
-    let mut entries = plan.members.entries(plan.rules).withholding();
+    let mut entries = plan.members.entries(plan.rules);
     if let Some(secret) = plan.reader.clone() {
         entries = entries.read_as(secret.clone());
         feed = feed.read_as(secret);
     }
 
+    if let Selection::Agreements(_) = plan.selection {
+        entries = entries.with_stored_records();
+    }
+
+    // It withholds erasable values, because `forget` could not reach the receiver's copy.
+    let mut follower = follower_of(&entries, feed);
     let is_selected = |change: &Change| match &plan.selection {
         Selection::Agreements(party) => concerns(change, party),
         Selection::Changes | Selection::Rows => true,
     };
 
     loop {
-        match feed.step().await.map(|change| change.filter(is_selected)) {
-            Ok(Some(change)) => {
-                if let Meaning::Reload(reload) = meaning(News::Change(&change))
+        match step_opened(&mut follower).await {
+            Ok(Some(opened)) if is_selected(&opened.change) => {
+                let change = &opened.change;
+                if let Meaning::Reload(reload) = meaning(News::Change(change))
                     && reload.is_gap
                 {
                     outlet.send(Step::Gap(change.sequence)).await;
                 }
 
-                // The feed has moved on, so this must succeed before it is asked again.
-                let opened = loop {
-                    match entries.open_change(change.clone()).await {
-                        Ok(opened) => break opened,
-                        Err(error) => outlet.pause(&error).await,
-                    }
-                };
                 if let Some(text) = describe_missing(&change.key, &opened.hidden_fields) {
                     outlet.note(&text);
                 }
                 let event = Event::of_change(plan, &opened);
                 outlet.send(Step::Event(event, change.position)).await;
             }
-            Ok(None) => outlet.send(Step::Passed(feed.position())).await,
+            Ok(_) => outlet.send(Step::Passed(follower.position())).await,
             Err(error) => outlet.pause(&error).await,
         }
     }

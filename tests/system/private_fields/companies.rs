@@ -9,6 +9,7 @@ use consortium::client::entries::{Entries, Entry, Error, Hidden};
 use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use consortium_datadir::keys;
+use consortium_testing::LIMIT;
 use serde_json::{Value, json};
 
 use crate::forgetting::holding;
@@ -87,15 +88,32 @@ impl Companies {
         self.connect(name, key.expect("a client's key"))
     }
 
+    fn apis(&self) -> [Api; 3] {
+        NAMES.map(|name| {
+            let address = self.place.api_address(&format!("ledger/{name}"));
+            Api::new(&format!("http://{address}")).expect("a URL")
+        })
+    }
+
+    /// Returns the number of requests that the members have answered so far.
+    pub(super) async fn requests(&self) -> usize {
+        let mut count = 0;
+        for api in self.apis() {
+            let text = api.metrics(LIMIT).await.expect("metrics");
+            for line in text.lines() {
+                if line.starts_with("consortium_api_requests_total") {
+                    let (_, value) = line.rsplit_once(' ').expect("a value");
+                    count += value.parse::<usize>().expect("a number");
+                }
+            }
+        }
+        count
+    }
+
     fn connect(&self, name: &str, key: SecretKey) -> Company {
         let text = fs::read_to_string(self.place.path("ledger/genesis.json")).expect("a ledger");
         let genesis = Genesis::from_json(&text).expect("a genesis file");
-        let apis = NAMES.map(|name| {
-            let address = self.place.api_address(&format!("ledger/{name}"));
-            Api::new(&format!("http://{address}")).expect("a URL")
-        });
-
-        let transport = Arc::new(HttpTransport(apis.into()));
+        let transport = Arc::new(HttpTransport(self.apis().into()));
         let trust = TrustRoot::of(&genesis).expect("a valid genesis file");
         let client = Client::new(
             transport,

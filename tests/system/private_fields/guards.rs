@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::companies::{Companies, Company, assert_refused, invoice, total_and_terms};
 
 /// Returns a transaction that gives `key` this `part` from alice to bob, without any check.
-fn unchecked(key: &str, number: u8, status: &str, part: Value) -> Transaction {
+pub(super) fn unchecked(key: &str, number: u8, status: &str, part: Value) -> Transaction {
     let id = format!("{number:032x}");
     let references = json!({"buyer,seller": format!("alice/alice,bob/{id}")});
     let public = invoice(json!({"status": status, "_private": references}));
@@ -21,7 +21,7 @@ fn unchecked(key: &str, number: u8, status: &str, part: Value) -> Transaction {
     record.put(part_key, part.to_string())
 }
 
-async fn force(writer: &Company, transaction: Transaction) {
+pub(super) async fn force(writer: &Company, transaction: Transaction) {
     let submitted = writer
         .keyring
         .transact(transaction)

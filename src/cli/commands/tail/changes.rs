@@ -1,5 +1,6 @@
 //! `tail --changes`, which prints the client's feed of changes.
 
+use consortium_client::unstable::step_opened;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -11,18 +12,16 @@ use crate::cli::shell::spreadsheet::{Separator, Sheet};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal::{self, bytes as text};
 use crate::client::AskError;
-use crate::client::entries::{Entries, Follower, OpenedChange};
+use crate::client::entries::{Follower, OpenedChange};
 
 const CSV_HEADINGS: [&str; 9] = [
     "position", "height", "time", "signer", "client", "kind", "key", "value", "details",
 ];
 
 /// Prints the changes of the transactions below the sequence number `end`, or all future ones too.
-/// `entries` add the private fields.
 pub(crate) async fn print(
     targets: &Targets,
     mut feed: Follower,
-    entries: &Entries,
     end: Option<u64>,
     output: Output,
     separator: Separator,
@@ -36,8 +35,8 @@ pub(crate) async fn print(
 
     while end.is_none_or(|end| feed.position().sequence() < end) {
         let step = match end {
-            None => feed.step().await,
-            Some(_) => match timeout(targets.limit, feed.step()).await {
+            None => step_opened(&mut feed).await,
+            Some(_) => match timeout(targets.limit, step_opened(&mut feed)).await {
                 Ok(step) => step,
                 Err(_) => Err(feed.trouble().cloned().unwrap_or(AskError::Silent).into()),
             },
@@ -46,7 +45,6 @@ pub(crate) async fn print(
         let Some(change) = step.map_err(explain)? else {
             continue;
         };
-        let change = entries.open_change(change).await.map_err(explain)?;
 
         let json = change.to_json();
         match &mut sheet {

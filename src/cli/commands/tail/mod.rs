@@ -300,19 +300,9 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
         follower.map_err(|error| entry_advice::of_entries(error, Some(&targets), None))?;
     if args.reveal {
         follower = follower.reveal();
-    } else {
-        entries = entries.withholding();
     }
 
-    changes::print(
-        &targets,
-        follower,
-        &entries,
-        end,
-        Output::new(common),
-        args.separator,
-    )
-    .await
+    changes::print(&targets, follower, end, Output::new(common), args.separator).await
 }
 
 /// Prints the events of an archive while it executes the archive's blocks.

@@ -10,6 +10,7 @@ mod breach;
 pub(crate) mod erasure;
 mod facts;
 mod first_edition;
+pub(crate) mod followed;
 pub(super) mod object;
 pub(super) mod open;
 mod pending;

@@ -141,6 +141,8 @@ pub(super) struct Opening {
     /// The entries of the whole ledger, which return records as they are stored.
     pub(super) ledger: Entries,
     known: Mutex<BTreeMap<Bytes, Entry>>,
+    /// The parts that verified transactions have written, as the ledger stores them.
+    pub(super) carried: BTreeMap<Bytes, Entry>,
     finds_erasures: bool,
 }
 
@@ -156,6 +158,7 @@ impl Opening {
         Self {
             ledger,
             known: Mutex::default(),
+            carried: BTreeMap::new(),
             finds_erasures: false,
         }
     }
@@ -318,7 +321,10 @@ impl Opening {
             return Ok(entry);
         }
 
-        let entry = read_boxed(&self.ledger, key).await?;
+        let entry = match Box::pin(self.open_carried(&key)).await? {
+            Some(entry) => entry,
+            None => read_boxed(&self.ledger, key).await?,
+        };
         self.supply(entry.clone());
         Ok(entry)
     }
@@ -393,21 +399,43 @@ impl Opening {
         is_withheld.then_some(Hidden::Withheld)
     }
 
-    /// Lists the parts of `entries` that lie together. Those that it misses are read one by one.
-    async fn read_ahead(&self, entries: &[&mut Entry]) -> Result<(), Error> {
+    /// Lists the parts that lie together. Those that it misses are read one by one. Each of the
+    /// `records` is a key with its stored value.
+    pub(super) async fn read_ahead(&self, records: &[(&Bytes, &Bytes)]) -> Result<(), Error> {
         let mut wanted: BTreeMap<FieldSpace, BTreeSet<Bytes>> = BTreeMap::new();
-        for entry in entries {
-            let references = stored_value(entry).and_then(|value| references_in(value));
-            for reference in references.unwrap_or_default().into_values() {
-                let key = reference.key(&entry.key);
+        for (record_key, value) in records {
+            for reference in references_in(value).unwrap_or_default().into_values() {
+                let key = reference.key(record_key);
                 wanted.entry(reference.space).or_default().insert(key);
             }
         }
 
+        let mut reads = Vec::new();
         for (space, keys) in wanted {
-            if keys.len() >= LISTED_PARTS_MIN && self.reason_not_to_read(&space).await.is_none() {
-                self.list_parts(&space, &keys).await?;
-            }
+            reads.push(self.read_ahead_in(space, keys));
+        }
+        let reads = stream::iter(reads).buffer_unordered(FETCHES_MAX);
+        reads.try_collect().await
+    }
+
+    async fn read_ahead_in(
+        &self,
+        space: FieldSpace,
+        mut keys: BTreeSet<Bytes>,
+    ) -> Result<(), Error> {
+        if keys.len() < LISTED_PARTS_MIN || self.reason_not_to_read(&space).await.is_some() {
+            return Ok(());
+        }
+
+        // One part fetches the grants, for which all the others would ask at the same time.
+        let carried = keys.iter().find(|key| self.carried.contains_key(*key));
+        if let Some(key) = carried.cloned() {
+            self.entry_of(key).await?;
+        }
+
+        keys.retain(|key| !self.carried.contains_key(key));
+        if keys.len() >= LISTED_PARTS_MIN {
+            self.list_parts(&space, &keys).await?;
         }
         Ok(())
     }
@@ -444,7 +472,7 @@ impl Opening {
 
     /// Replaces the stored value of `entry` with the whole record. Unless `is_newest`, only its own
     /// write is checked for a breach.
-    async fn open_entry(
+    pub(super) async fn open_entry(
         &self,
         entry: &mut Entry,
         depth: Depth,
@@ -468,6 +496,9 @@ impl Opening {
         let names = Vec::from_iter(fields.map(|field| field.name.as_str()));
         record.fields.sort_like(&names);
         entry.hidden_fields = record.hidden_fields();
+        let mut read_parts = record.sources.values();
+        entry.has_erasable_value |=
+            read_parts.any(|name| record.references[name].space.is_erasable);
         entry.content = Content::Value(record.fields.to_json());
         Ok(())
     }
@@ -494,12 +525,16 @@ impl Entries {
                 stored_value(entry).is_some_and(|value| may_have_parts(&entry.key, value))
             };
             let records = Vec::from_iter(entries.iter_mut().filter(is_record));
-            if records.is_empty() || self.depth == Depth::Stored || !self.reader.has_spaces() {
+            if records.is_empty() || !self.opens_records() {
                 return Ok(());
             }
 
             let opening = Opening::new(self);
-            opening.read_ahead(&records).await?;
+            let mut stored = Vec::with_capacity(records.len());
+            for entry in &records {
+                stored.extend(stored_value(entry).map(|value| (&entry.key, value)));
+            }
+            opening.read_ahead(&stored).await?;
 
             let mut all = Vec::with_capacity(records.len());
             for entry in records {
@@ -510,6 +545,10 @@ impl Entries {
                 .try_collect()
                 .await
         })
+    }
+
+    pub(super) fn opens_records(&self) -> bool {
+        self.depth != Depth::Stored && self.reader.has_spaces()
     }
 
     /// Returns the company of the reader's key, if f + 1 members name it. That only saves requests,

@@ -4,6 +4,7 @@
 //! successor ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ struct Known {
     blocks: Adoptions,
     /// When `blocks` was requested, and the time of the state that it came from.
     listed: Option<(Instant, u64)>,
+    /// A follower has seen that `blocks` lacks no rulebook from before this time.
+    followed_until_us: u64,
     /// `None` stands for a text that this release cannot parse.
     parsed: BTreeMap<Block, Option<Arc<Rulebook>>>,
     /// The groups of private fields by prefix, for every rulebook that has been parsed. They are
@@ -53,6 +56,12 @@ struct Known {
 }
 
 impl Known {
+    /// Returns whether `blocks` has every rulebook from before `block`.
+    fn covers(&self, block: Block) -> bool {
+        self.listed
+            .is_some_and(|(_, time_us)| block.0 < time_us || block.0 <= self.followed_until_us)
+    }
+
     fn newest_before(&self, block: Block) -> Option<Block> {
         self.blocks
             .keys()
@@ -134,6 +143,18 @@ impl Entries {
         listed.map_or(0, |(_, time_us)| time_us)
     }
 
+    /// Notes that verified events show no new rulebook between the blocks with these times, so that
+    /// a list from the first of them or later need not be requested again.
+    pub(crate) async fn note_same_rulebook(&self, period_us: RangeInclusive<u64>) {
+        let mut known = self.ledger_reader().rulebooks.0.lock().await;
+        if known
+            .listed
+            .is_some_and(|(_, time_us)| *period_us.start() < time_us)
+        {
+            known.followed_until_us = known.followed_until_us.max(*period_us.end());
+        }
+    }
+
     /// Returns the newest rulebook of an earlier block than `block`, with its own block.
     pub(super) async fn rulebook_before(
         &self,
@@ -149,13 +170,12 @@ impl Entries {
         let mut known = reader.rulebooks.0.lock().await;
 
         // Concurrent callers share a request that began after they asked.
-        let is_complete = known
-            .listed
-            .is_some_and(|(at, time_us)| block.0 < time_us || at >= asked_at);
+        let is_complete = known.covers(block) || known.listed.is_some_and(|(at, _)| at >= asked_at);
         if !is_complete {
             let began_at = Instant::now();
             let (blocks, time_us) = self.rulebook_blocks().await?;
             known.blocks = blocks;
+            known.followed_until_us = 0;
             known.listed = Some((began_at, time_us.saturating_add(1)));
         }
 
@@ -183,7 +203,7 @@ impl Entries {
     ) -> Result<Option<(Block, Arc<[Group]>)>, Error> {
         let rulebooks = &self.ledger_reader().rulebooks.0;
         let known = rulebooks.lock().await;
-        if known.listed.is_some_and(|(_, time_us)| block.0 < time_us)
+        if known.covers(block)
             && let Some(adopted) = known.newest_before(block)
             && let Some(groups) = known.groups_of(adopted, key)
         {

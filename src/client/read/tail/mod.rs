@@ -264,6 +264,11 @@ impl Tail {
         self.next
     }
 
+    /// Returns whether an event has been received and verified, but not delivered.
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
     /// Returns the most recent stream error, if one has occurred since the last event. A caller
     /// that gives up waiting can use it to explain why no event arrived.
     pub fn trouble(&self) -> Option<&AskError> {

@@ -41,11 +41,17 @@ use crate::apply::rows::BATCH_BYTES_MAX;
 use crate::compare::State;
 use crate::halt::plain;
 
+/// The most records that wait to be opened together. Each keeps its transaction in memory.
+const UNOPENED_MAX: usize = 128;
+
 /// The tables of spaces and agreements.
 pub(super) struct Copies<'a> {
     plan: &'a Plan<'a>,
     pub(super) saved: Saved,
     actions: BTreeMap<String, Vec<Action>>,
+    /// For each table, the records with private fields whose actions have no real row yet, each
+    /// with the index of its action.
+    unopened: BTreeMap<String, Vec<(usize, Stored)>>,
     steps: Vec<Step>,
     queued_bytes: usize,
     /// The time of the last event before the queued changes.
@@ -70,6 +76,7 @@ impl<'a> Copies<'a> {
             plan,
             saved: saved.unwrap_or_default(),
             actions: BTreeMap::new(),
+            unopened: BTreeMap::new(),
             steps: Vec::new(),
             queued_bytes: 0,
             written_until_us: 0,
@@ -301,6 +308,15 @@ impl<'a> Copies<'a> {
             if !space.is_followed() {
                 stored.value = None;
             }
+
+            let actions = self.actions.entry(name.clone()).or_default();
+            if space.has_private_fields && stored.value.take().is_some() {
+                let mut record = Stored::of_change(change);
+                record.change = Some(Box::new(change.clone()));
+                let unopened = self.unopened.entry(name.clone()).or_default();
+                unopened.push((actions.len(), record));
+            }
+
             let maker = RowMaker {
                 entries: &plan.ledger.entries,
                 space,
@@ -314,10 +330,38 @@ impl<'a> Copies<'a> {
                 in_table,
                 in_history,
             };
-            self.actions.entry(name.clone()).or_default().push(action);
+            actions.push(action);
             has_changed = true;
         }
+
+        if self.unopened.values().map(Vec::len).sum::<usize>() >= UNOPENED_MAX {
+            self.open_records().await?;
+        }
         Ok(has_changed)
+    }
+
+    /// Gives the `unopened` records their rows. Opening each with its event would cost a round trip
+    /// for every record that needs a request.
+    async fn open_records(&mut self) -> Result<(), Halt> {
+        for (name, records) in mem::take(&mut self.unopened) {
+            let maker = RowMaker {
+                entries: &self.plan.ledger.entries,
+                space: &self.saved.tables[&name],
+                has_forgettable: self.plan.sql.has_forgettable,
+            };
+            let (indices, versions): (Vec<_>, Vec<_>) = records.into_iter().unzip();
+            let rows = maker.rows(versions).await?;
+
+            let actions = self.actions.entry(name).or_default();
+            for (index, opened) in indices.into_iter().zip(rows) {
+                let Action::Write { row, .. } = &mut actions[index] else {
+                    unreachable!("the action of a record is a write");
+                };
+                self.queued_bytes += opened.bytes();
+                **row = opened.detached();
+            }
+        }
+        Ok(())
     }
 
     /// Queues an `action` for each table that may have `record_key`.
@@ -459,6 +503,8 @@ impl<'a> Copies<'a> {
 
     /// Writes the changes, the reloads that are due and the position. Returns the changed tables.
     pub(super) async fn write(&mut self, client: &Client) -> Result<BTreeSet<String>, Halt> {
+        self.open_records().await?;
+
         let mut changed = BTreeSet::new();
         for (name, actions) in mem::take(&mut self.actions) {
             let table = Table {

@@ -168,7 +168,7 @@ async fn fetch_fields(
     attempts: i32,
 ) -> Result<bool, Trouble> {
     let key = Bytes::copy_from_slice(stored_key);
-    match record.open(&plan.ledger.revealing, &key).await {
+    match record.open(&plan.ledger.revealing, &key, None).await {
         Ok(Ok(whole)) => {
             store_fields(table, stored_key, reference, record, &whole).await?;
             Ok(!record.awaits_upload(&whole) || attempts >= ATTEMPTS_FOR_FIELDS)

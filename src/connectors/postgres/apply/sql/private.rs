@@ -23,6 +23,8 @@ use bytes::Bytes;
 use consortium_application::records::raw_fields;
 use consortium_client::committee::Height;
 use consortium_client::entries::{self, Breach, Content, Entries, Entry, Hidden, HiddenField};
+use consortium_client::feed::Change;
+use consortium_client::unstable::open_changed_record;
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
@@ -113,11 +115,13 @@ impl Reference {
         serde_json::from_str(text.lines().next()?).ok()
     }
 
-    /// Opens the record, or returns why the members do not let us.
+    /// Opens the record, or returns why the members do not let us. The `change` that has written it
+    /// saves the requests for its new parts.
     pub(super) async fn open(
         &self,
         entries: &Entries,
         key: &Bytes,
+        change: Option<&Change>,
     ) -> Result<Result<Whole, String>, Halt> {
         let record = Bytes::from(self.record.clone());
         let opened = async {
@@ -130,7 +134,10 @@ impl Reference {
             entry.time_us = Some(self.time_us);
             let signers = self.signers.split(',').filter(|name| !name.is_empty());
             entry.signers = signers.map(str::to_owned).collect();
-            entries.open_record(&mut entry).await?;
+            match change {
+                Some(change) => open_changed_record(entries, change, &mut entry).await?,
+                None => entries.open_record(&mut entry).await?,
+            }
             Ok(entry)
         };
 
@@ -267,6 +274,7 @@ impl RowMaker<'_> {
         record: &str,
         client: PublicKey,
         version: Option<u64>,
+        change: Option<&Change>,
     ) -> Result<(), Halt> {
         let mut reference = Reference {
             fields: Vec::new(),
@@ -277,7 +285,10 @@ impl RowMaker<'_> {
             time_us: row.time_us,
             version,
         };
-        let whole = match reference.open(self.entries, &row.stored_key).await? {
+        let whole = match reference
+            .open(self.entries, &row.stored_key, change)
+            .await?
+        {
             Ok(whole) => whole,
             Err(why) => {
                 row.problem = Some(why.into());

@@ -23,7 +23,7 @@ pub(super) const LEFT_OUT: &str = "the value is forgettable, and apply runs with
 pub(super) const NO_READER: &str = "the value is confidential, and apply has no key";
 const AWAITED: &str = "the forgettable value has not been fetched yet";
 /// How many records with private fields are opened at once.
-const OPENINGS_MAX: usize = 16;
+const OPENINGS_MAX: usize = 32;
 
 /// One version of a key, as the ledger stores it.
 pub(super) struct Stored {
@@ -38,6 +38,8 @@ pub(super) struct Stored {
     height: u64,
     time_us: u64,
     pub(super) is_forgotten: bool,
+    /// The change in an event, which carries the record's new parts.
+    pub(super) change: Option<Box<Change>>,
 }
 
 /// A row of a space's table or of its history.
@@ -75,6 +77,7 @@ impl Stored {
             height: change.height.0,
             time_us: change.time_us,
             is_forgotten: false,
+            change: None,
         }
     }
 
@@ -92,6 +95,7 @@ impl Stored {
             height: version.height,
             time_us: version.time_us,
             is_forgotten: version.is_forgotten,
+            change: None,
         })
     }
 }
@@ -143,7 +147,8 @@ impl RowMaker<'_> {
         } else if space.has_private_fields
             && let Ok(record) = str::from_utf8(&value)
         {
-            self.open_record(&mut row, record, stored.client, stored.number)
+            let change = stored.change.as_deref();
+            self.open_record(&mut row, record, stored.client, stored.number, change)
                 .await?;
         } else {
             let content = self.content(&row.stored_key, stored.client, value).await?;

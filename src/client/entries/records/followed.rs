@@ -1,0 +1,95 @@
+//! Opens the records in verified changes, with the parts that their transactions carry.
+//!
+//! A part is written once, and a reference can be introduced only together with its part. The
+//! transaction thus has the same envelope, signing key and block as a read of the part would prove.
+//!
+//! Invariants:
+//! - A carried part counts only if it decrypts under its own key. In every other case the members
+//!   are asked, so that a follower reports what a direct read does. Enforced by `open_carried`.
+
+use bytes::Bytes;
+
+use super::may_have_parts;
+use super::open::Opening;
+use crate::entries::{Content, Entries, Entry, Error, StoredForm};
+use crate::feed::Change;
+
+/// The records of some changes, which share the requests for the parts that they do not carry.
+pub(crate) struct FollowedRecords<'a> {
+    entries: &'a Entries,
+    opening: Opening,
+}
+
+impl<'a> FollowedRecords<'a> {
+    /// Prepares to open `changes`. The `entries` must already include their blocks.
+    pub(crate) async fn of(entries: &'a Entries, changes: &[&Change]) -> Self {
+        let mut opening = Opening::new(entries);
+        let mut records = Vec::new();
+        for change in changes {
+            let key = &change.stored_key;
+            if let Some(value) = &change.value
+                && entries.opens_records()
+                && may_have_parts(key, value)
+            {
+                records.push((key, value));
+                for (part_key, envelope) in &change.parts {
+                    let mut part = Entry::new(part_key.clone(), Content::Value(envelope.clone()));
+                    part.set_write(change);
+                    opening.carried.insert(part_key.clone(), part);
+                }
+            }
+        }
+
+        // This only saves requests. A record that needs one of them reports its failure.
+        Box::pin(opening.read_ahead(&records)).await.ok();
+        Self { entries, opening }
+    }
+
+    /// Like [`Entries::open_record`], for the entry of one of the changes.
+    pub(crate) async fn open(&self, entry: &mut Entry) -> Result<(), Error> {
+        let is_record =
+            matches!(&entry.content, Content::Value(value) if may_have_parts(&entry.key, value));
+        if !is_record || !self.entries.opens_records() {
+            return Ok(());
+        }
+        Box::pin(self.opening.open_entry(entry, self.entries.depth, true)).await
+    }
+}
+
+/// Like [`Entries::open_record`], for the entry that `change` has written.
+///
+/// # Errors
+///
+/// Fails like [`Entries::read`].
+pub async fn open_changed_record(
+    entries: &Entries,
+    change: &Change,
+    entry: &mut Entry,
+) -> Result<(), Error> {
+    let records = FollowedRecords::of(entries, &[change]).await;
+    records.open(entry).await
+}
+
+impl Opening {
+    /// Returns the part at `key`, if a transaction carries it and it opens.
+    pub(super) async fn open_carried(&self, key: &Bytes) -> Result<Option<Entry>, Error> {
+        let Some(part) = self.carried.get(key) else {
+            return Ok(None);
+        };
+        let (Content::Value(envelope), Some(height)) = (&part.content, part.height) else {
+            return Ok(None);
+        };
+        if StoredForm::of(key, envelope) == StoredForm::Plain {
+            return Ok(None);
+        }
+
+        let opened = self.ledger.open(key, envelope, part.client, height).await?;
+        if opened.key != *key || !matches!(opened.content, Content::Value(_) | Content::Withheld) {
+            return Ok(None);
+        }
+        Ok(Some(Entry {
+            content: opened.content,
+            ..part.clone()
+        }))
+    }
+}

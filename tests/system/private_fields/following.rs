@@ -1,0 +1,118 @@
+//! What a follower of private records asks the members, and that it shows what a read does.
+
+use std::fs;
+
+use consortium::client::entries::{Change, Entry, Follower};
+use serde_json::{Value, json};
+
+use super::companies::{Companies, invoice};
+use super::guards::{force, unchecked};
+
+const RECORDS: usize = 120;
+const BLOCKS: usize = 12;
+
+async fn next_entry(follower: &mut Follower) -> Entry {
+    loop {
+        if let Change::Entry(entry) = follower.next().await.expect("a change") {
+            return *entry;
+        }
+    }
+}
+
+/// Follows `count` records, and returns them with the number of requests that this took.
+async fn follow(ledger: &Companies, follower: &mut Follower, count: usize) -> (Vec<Value>, usize) {
+    let before = ledger.requests().await;
+    let mut records = Vec::new();
+    for _ in 0..count {
+        let entry = next_entry(follower).await;
+        assert_eq!(entry.breach, None);
+        records.push(entry.json().expect("JSON").expect("a record"));
+    }
+    // The three requests for the metrics count too.
+    (records, ledger.requests().await - before - 3)
+}
+
+#[tokio::test]
+async fn a_follower_makes_no_request_for_each_record_or_block() {
+    let ledger = Companies::start();
+    // A rule about the old version needs a record's history, which no transaction has.
+    ledger.adopt(|text| text.replace("old == null || new.total <= old.total", "new.total > 0"));
+    let [alice, bob] = ["alice", "bob"].map(|name| ledger.identity(name));
+    let listing = bob.entries.list("invoices/").await.expect("a listing");
+    let follower = bob.entries.follow("invoices/", listing.position());
+    let follower = &mut follower.expect("a follower");
+
+    let mut rows = "id,seller,buyer,status,total\n".to_owned();
+    let mut keys = Vec::new();
+    for id in 100..100 + RECORDS {
+        rows += &format!("{id},alice,bob,due,7\n");
+        keys.push(format!("invoices/{id}"));
+    }
+    fs::write(ledger.place.path("rows.csv"), rows).expect("a file");
+    ledger.run("import rows.csv --prefix invoices/ --key-column id --as alice");
+    let (records, requests) = follow(&ledger, follower, RECORDS).await;
+    assert!(records.iter().all(|record| record["total"] == 7));
+    assert!(requests < RECORDS / 2, "{requests} for new parts");
+
+    // These transactions do not carry the parts, so the follower lists them.
+    fs::write(ledger.place.path("keys"), keys.join("\n")).expect("a file");
+    ledger.run("submit set --keys-file keys status=paid --as alice");
+    let (records, requests) = follow(&ledger, follower, RECORDS).await;
+    let paid = invoice(json!({"status": "paid", "total": 7}));
+    assert!(records.iter().all(|record| *record == paid));
+    assert!(requests < RECORDS / 2, "{requests} for unchanged parts");
+
+    // Each block needs the proof of its events, and nothing else.
+    let mut requests = 0;
+    for total in 1..=BLOCKS {
+        let record = invoice(json!({"total": total}));
+        let written = alice.entries.write_json("invoices/1", &record).await;
+        written.expect("a write");
+        let (records, count) = follow(&ledger, follower, 1).await;
+        assert_eq!(records, [record]);
+        requests += count;
+    }
+    assert!(requests < 2 * BLOCKS, "{requests} for single blocks");
+
+    // The follower still notices a new rulebook, although it is outside its prefix.
+    ledger.adopt(|text| text.replace("terms = ", "conditions = "));
+    let record = invoice(json!({"total": 1, "conditions": "net 30"}));
+    let written = alice.entries.write_json("invoices/2", &record).await;
+    written.expect("a write");
+    assert_eq!(follow(&ledger, follower, 1).await.0, [record]);
+}
+
+#[tokio::test]
+async fn a_follower_shows_of_a_hostile_part_only_what_a_read_does() {
+    let ledger = Companies::start();
+    let alice = ledger.identity("alice");
+    let first = invoice(json!({"total": 1}));
+    let written = alice.entries.write_json("invoices/0", &first).await;
+    written.expect("a write");
+    let listing = alice.entries.list("invoices/").await.expect("a listing");
+
+    let parts = [
+        json!({"total": 5, "status": "paid", "margin": "of another group"}),
+        json!("no object"),
+        json!({"total": "no number"}),
+    ];
+    for (index, part) in parts.iter().enumerate() {
+        let key = format!("invoices/{}", index + 1);
+        force(&alice, unchecked(&key, 1, "due", part.clone())).await;
+    }
+
+    for name in ["bob", "carol"] {
+        let entries = ledger.identity(name).entries;
+        let follower = entries.follow("invoices/", listing.position());
+        let follower = &mut follower.expect("a follower");
+        for _ in &parts {
+            let followed = next_entry(follower).await;
+            let read = entries.read(&followed.key).await.expect("an entry");
+            let shown = |entry: Entry| {
+                let breach = entry.breach.map(|breach| breach.message);
+                (entry.content, entry.hidden_fields, breach)
+            };
+            assert_eq!(shown(followed), shown(read), "{name}");
+        }
+    }
+}
