@@ -27,6 +27,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
             "src/client/verify/view_file.rs",
             "src/connectors/deliver/store.rs",
             "src/connectors/desk/access/files.rs",
+            "src/connectors/desk/mirror/resume.rs",
             "src/lab/",
             "src/member/datadir/books/locations.rs",
             "src/member/datadir/config/memory.rs",

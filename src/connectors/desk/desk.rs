@@ -29,6 +29,7 @@ use crate::writes::signed::SignedTransactions;
 use crate::writes::unconfirmed::Unconfirmed;
 
 const STORE_FILE: &str = "state.redb";
+const COPY_FILE: &str = "lists.cache";
 /// The most requests that have a thread while they wait for the members. Further ones queue.
 const THREADS_MAX: usize = 64;
 /// The most lists that are computed at once. They have threads of their own, so that they work
@@ -178,7 +179,8 @@ impl Desk {
             tracing::warn!(%error, "cannot announce the desk's reading key");
         }
 
-        let mirror = Mirror::new(page, config.memory_mib.saturating_mul(1 << 20));
+        let bytes_max = config.memory_mib.saturating_mul(1 << 20);
+        let mirror = Mirror::new(page, bytes_max, dir.join(COPY_FILE));
         Ok(Self {
             mirror: mirror.map_err(|problem| StartError::Rulebook(problem.message))?,
             entries: client.entries().with_keystore(keystore.clone()),

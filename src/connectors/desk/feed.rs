@@ -131,7 +131,7 @@ impl Desk {
         {
             let mut step = step?;
             if step.may_change_rulebook {
-                step.reload_all(&book);
+                step.announce_rulebook(&book);
             }
             bytes += step.items.iter().map(Item::bytes).sum::<usize>();
             items.extend(step.items);

@@ -39,6 +39,7 @@ pub mod setup;
 mod spaces;
 mod store;
 mod tasks;
+mod totals;
 mod writes;
 
 pub use self::access::files::{Files, LINK_LIFETIME, Token};

@@ -1,10 +1,14 @@
 //! Filters, searches, sorts, groups and adds up the rows of one space.
+//!
+//! Comparisons with `_key` select a range of the table. If nothing else is asked for, a page takes
+//! only its own rows and the table's totals. Any other list visits every row in the range.
 
 use std::borrow::Cow;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consortium_blocks::time;
 use consortium_rulebook::{Field, Kind};
 use unicode_normalization::UnicodeNormalization;
@@ -16,8 +20,11 @@ use crate::api;
 use crate::decimal::Decimal;
 use crate::desk::Desk;
 use crate::json::{Json, is_numeric};
+use crate::mirror::row::Row;
+use crate::mirror::table::{KeyRange, Table};
 use crate::problem::{Code, Problem};
-use crate::spaces::{short_key, text_of};
+use crate::spaces::{short_key, text_of, whole_key};
+use crate::totals::Totals;
 
 pub(crate) const ROWS_DEFAULT: usize = 100;
 const ROWS_MAX: usize = 1000;
@@ -66,12 +73,16 @@ enum Test<'a> {
     IsEmpty(bool),
 }
 
-/// The number of some rows, and the sum of each numeric field unless it cannot be computed.
-#[derive(Clone)]
-struct Totals {
-    count: usize,
-    sums: Vec<Option<Decimal>>,
+/// The conditions of a list.
+#[derive(Default)]
+struct Conditions<'a> {
+    range: KeyRange,
+    /// The filters that `range` does not stand for.
+    filters: Vec<(Column<'a>, Test<'a>)>,
+    words: Vec<Cow<'a, str>>,
 }
+
+type Group = (Option<String>, Totals);
 
 impl Desk {
     pub(crate) fn list(
@@ -84,26 +95,54 @@ impl Desk {
         let book = Arc::clone(&copy.book);
         let view = &caller.view(Right::Read, &book, space)?;
 
-        let table = copy.tables.get(space);
-        let all = table.iter().flat_map(|table| table.rows()).cloned();
-        let (closed, all): (Vec<_>, Vec<_>) = all.partition(|row| row.is_closed_prefix());
-        let is_complete = table.is_some_and(|table| table.is_complete());
+        let empty = Table::default();
+        let table = copy.tables.get(space).unwrap_or(&empty);
+        let is_complete = table.is_complete();
         let cursor = self.cursor(copy.next_sequence);
-        drop(copy);
+        let closed = table.closed_prefixes().into_iter();
+        let closed_prefixes = Vec::from_iter(closed.map(|key| short_key(view.space(), key)));
 
-        let visible = all.iter().map(|row| view.of(row));
-        let mut rows = select(visible.collect(), view, selection)?;
-        let (totals, groups) = add_up(&rows, view, selection.group_by.as_deref())?;
-        sort(&mut rows, view, &selection.sort)?;
+        let conditions = Conditions::of(selection, view, table)?;
+        let is_range = conditions.filters.is_empty()
+            && conditions.words.is_empty()
+            && selection.group_by.is_none()
+            && matches!(selection.sort.as_str(), "" | "_key")
+            && table.has_plain_keys();
+
+        let in_range = table.rows(conditions.range.clone());
+        let mut rows;
+        let totals;
+        let mut groups = Vec::new();
+        if is_range {
+            rows = Vec::from_iter(
+                in_range
+                    .skip(selection.offset)
+                    .take(selection.limit)
+                    .cloned(),
+            );
+            totals = table.totals(&conditions.range, view.space());
+            drop(copy);
+        } else {
+            // A long search must not hold up the task that keeps the copy current.
+            rows = Vec::from_iter(in_range.cloned());
+            drop(copy);
+
+            rows.retain(|row| conditions.hold(view.of(row)));
+            totals = Totals::of(rows.iter().map(Arc::as_ref), view.space());
+            if let Some(name) = &selection.group_by {
+                groups = group(&rows, view, Column::named(name, view)?);
+            }
+            rows = sorted_page(&rows, view, selection)?;
+        }
 
         let mut records = Vec::new();
         let mut bytes = 0;
-        for row in rows.iter().skip(selection.offset).take(selection.limit) {
+        for row in &rows {
             if bytes > PAGE_BYTES_MAX {
                 break;
             }
             bytes += row.bytes();
-            records.push(self.show_row(*row));
+            records.push(self.show_row(view.of(row)));
         }
 
         let groups_count = groups.len();
@@ -119,10 +158,7 @@ impl Desk {
             records,
             count: totals.count,
             is_complete,
-            closed_prefixes: closed
-                .iter()
-                .map(|row| short_key(view.space(), &row.key))
-                .collect(),
+            closed_prefixes,
             totals: totals.show(view),
             totals_left_out: totals.left_out(view),
             groups: shown.collect(),
@@ -132,79 +168,114 @@ impl Desk {
     }
 }
 
-fn select<'r>(
-    mut rows: Vec<Visible<'r>>,
-    view: &View<'_>,
-    selection: &Selection,
-) -> Result<Vec<Visible<'r>>, Problem> {
-    let words = Vec::from_iter(selection.search.split_whitespace().map(folded));
-    if selection.filters.len().max(words.len()) > TERMS_MAX || selection.limit > ROWS_MAX {
-        return Err(Code::Invalid.because(format!(
-            "a list can have at most {ROWS_MAX} rows, {TERMS_MAX} filters and {TERMS_MAX} words"
-        )));
+impl<'a> Conditions<'a> {
+    fn of(selection: &'a Selection, view: &View<'a>, table: &Table) -> Result<Self, Problem> {
+        let words = Vec::from_iter(selection.search.split_whitespace().map(folded));
+        if selection.filters.len().max(words.len()) > TERMS_MAX || selection.limit > ROWS_MAX {
+            return Err(Code::Invalid.because(format!(
+                "a list can have at most {ROWS_MAX} rows, {TERMS_MAX} filters and {TERMS_MAX} words"
+            )));
+        }
+
+        let mut conditions = Self {
+            words,
+            ..Self::default()
+        };
+        for filter in &selection.filters {
+            match parse_filter(filter, view)? {
+                (Column::Key, Test::Compare(Cell::Text(key), orderings))
+                    if table.has_plain_keys()
+                        && *orderings != [Ordering::Less, Ordering::Greater] =>
+                {
+                    let range = range_of(whole_key(view.space(), &key), orderings);
+                    conditions.range = conditions.range.and(&range);
+                }
+                other => conditions.filters.push(other),
+            }
+        }
+        Ok(conditions)
     }
 
-    for filter in &selection.filters {
-        let (column, test) = parse_filter(filter, view)?;
-        rows.retain(|row| test.holds(column, *row));
+    /// Returns whether a row in the range meets the other conditions.
+    fn hold(&self, row: Visible<'_>) -> bool {
+        let mut filters = self.filters.iter();
+        filters.all(|(column, test)| test.holds(*column, row))
+            && self.words.iter().all(|word| mentions(row, word))
     }
-    for word in &words {
-        rows.retain(|row| mentions(*row, word));
-    }
-    Ok(rows)
 }
 
-fn sort(rows: &mut Vec<Visible<'_>>, view: &View<'_>, order: &str) -> Result<(), Problem> {
+/// Returns the keys that compare with `key` in one of the adjacent, ascending `orderings`.
+fn range_of(key: Bytes, orderings: &[Ordering]) -> KeyRange {
+    let next_key = Bytes::from([&key[..], &[0]].concat());
+    let from = match orderings.first() {
+        Some(Ordering::Equal) => key.clone(),
+        Some(Ordering::Greater) => next_key.clone(),
+        Some(Ordering::Less) | None => Bytes::new(),
+    };
+    let until = match orderings.last() {
+        Some(Ordering::Less) => Some(key),
+        Some(Ordering::Equal) => Some(next_key),
+        Some(Ordering::Greater) | None => None,
+    };
+    KeyRange { from, until }
+}
+
+/// Returns the page that `selection` asks for. Only the rows up to its end are sorted.
+fn sorted_page(
+    rows: &[Arc<Row>],
+    view: &View<'_>,
+    selection: &Selection,
+) -> Result<Vec<Arc<Row>>, Problem> {
+    let order = &selection.sort;
     let name = order.strip_prefix('-').unwrap_or(order);
     let column = Column::named(if name.is_empty() { "_key" } else { name }, view)?;
 
-    // The rows are already in the order of their keys, unless a key is shown with escapes.
-    if matches!(column, Column::Key) {
-        if rows.iter().any(|row| str::from_utf8(row.key()).is_err()) {
-            rows.sort_by_cached_key(|&row| column.text(row).map(Cow::into_owned));
+    // The index keeps rows with equal cells in the order of their keys.
+    let mut cells = Vec::with_capacity(rows.len());
+    for (index, row) in rows.iter().enumerate() {
+        let mut cell = column.cell(view.of(row));
+        if let (Column::Field(_), Cell::Text(text)) = (column, &mut cell)
+            && let Cow::Owned(lower) = folded(text)
+        {
+            *text = lower.into();
         }
-    } else {
-        rows.sort_by_cached_key(|&row| match column.cell(row) {
-            Cell::Text(text) => Cell::Text(folded(&text).into_owned().into()),
-            Cell::Number(number) => Cell::Number(number),
-            Cell::Empty => Cell::Empty,
-        });
+        cells.push((cell, index));
     }
-    if order.starts_with('-') {
-        rows.reverse();
+
+    let is_descending = order.starts_with('-');
+    let compare = |one: &(Cell<'_>, usize), other: &(Cell<'_>, usize)| {
+        if is_descending {
+            other.cmp(one)
+        } else {
+            one.cmp(other)
+        }
+    };
+    let end = selection.offset.saturating_add(selection.limit);
+    if end < cells.len() {
+        cells.select_nth_unstable_by(end, compare);
+        cells.truncate(end);
     }
-    Ok(())
+    cells.sort_unstable_by(compare);
+
+    let page = cells.iter().skip(selection.offset);
+    Ok(page.map(|(_, index)| Arc::clone(&rows[*index])).collect())
 }
 
-type Group = (Option<String>, Totals);
-
-/// Returns the totals of all `rows`, and those of their groups with the largest first.
-fn add_up(
-    rows: &[Visible<'_>],
-    view: &View<'_>,
-    group_by: Option<&str>,
-) -> Result<(Totals, Vec<Group>), Problem> {
-    let column = group_by.map(|name| Column::named(name, view)).transpose()?;
-    let numeric = Vec::from_iter(view.fields().filter(|field| is_numeric(field)));
-    let zero = Totals {
-        count: 0,
-        sums: vec![Some(Decimal::default()); numeric.len()],
-    };
-
-    let mut totals = zero.clone();
+/// Returns the totals for each value of `column`, with the largest group first.
+fn group(rows: &[Arc<Row>], view: &View<'_>, column: Column<'_>) -> Vec<Group> {
     let mut groups = BTreeMap::new();
-    for &row in rows {
-        totals.add(row, &numeric);
-        if let Some(column) = column {
-            let first = || (column.text(row).map(Cow::into_owned), zero.clone());
-            let (_, of_group) = groups.entry(column.cell(row)).or_insert_with(first);
-            of_group.add(row, &numeric);
-        }
+    for row in rows {
+        let visible = view.of(row);
+        let (_, totals) = groups.entry(column.cell(visible)).or_insert_with(|| {
+            let value = column.text(visible).map(Cow::into_owned);
+            (value, Totals::of([], view.space()))
+        });
+        totals.add(row, view.space());
     }
 
     let mut groups = Vec::from_iter(groups.into_values());
     groups.sort_by_key(|(_, totals)| Reverse(totals.count));
-    Ok((totals, groups))
+    groups
 }
 
 fn parse_filter<'a>(text: &'a str, view: &View<'a>) -> Result<(Column<'a>, Test<'a>), Problem> {
@@ -224,7 +295,7 @@ fn parse_filter<'a>(text: &'a str, view: &View<'a>) -> Result<(Column<'a>, Test<
         "lt" => &[Less],
         "le" => &[Less, Equal],
         "gt" => &[Greater],
-        "ge" => &[Greater, Equal],
+        "ge" => &[Equal, Greater],
         _ => {
             return Err(Code::Invalid.because(format!(
                 "the filter '{text}' is not FIELD:OPERATOR:VALUE, as in status:eq:due"
@@ -415,42 +486,12 @@ impl Test<'_> {
     }
 }
 
-impl Totals {
-    fn add(&mut self, row: Visible<'_>, numeric: &[&Field]) {
-        self.count += 1;
-        for (sum, field) in self.sums.iter_mut().zip(numeric) {
-            match row.field(&field.name) {
-                Some(Json::Number(digits)) => {
-                    *sum = sum.and_then(|sum| sum.checked_add(Decimal::parse(digits)?));
-                }
-                None | Some(Json::Null) => {}
-                // An earlier rulebook may have given the field another type.
-                Some(_) => *sum = None,
-            }
-        }
-    }
-
-    /// Returns the fields whose sums have too many digits, or would skip a value of another type.
-    fn left_out(&self, view: &View<'_>) -> Vec<String> {
-        let numeric = view.fields().filter(|field| is_numeric(field));
-        let missing = numeric.zip(&self.sums).filter(|(_, sum)| sum.is_none());
-        missing.map(|(field, _)| field.name.clone()).collect()
-    }
-
-    fn show(&self, view: &View<'_>) -> BTreeMap<String, String> {
-        let numeric = view.fields().filter(|field| is_numeric(field));
-        let sums = numeric.zip(&self.sums);
-        sums.filter_map(|(field, sum)| Some((field.name.clone(), sum.as_ref()?.to_string())))
-            .collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use consortium_rulebook::Rulebook;
 
     use super::*;
-    use crate::mirror::row::Row;
+    use crate::mirror::row::Body;
     use crate::spaces::Book;
 
     const RULEBOOK: &str = r#"
@@ -493,6 +534,46 @@ remark = "text"
         ];
         for (filter, is_valid) in cases {
             assert_eq!(parse_filter(filter, view).is_ok(), is_valid, "{filter}");
+        }
+    }
+
+    #[test]
+    fn ranges_and_sorted_pages_have_the_rows_that_a_scan_finds() {
+        let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+        let view = &whole(&book);
+        let mut table = Table::default();
+        for (key, remark) in [("1", "b"), ("10", "A"), ("2", "B"), ("3", "a"), ("B", "c")] {
+            let fields = Json::parse(format!(r#"{{"remark":"{remark}"}}"#).as_bytes());
+            let row = Row::new(format!("bills/{key}").into(), Body::Fields(fields.unwrap()));
+            table.insert(Arc::new(row), usize::MAX);
+        }
+
+        for (filters, sort, offset, limit, keys) in [
+            ("_key:eq:1", "", 0, 9, "1"),
+            ("_key:ne:1", "", 0, 9, "10 2 3 B"),
+            ("_key:gt:1 _key:le:3", "", 0, 9, "10 2 3"),
+            ("_key:ge:10 _key:lt:3", "-_key", 0, 9, "2 10"),
+            ("_key:gt:3 _key:lt:1", "", 0, 9, ""),
+            ("_key:starts:b", "", 0, 9, "B"),
+            ("", "remark", 0, 3, "10 3 1"),
+            ("", "-remark", 1, 2, "2 1"),
+            ("", "remark", usize::MAX, 1, ""),
+        ] {
+            let selection = Selection {
+                filters: filters.split_whitespace().map(Into::into).collect(),
+                search: String::new(),
+                sort: sort.into(),
+                group_by: None,
+                offset,
+                limit,
+            };
+            let conditions = Conditions::of(&selection, view, &table).ok().unwrap();
+            let mut rows = Vec::from_iter(table.rows(conditions.range.clone()).cloned());
+            rows.retain(|row| conditions.hold(view.of(row)));
+
+            let page = sorted_page(&rows, view, &selection).ok().unwrap();
+            let found = Vec::from_iter(page.iter().map(|row| short_key(view.space(), &row.key)));
+            assert_eq!(found.join(" "), keys, "{filters} {sort}");
         }
     }
 

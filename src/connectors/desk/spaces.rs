@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, sha256};
 use consortium_rulebook::{Edition, Rulebook, Space};
 
 use crate::access::rule_inputs::{Input, inputs_of};
@@ -61,6 +62,21 @@ impl Book {
         self.inputs.get(name).into_iter().flatten()
     }
 
+    /// Returns a digest of all that the rows of `space` depend on. A record's private fields and
+    /// rules are those of the rulebook under which it was written, so later ones do not matter.
+    pub(crate) fn fingerprint(&self, space: &Space) -> Digest {
+        // Where the members cannot check the types, the desk does, also of fields that name one.
+        let members = (!space.is_enforced()).then(|| Vec::from_iter(self.members()));
+        let storage = (
+            &space.prefix,
+            &space.settings,
+            &space.readers,
+            space.hides_keys,
+        );
+        let text = format!("{storage:?} {:?} {:?} {members:?}", space.fields, space.key);
+        sha256(&[text.as_bytes()])
+    }
+
     /// Adds the space and the key of a record to `problem`.
     pub(crate) fn locate(&self, mut problem: Problem, key: &[u8]) -> Problem {
         if let Some(space) = self.space_of(key) {
@@ -69,6 +85,12 @@ impl Book {
         }
         problem
     }
+}
+
+/// Returns the prefix of the keys that are both in `space` and under `prefix`, if there are any.
+pub(crate) fn overlap(space: &Space, prefix: &Bytes) -> Option<Bytes> {
+    let overlaps = space.prefix.starts_with(prefix) || prefix.starts_with(&space.prefix);
+    overlaps.then(|| prefix.max(&space.prefix).clone())
 }
 
 pub(crate) fn whole_key(space: &Space, key: &str) -> Bytes {

@@ -10,6 +10,7 @@ mod events;
 mod once;
 mod programs;
 mod records;
+mod restart;
 mod rights;
 mod routes;
 mod sign_in;

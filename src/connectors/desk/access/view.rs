@@ -4,8 +4,8 @@
 //! earlier rulebook, or a value that is not an object, could have the hidden value in another form.
 //!
 //! Invariants:
-//! - Lists, records, histories, documents and the feed get values only from a `Visible`, which
-//!   needs a decision on the caller's rights. Enforced by `View`, whose fields are private.
+//! - Lists, records, histories, documents and the feed get values and sums only through a `View`,
+//!   which needs a decision on the caller's rights. Enforced by `View`, whose fields are private.
 
 use bytes::Bytes;
 use consortium_client::entries::HiddenField;
@@ -184,10 +184,6 @@ impl<'a> Visible<'a> {
 
     pub(crate) fn time_us(self) -> Option<u64> {
         self.row.time_us
-    }
-
-    pub(crate) fn bytes(self) -> usize {
-        self.row.bytes()
     }
 }
 

@@ -112,7 +112,7 @@ impl Server {
     pub async fn run(&self) -> Infallible {
         let desk = Arc::clone(&self.app.desk);
         let mut follower = JoinSet::new();
-        follower.spawn(async move { desk.mirror.keep_current(&desk.client, &desk.entries).await });
+        follower.spawn(async move { desk.mirror.keep_current(&desk).await });
         let desk = Arc::clone(&self.app.desk);
         follower.spawn(async move { desk.mirror.keep_fetching_late(&desk.client).await });
 

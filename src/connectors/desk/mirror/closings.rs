@@ -39,6 +39,11 @@ impl Closings {
         Self::read(client).await.unwrap_or_default()
     }
 
+    /// Returns the prefixes, if they are from a state with the transactions below `sequence`.
+    pub(super) fn prefixes_since(&self, sequence: u64) -> Option<Vec<Bytes>> {
+        (self.sequence >= sequence).then(|| self.phases.keys().cloned().collect())
+    }
+
     async fn read(client: &Client) -> Result<Self, Problem> {
         let mut found = Self::default();
         let mut next = Some(Box::pin(client.closings("")).await?);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::row::Row;
+use super::table::Table;
 use crate::spaces::Book;
 
 /// The memory for recent changes. A caller that is further behind is served from the members.
@@ -33,15 +34,6 @@ pub(crate) enum Item {
 }
 
 #[derive(Default)]
-pub(crate) struct Table {
-    rows: BTreeMap<Bytes, Arc<Row>>,
-    bytes: usize,
-    pub(crate) is_loaded: bool,
-    /// Whether rows were left out for lack of memory.
-    pub(crate) is_cut: bool,
-}
-
-#[derive(Default)]
 pub(crate) struct LocalCopy {
     pub(crate) book: Arc<Book>,
     pub(crate) tables: BTreeMap<String, Table>,
@@ -54,6 +46,10 @@ pub(crate) struct LocalCopy {
     recent_from: u64,
     /// The first transaction that has not been applied.
     pub(crate) next_sequence: u64,
+    /// The number of transactions that have made the desk list or drop a space.
+    pub(super) reloads_count: u64,
+    /// Whether the members are removing keys. Only the end of that causes a reload.
+    pub(super) is_amid_removal: bool,
 }
 
 impl Item {
@@ -62,94 +58,6 @@ impl Item {
             Self::Record { row, .. } => ITEM_BYTES + row.bytes(),
             Self::Erasure { key, .. } => ITEM_BYTES + key.len(),
             Self::Reload { .. } | Self::Agreement => ITEM_BYTES,
-        }
-    }
-}
-
-impl Table {
-    /// Returns the rows that a listing would, in which one row represents all of a closed prefix.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = &Arc<Row>> {
-        let mut closed: Option<Bytes> = None;
-        self.rows.values().filter(move |row| {
-            if closed
-                .as_ref()
-                .is_some_and(|prefix| row.key.starts_with(prefix))
-            {
-                return false;
-            }
-            closed = row.is_closed_prefix().then(|| row.key.clone());
-            true
-        })
-    }
-
-    /// Returns the keys under `prefix` that have only the trace of an erasure.
-    pub(super) fn traces_under(&self, prefix: &Bytes) -> BTreeSet<Bytes> {
-        let mut keys = self.keys_under(prefix);
-        keys.retain(|key| self.rows[key].is_trace_of_erasure());
-        keys
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.rows.len()
-    }
-
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
-        self.rows.get(key)
-    }
-
-    pub(crate) fn keys_under(&self, prefix: &Bytes) -> BTreeSet<Bytes> {
-        let keys = self
-            .rows
-            .range(prefix.clone()..)
-            .map(|(key, _)| key.clone());
-        keys.take_while(|key| key.starts_with(prefix)).collect()
-    }
-
-    pub(crate) fn is_complete(&self) -> bool {
-        self.is_loaded && !self.is_cut
-    }
-
-    /// Stores `row`, unless a listing has already brought a later version.
-    pub(crate) fn insert(&mut self, row: Arc<Row>, bytes_max: usize) {
-        if self.get(&row.key).is_some_and(|old| old.is_after(&row)) {
-            return;
-        }
-
-        self.remove(&row.key);
-        if row.is_absent() {
-            return;
-        }
-        if self.bytes + row.bytes() > bytes_max {
-            self.is_cut = true;
-            return;
-        }
-
-        self.bytes += row.bytes();
-        self.rows.insert(row.key.clone(), row);
-    }
-
-    /// Erases the value of a row. An erasure writes no version, so the row keeps the signers and
-    /// the time of its write.
-    pub(crate) fn forget(&mut self, erasure: &Row, bytes_max: usize) {
-        let old = self.get(&erasure.key);
-        if old.is_some_and(|old| old.is_after(erasure)) {
-            return;
-        }
-
-        let row = Row {
-            height: old.and_then(|old| old.height),
-            time_us: old.and_then(|old| old.time_us),
-            erased_at_us: erasure.time_us,
-            signers: old.map(|old| old.signers.clone()).unwrap_or_default(),
-            people: old.map(|old| old.people.clone()).unwrap_or_default(),
-            ..erasure.clone()
-        };
-        self.insert(Arc::new(row), bytes_max);
-    }
-
-    pub(crate) fn remove(&mut self, key: &[u8]) {
-        if let Some(old) = self.rows.remove(key) {
-            self.bytes -= old.bytes();
         }
     }
 }
@@ -196,37 +104,5 @@ impl LocalCopy {
     pub(crate) fn since(&self, sequence: u64) -> Option<impl Iterator<Item = &(u64, Item)>> {
         let start = self.recent.partition_point(|(known, _)| *known < sequence);
         (sequence >= self.recent_from).then(|| self.recent.range(start..))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::mirror::row::Body;
-
-    #[test]
-    fn a_later_write_replaces_an_inherited_row_that_has_a_greater_height() {
-        let row = |time_us, height| {
-            Arc::new(Row {
-                key: Bytes::from_static(b"packs/1"),
-                body: Body::Text(Bytes::new()),
-                height: Some(height),
-                time_us: Some(time_us),
-                erased_at_us: None,
-                follows_erasure: false,
-                signers: Vec::new(),
-                people: Vec::new(),
-                hidden_fields: Vec::new(),
-                breach: None,
-                missing_uploads: 0,
-            })
-        };
-
-        let mut table = Table::default();
-        for (time_us, height, stored_height) in [(100, 40, 40), (300, 5, 5), (200, 4, 5)] {
-            table.insert(row(time_us, height), usize::MAX);
-            let stored = table.get(b"packs/1").expect("a row");
-            assert_eq!(stored.height, Some(stored_height));
-        }
     }
 }

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use super::Mirror;
 use super::row::Row;
+use super::table::KeyRange;
 
 const FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// The desk gives up on a value after this time, as `apply` does on an erasable field.
@@ -47,7 +48,7 @@ impl Mirror {
 
         let mut late = Vec::new();
         for table in self.read().tables.values() {
-            for row in table.rows() {
+            for row in table.rows(KeyRange::default()) {
                 let written = Duration::from_micros(row.time_us.unwrap_or_default());
                 if row.missing_uploads > 0 && written > oldest {
                     late.push(Arc::clone(row));

@@ -1,8 +1,8 @@
 //! Keeps a decrypted copy of the rulebook's spaces in memory, because the ledger can neither
 //! search nor add up, and cannot read private fields.
 //!
-//! One task lists the spaces, and then applies each transaction. Its follower starts before the
-//! listings, so it may repeat changes that they already have, but it misses none.
+//! One task lists what the saved copy lacks, and then applies each transaction. Its follower starts
+//! before the listings, so it may repeat changes that they already have, but it misses none.
 //!
 //! Invariants:
 //! - Each space has an equal share of the memory, so a partner that fills one leaves the others
@@ -12,38 +12,54 @@
 mod closings;
 pub(crate) mod copy;
 mod late;
+mod resume;
 pub(crate) mod row;
+mod saved;
 pub(crate) mod steps;
+pub(crate) mod table;
 
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::{Query, RULEBOOK};
-use consortium_client::entries::Entries;
+use consortium_client::entries::{Entries, Error};
+use consortium_client::unstable::amid_removal;
 use consortium_client::{Client, Page};
+use consortium_committee::Height;
 use consortium_rulebook::{Rulebook, Space};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
+use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::closings::Closings;
-use self::copy::{Item, LocalCopy, Table};
+use self::copy::LocalCopy;
 use self::row::Row;
+use self::saved::Restored;
 use self::steps::{Step, Steps};
+use self::table::Table;
+use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::{Book, overlap};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How long after the desk's own write a list waits for the copy to have it.
 const OWN_WRITE_WAIT: Duration = Duration::from_secs(2);
 /// How long a decision waits for the copy to catch up, before it asks the members instead.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
+/// How many prefixes of one space are listed at once when the desk starts.
+const LISTINGS_MAX: usize = 8;
 
 pub(crate) struct Mirror {
     copy: RwLock<LocalCopy>,
     bytes_max: usize,
+    /// The file of the saved copy.
+    path: PathBuf,
+    /// The height of the state with which the desk has started.
+    start_height: Height,
     /// It is held while rows are read and stored, so that a listing cannot undo an erasure.
     turn: tokio::sync::Mutex<()>,
     /// The height of the latest change that was applied. It is sent after every transaction.
@@ -56,7 +72,8 @@ pub(crate) struct Mirror {
 
 impl Mirror {
     /// Begins with the rulebook in `page`. The rows arrive once [`Mirror::keep_current`] runs.
-    pub(crate) fn new(page: Page, bytes_max: usize) -> Result<Self, Problem> {
+    pub(crate) fn new(page: Page, bytes_max: usize, path: PathBuf) -> Result<Self, Problem> {
+        let start_height = page.height;
         let mut copy = LocalCopy::default();
         copy.next_sequence = page.sequence;
         copy.book = Arc::new(book_in(page)?);
@@ -65,6 +82,8 @@ impl Mirror {
         Ok(Self {
             copy: RwLock::new(copy),
             bytes_max,
+            path,
+            start_height,
             turn: tokio::sync::Mutex::default(),
             height: watch::Sender::new(0),
             erasures: watch::Sender::new(0),
@@ -155,16 +174,73 @@ impl Mirror {
         table.is_some_and(Table::is_complete)
     }
 
-    pub(crate) async fn keep_current(&self, client: &Client, entries: &Entries) -> Infallible {
-        let sequence = self.read().next_sequence;
-        let steps = retry(|| async { Ok(Steps::from(entries, sequence)?) }).await;
-        let closings = Closings::before_loading(client).await;
-        retry(|| self.reload(entries, Bytes::new())).await;
+    pub(crate) async fn keep_current(&self, desk: &Arc<Desk>) -> Infallible {
+        let client = &desk.client;
+        let entries = &desk.entries;
+        let start = self.read().next_sequence;
+        let (is_removing, closings) = tokio::join!(
+            Box::pin(retry(|| self.is_removing(desk))),
+            Box::pin(Closings::before_loading(client))
+        );
+
+        let mut position = start.into();
+        let mut restored = None;
+        if is_removing {
+            position = amid_removal(position);
+            self.write().is_amid_removal = true;
+        } else {
+            restored = Box::pin(resume::restore(desk, start, &closings)).await;
+        }
+
+        let steps = retry(|| async { Ok(Steps::from(entries, position)?) }).await;
+        Box::pin(self.fill(restored.unwrap_or_default(), entries)).await;
 
         tokio::select! {
             never = Box::pin(self.follow(steps, client, entries)) => never,
             never = Box::pin(closings.follow(self, client, entries)) => never,
+            never = Box::pin(resume::keep_saving(desk)) => never,
         }
+    }
+
+    async fn is_removing(&self, desk: &Desk) -> Result<bool, Problem> {
+        let members = desk.ledger.asks();
+        let asked = members.is_removing(self.start_height, desk.ledger.trust()?);
+        Ok(asked.await.map_err(Error::from)?.0)
+    }
+
+    /// Shows the `restored` rows, and lists all others. The spaces load side by side, so that each
+    /// has its first rows soon.
+    async fn fill(&self, mut restored: Restored, entries: &Entries) {
+        let book = self.book();
+        let bytes_max = self.share(&book);
+
+        let mut spaces = Vec::new();
+        for space in book.spaces() {
+            let (table, prefixes) = restored.take(space);
+            if table.len() > 0 {
+                tracing::info!(
+                    space = space.name,
+                    rows = table.len(),
+                    "resumes with saved rows"
+                );
+            }
+            self.write().tables.insert(space.name.clone(), table);
+
+            let mut loads = Vec::new();
+            for prefix in prefixes {
+                loads.push(retry(move || {
+                    self.load(entries, space, prefix.clone(), bytes_max)
+                }));
+            }
+            spaces.push(async move {
+                stream::iter(loads)
+                    .buffer_unordered(LISTINGS_MAX)
+                    .count()
+                    .await;
+                self.change(space, |table| table.is_loaded = true);
+            });
+        }
+        join_all(spaces).await;
     }
 
     async fn follow(&self, mut steps: Steps, client: &Client, entries: &Entries) -> Infallible {
@@ -182,46 +258,60 @@ impl Mirror {
                 let floor = steps.next_sequence();
                 let book = retry(|| read_book(client, floor)).await;
                 if book.text != self.book().text {
-                    step.reload_all(&book);
-
-                    // The rights are checked by name, which may now belong to other records.
-                    let mut copy = self.write();
-                    copy.tables.clear();
-                    copy.forget_recent();
-                    copy.book = Arc::new(book);
+                    self.adopt(book, &mut step);
                 }
             }
+            let mut reloads = Vec::new();
             for prefix in &step.reloads {
-                retry(|| self.reload(entries, prefix.clone())).await;
+                reloads.push(retry(move || self.reload(entries, prefix.clone())));
             }
+            join_all(reloads).await;
             for key in &step.erased {
                 retry(|| self.reread(entries, key.clone())).await;
             }
-            self.apply(step, steps.next_sequence());
+            self.apply(step, &steps);
         }
     }
 
-    fn apply(&self, mut step: Step, next_sequence: u64) {
+    /// Drops the tables whose spaces `book` changes, and makes `step` list the missing ones.
+    fn adopt(&self, book: Book, step: &mut Step) {
+        let bytes_max = self.share(&book);
         let mut copy = self.write();
-        let bytes_max = self.share(&copy.book);
-        for item in &step.items {
-            if let Item::Record { space, row } = item
-                && let Some(table) = copy.tables.get_mut(space)
-            {
-                if step.is_forget {
-                    table.forget(row, bytes_max);
-                } else {
-                    table.insert(Arc::clone(row), bytes_max);
-                }
+        let old_book = Arc::clone(&copy.book);
+
+        // The rights are checked by name, which may now belong to other records.
+        let fingerprint = |book: &Book, name: &str| Some(book.fingerprint(book.named(name)?));
+        copy.tables.retain(|name, table| {
+            table.fits(bytes_max) && fingerprint(&book, name) == fingerprint(&old_book, name)
+        });
+        for space in book.spaces() {
+            if !copy.tables.contains_key(&space.name) {
+                step.reloads.push(space.prefix.clone());
             }
         }
+        step.reloads.sort();
+        step.reloads
+            .dedup_by(|inner, outer| inner.starts_with(outer));
+        step.announce_rulebook(&book);
+
+        copy.forget_recent();
+        copy.reloads_count += 1;
+        copy.book = Arc::new(book);
+    }
+
+    fn apply(&self, mut step: Step, steps: &Steps) {
+        let mut copy = self.write();
+        let bytes_max = self.share(&copy.book);
+        step.store_in(&mut copy.tables, bytes_max);
+        copy.reloads_count += u64::from(!step.reloads.is_empty());
+        copy.is_amid_removal = steps.is_amid_removal();
 
         step.items.extend(copy.take_completed());
         if step.has_erasure {
             copy.forget_recent();
         }
         copy.remember(step.sequence, step.items);
-        copy.next_sequence = next_sequence;
+        copy.next_sequence = steps.next_sequence();
         drop(copy);
 
         if step.has_erasure {
@@ -247,16 +337,14 @@ impl Mirror {
         Ok(())
     }
 
-    /// Lists the keys under `prefix` again. The spaces load side by side, so that each has its
-    /// first rows soon.
+    /// Lists the keys under `prefix` again.
     async fn reload(&self, entries: &Entries, prefix: Bytes) -> Result<(), Problem> {
         let book = self.book();
         let bytes_max = self.share(&book);
 
         let mut loads = Vec::new();
         for space in book.spaces() {
-            if space.prefix.starts_with(&prefix) || prefix.starts_with(&space.prefix) {
-                let narrower = prefix.clone().max(space.prefix.clone());
+            if let Some(narrower) = overlap(space, &prefix) {
                 loads.push(self.load(entries, space, narrower, bytes_max));
             }
         }
@@ -298,7 +386,7 @@ impl Mirror {
 
         self.change(space, |table| {
             outdated.iter().for_each(|key| table.remove(key));
-            table.is_loaded = true;
+            table.is_loaded |= prefix == space.prefix;
         });
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use consortium_client::entries::{Content, Entry, Hidden, HiddenField, Unreadable};
+use consortium_client::unstable::has_erasable_value;
 use consortium_rulebook::Space;
 
 use crate::api::RecordState;
@@ -27,6 +28,7 @@ pub(crate) struct Row {
     pub(crate) breach: Option<String>,
     /// The number of values or fields that the members lacked, and that may still be uploaded.
     pub(super) missing_uploads: usize,
+    pub(super) has_erasable_value: bool,
 }
 
 #[derive(Clone)]
@@ -44,6 +46,7 @@ const FORGOTTEN: RecordState = RecordState::Forgotten;
 
 impl Row {
     pub(crate) fn of(entry: Entry, space: &Space) -> Self {
+        let has_erasable_value = has_erasable_value(&entry);
         let mut breach = entry.breach.map(|breach| breach.message);
         let body = match &entry.content {
             Content::Value(value) => {
@@ -80,14 +83,20 @@ impl Row {
             hidden_fields: entry.hidden_fields,
             breach,
             missing_uploads,
+            has_erasable_value,
         }
     }
 
     #[cfg(test)]
     pub(crate) fn with_fields(fields: Json) -> Self {
+        Self::new(Bytes::new(), Body::Fields(fields))
+    }
+
+    /// Returns a row about whose write nothing is known.
+    pub(crate) fn new(key: Bytes, body: Body) -> Self {
         Self {
-            key: Bytes::new(),
-            body: Body::Fields(fields),
+            key,
+            body,
             height: None,
             time_us: None,
             erased_at_us: None,
@@ -97,6 +106,7 @@ impl Row {
             hidden_fields: Vec::new(),
             breach: None,
             missing_uploads: 0,
+            has_erasable_value: false,
         }
     }
 
@@ -170,7 +180,7 @@ impl Row {
 }
 
 impl Body {
-    fn of(value: &[u8], space: &Space) -> Self {
+    pub(super) fn of(value: &[u8], space: &Space) -> Self {
         match Json::parse_object(value) {
             Some(fields) if !space.fields.is_empty() => Self::Fields(fields),
             Some(_) | None => Self::Text(Bytes::copy_from_slice(value)),

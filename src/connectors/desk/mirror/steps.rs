@@ -1,16 +1,19 @@
 //! Groups the changes that a follower reports by their transactions, so that nobody sees half of a
 //! hand-over.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::RULEBOOK;
 use consortium_client::entries::{Change, Content, Entries, Error, Follower};
-use consortium_client::unstable::{Meaning, News, Reload, meaning};
+use consortium_client::feed::Position;
+use consortium_client::unstable::{Meaning, News, Reload, is_amid_removal, meaning};
 
 use super::copy::Item;
 use super::row::Row;
+use super::table::Table;
 use crate::spaces::Book;
 
 /// What one transaction has changed.
@@ -37,9 +40,9 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    pub(crate) fn from(entries: &Entries, sequence: u64) -> Result<Self, Error> {
+    pub(crate) fn from(entries: &Entries, start: impl Into<Position>) -> Result<Self, Error> {
         Ok(Self {
-            follower: entries.follow("", sequence)?.reveal(),
+            follower: entries.follow("", start)?.reveal(),
             partial: Step::default(),
         })
     }
@@ -47,6 +50,10 @@ impl Steps {
     /// Returns the first transaction that has not been returned.
     pub(crate) fn next_sequence(&self) -> u64 {
         self.follower.position().sequence()
+    }
+
+    pub(super) fn is_amid_removal(&self) -> bool {
+        is_amid_removal(self.follower.position())
     }
 
     /// Waits for the next transaction. After an error, the next call continues with it.
@@ -81,11 +88,25 @@ impl Steps {
 }
 
 impl Step {
-    /// Replaces the changes with a reload of every space, as a new rulebook requires.
-    pub(crate) fn reload_all(&mut self, book: &Book) {
+    /// Replaces the items with a reload of every space, which tells callers of a new rulebook.
+    pub(crate) fn announce_rulebook(&mut self, book: &Book) {
         let names = book.spaces().iter().map(|space| space.name.clone());
         self.items = names.map(|space| Item::Reload { space }).collect();
-        self.reloads = vec![Bytes::new()];
+    }
+
+    /// Stores the records in those of the `tables` that exist.
+    pub(super) fn store_in(&self, tables: &mut BTreeMap<String, Table>, bytes_max: usize) {
+        for item in &self.items {
+            if let Item::Record { space, row } = item
+                && let Some(table) = tables.get_mut(space)
+            {
+                if self.is_forget {
+                    table.forget(row, bytes_max);
+                } else {
+                    table.insert(Arc::clone(row), bytes_max);
+                }
+            }
+        }
     }
 
     fn add_erasure(&mut self, key: Bytes, book: &Book) {

@@ -1,0 +1,160 @@
+//! The saved copy, from which a desk resumes its lists.
+
+use std::fs;
+
+use consortium_testing::until_async;
+use serde_json::{Value, json};
+
+use super::world::{Caller, Desk, World, pack, put, set};
+
+const FILE: &str = "alice/desk/lists.cache";
+
+/// Returns the first complete list of `space`. No response before it may contain one of `ended`.
+async fn list(erp: &Caller, space: &str, ended: &[&str]) -> Value {
+    let poll = async || {
+        let list = erp.get(&format!("/v1/spaces/{space}/records")).await;
+        let list = list.unwrap();
+        for text in ended {
+            assert!(!list.to_string().contains(text), "{text} is in {list}");
+        }
+        (list["is_complete"] == true).then_some(list)
+    };
+    until_async(&format!("a complete list of {space}"), poll).await
+}
+
+fn restart(desk: &mut Desk<'_>, erp: &mut Caller) {
+    desk.restart();
+    erp.url.clone_from(&desk.url);
+}
+
+/// Stops the desk with a file that has all records so far.
+async fn save_and_stop(world: &World, desk: &mut Desk<'_>, erp: &mut Caller) {
+    desk.kill();
+    fs::remove_file(world.place.path(FILE)).ok();
+    restart(desk, erp);
+    let is_saved = async || world.place.path(FILE).exists().then_some(());
+    until_async("the saved copy", is_saved).await;
+    desk.kill();
+}
+
+/// Returns the spaces in which the desk has started with saved rows.
+fn resumed_spaces(world: &World) -> Vec<String> {
+    let log = fs::read_to_string(world.place.path("alice/desk.log")).unwrap();
+    let lines = log.lines().filter(|line| line.contains("saved rows"));
+    let names = lines.map(|line| line.split('"').nth(1).expect(line).to_owned());
+    let mut names = Vec::from_iter(names);
+    names.sort();
+    names
+}
+
+fn edit_rulebook(world: &World, old: &str, new: &str) {
+    let path = world.place.path("rulebook.toml");
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(text.contains(old));
+    fs::write(path, text.replace(old, new)).unwrap();
+    world.run("alice", "rulebook propose rulebook.toml --as alice");
+    world.run("bob", "rulebook approve rulebook.toml --as bob");
+}
+
+#[tokio::test]
+async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
+    let world = World::new();
+    let mut desk = world.desk("alice", "");
+    let mut erp = desk.program("erp --write *");
+    let note = |key, text| put("notes", key, 0, json!({"text": text, "amount": "5"}));
+    let visit = |key, guest| put("visits", key, 0, json!({"host": "alice", "guest": guest}));
+    let delivery = json!({"sender": "alice", "receiver": "alice", "price": "12.50"});
+    for changes in [
+        vec![note("2025/1", "Closed"), note("2026/1", "Kept")],
+        vec![note("2026/2", "Deleted"), pack("1")],
+        vec![visit("1", "Erased"), visit("2", "Ada")],
+        vec![put("people", "1", 0, json!({"name": "Erased"}))],
+        vec![put("deliveries", "1", 0, delivery)],
+    ] {
+        erp.write(&changes).await.unwrap();
+    }
+
+    // Only the parts' own names tell now that the guests can be erased.
+    edit_rulebook(&world, "erasable = true, ", "");
+    save_and_stop(&world, &mut desk, &mut erp).await;
+    let old_file = fs::read(world.place.path(FILE)).unwrap();
+    assert!(crate::forgetting::holding(&world.place.path(FILE), b"Kept").is_empty());
+
+    for line in [
+        "forget visits/1",
+        "forget people/1",
+        "submit delete notes/2026/2",
+        "submit set notes/2026/1 amount:=7",
+        "space close notes/2025/ --archive books",
+    ] {
+        world.run("alice", &format!("{line} --as alice"));
+    }
+    let serial = r#"fields = { serial = "text","#;
+    let with_colour = format!("{serial} colour = {{ type = 'text', optional = true }},");
+    edit_rulebook(&world, serial, &with_colour);
+
+    // The second start has the same file, as if it came from a backup.
+    for _ in 0..2 {
+        desk.kill();
+        fs::write(world.place.path(FILE), &old_file).unwrap();
+        restart(&mut desk, &mut erp);
+
+        let ended = ["Erased", "Deleted", "Closed"];
+        let (notes, visits, people) = tokio::join!(
+            list(&erp, "notes", &ended),
+            list(&erp, "visits", &ended),
+            list(&erp, "people", &ended),
+        );
+        assert_eq!(notes["totals"], json!({"amount": "7"}));
+        assert_eq!(notes["closed_prefixes"], json!(["2025/"]));
+        assert_eq!(visits["records"][1]["fields"]["guest"], "Ada");
+        assert_eq!(people["records"][0]["state"], "forgotten");
+        assert_eq!(list(&erp, "packs", &[]).await["count"], 1);
+
+        let deliveries = list(&erp, "deliveries", &[]).await;
+        assert_eq!(deliveries["totals"], json!({"price": "12.5"}));
+        assert_eq!(resumed_spaces(&world), ["deliveries", "notes"]);
+    }
+
+    let mut damaged = old_file;
+    damaged.pop();
+    desk.kill();
+    fs::write(world.place.path(FILE), damaged).unwrap();
+    restart(&mut desk, &mut erp);
+    assert_eq!(list(&erp, "notes", &[]).await["count"], 1);
+    assert_eq!(resumed_spaces(&world), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_new_rulebook_reloads_only_the_spaces_that_it_changes() {
+    let world = World::new();
+    let desk = world.desk("alice", "");
+    let erp = desk.program("erp --write *");
+    let is_listed = async |space| {
+        // A listing has the person behind each write, which a follower does not learn.
+        let list = list(&erp, space, &[]).await;
+        list["records"][0]["signers"][0]["person"] == "erp"
+    };
+    assert!(!is_listed("notes").await && !is_listed("packs").await);
+
+    let note = put("notes", "1", 0, json!({"text": "old"}));
+    erp.write(&[note, pack("1")]).await.unwrap();
+    edit_rulebook(
+        &world,
+        "[spaces.notes.fields]",
+        "[spaces.notes.fields]\nday = { type = 'date', optional = true }",
+    );
+
+    // The desk has passed the rulebook when it lists a later write.
+    let person = put("people", "1", 0, json!({"name": "Ada"}));
+    erp.write(&[person]).await.unwrap();
+    erp.until("/v1/spaces/people/records", "/count", 1.into())
+        .await;
+    assert!(is_listed("notes").await);
+    assert!(!is_listed("packs").await);
+
+    let change = set("notes", &["1"], json!({"day": "2027-01-31"}));
+    erp.write(&[change]).await.unwrap();
+    let found = "/v1/spaces/notes/records?filter=day:eq:2027-01-31";
+    erp.until(found, "/count", 1.into()).await;
+}
