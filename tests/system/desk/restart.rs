@@ -83,7 +83,7 @@ async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
     for line in [
         "forget visits/1",
         "forget people/1",
-        "submit delete notes/2026/2",
+        "submit del notes/2026/2",
         "submit set notes/2026/1 amount:=7",
         "space close notes/2025/ --archive books",
     ] {
