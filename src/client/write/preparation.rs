@@ -1,9 +1,9 @@
 //! Lets the requests that precede a write share one round trip.
 //!
-//! A write needs the spaces, the height, the rulebook, its records and, if it has an id, the earlier
-//! attempts. None of these depends on another, but they are used by consecutive steps, and some by
-//! several. The outermost call therefore begins a *preparation*, which asks ahead and keeps the
-//! answers. The steps still ask for what they need, so no check depends on this module.
+//! A write needs the spaces, the height, the rulebook, its records and, if it has an id, the
+//! earlier attempts. None of these depends on another, but they are used by consecutive steps, and
+//! some by several. The outermost call therefore begins a *preparation*, which asks ahead and keeps
+//! the answers. The steps still ask for what they need, so no check depends on this module.
 //!
 //! Invariants:
 //! - An answer serves only a write that began before it was requested, and only for [`FACTS_AGE`].
@@ -98,8 +98,8 @@ impl Client {
 impl Shared {
     /// Updates the height for a write with an id that began at `began_at`.
     ///
-    /// Earlier formats remember an id only until its expiry, so they need a height that is not lower
-    /// than the one that another machine's attempt has used.
+    /// Earlier formats remember an id only until its expiry, so they need a height that is not
+    /// lower than the one that another machine's attempt has used.
     pub(super) async fn height_for_id(
         self: &Arc<Self>,
         began_at: Instant,
@@ -197,7 +197,7 @@ mod tests {
             let other_write = PREPARATION.scope(Preparation::begin(true), ask(Ok(4)));
             assert_eq!(other_write.await, Ok(4));
 
-            tokio::time::sleep(FACTS_AGE).await;
+            tokio::time::advance(FACTS_AGE).await;
             assert_eq!(ask(Ok(5)).await, Ok(5));
         };
         PREPARATION.scope(Preparation::begin(true), write).await;

@@ -127,8 +127,8 @@ impl Entries {
         })
     }
 
-    /// Returns the opening that the current write's dry run and plan share. If it is new, `first` is
-    /// read into it.
+    /// Returns the opening that the current write's dry run and plan share. If it is new, `first`
+    /// is read into it.
     pub(super) async fn shared_opening(&self, first: Option<Bytes>) -> Result<Arc<Opening>, Error> {
         let read = async {
             let opening = self.new_opening();

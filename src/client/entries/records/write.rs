@@ -156,8 +156,8 @@ impl Entries {
         Ok(plan)
     }
 
-    /// Like [`Entries::plan_write`], but also fails if the plan needs a dry run and the ledger would
-    /// reject it. A rejected write stays in its block, where all its readers can decrypt it.
+    /// Like [`Entries::plan_write`], but also fails if the plan needs a dry run and the ledger
+    /// would reject it. A rejected write stays in its block, where all its readers can decrypt it.
     async fn tried_plan(
         &self,
         operation: &[u8],

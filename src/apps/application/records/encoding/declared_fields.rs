@@ -27,7 +27,7 @@ impl From<Vec<String>> for DeclaredFields {
 }
 
 impl DeclaredFields {
-    /// Adds a field that holds objects with the `inner` fields, or a simple value if there are none.
+    /// Adds a field whose objects have the `inner` fields. A simple value has none.
     pub fn add(&mut self, name: &str, inner: Self) {
         self.names.push(name.to_owned());
         self.inner.push(inner);

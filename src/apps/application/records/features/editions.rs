@@ -33,8 +33,8 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Checks that the signer may replace the rules at `prefix` without a rulebook. Even one further
-    /// rule could keep the parties from erasing their private fields.
+    /// Checks that the signer may replace the rules at `prefix` without a rulebook. Even one
+    /// further rule could keep the parties from erasing their private fields.
     pub(crate) fn check_may_set_rules(&self, prefix: &[u8]) -> Result<(), Outcome> {
         if self.spaces.declarations.is_some()
             && *self.signer != Signer::Vote
