@@ -47,7 +47,11 @@ fn saved(dir: &str) -> Vec<(String, String)> {
 
 #[test]
 fn the_saved_plans_pass_without_an_exception() {
-    for (_, arguments) in [saved("plans"), saved("plans/plants")].concat() {
+    let dirs = tiered(
+        &["plans", "plans/plants"][..],
+        &["plans", "plans/plants", "plans/long"],
+    );
+    for (_, arguments) in dirs.iter().copied().flat_map(saved) {
         let output = business(&arguments, 0);
         assert!(!output.contains("needs the exception"), "{output}");
     }
@@ -62,6 +66,7 @@ fn the_plans_with_an_interrupted_upload_need_no_other_exception() {
 }
 
 #[test]
+#[ignore = "long: it checks the list of exceptions, and no behaviour of the product"]
 fn every_exception_is_still_needed() {
     for (name, arguments) in saved("plans/exceptions") {
         let output = business(&format!("{arguments} --without {name}"), 1);
@@ -82,7 +87,8 @@ fn the_plan_of_a_planted_bug_fails_with_it() {
 
 #[test]
 fn seeds_pass_and_the_tenth_repeats_exactly() {
-    business("--first 7 --seeds 4 --steps 30", 0);
+    let seeds = tiered("--first 10 --seeds 1", "--first 7 --seeds 4");
+    business(&format!("{seeds} --steps 30"), 0);
 }
 
 #[test]
