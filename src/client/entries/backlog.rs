@@ -21,7 +21,7 @@ pub(super) struct Step {
     pub(super) change: Option<Change>,
     /// The position after it.
     pub(super) position: Position,
-    /// What a put has written, once it has been opened.
+    /// The entry that a put has written, once it has been opened.
     pub(super) entry: Option<Entry>,
 }
 

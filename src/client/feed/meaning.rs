@@ -22,7 +22,7 @@ pub enum News<'a> {
     Closing(Phase),
 }
 
-/// What a copy must do about [`News`].
+/// The action that a copy must take for [`News`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Meaning {
     /// The key has a new version, which may be a deletion or be unreadable.

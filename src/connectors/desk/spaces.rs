@@ -65,7 +65,7 @@ impl Book {
     /// Returns a digest of all that the rows of `space` depend on. A record's private fields and
     /// rules are those of the rulebook under which it was written, so later ones do not matter.
     pub(crate) fn fingerprint(&self, space: &Space) -> Digest {
-        // Where the members cannot check the types, the desk does, also of fields that name one.
+        // If the members cannot check the types, the desk does, so it needs the members' names.
         let members = (!space.is_enforced()).then(|| Vec::from_iter(self.members()));
         let storage = (
             &space.prefix,

@@ -58,7 +58,7 @@ pub(super) struct Fresh {
     pub(super) operation: Bytes,
     /// The account that pays for the transaction's id, if one is to be recorded.
     pub(super) id_account: Option<u32>,
-    /// What is remembered under the signer's name if the transaction has an id and succeeds.
+    /// The record to keep under the signer's name if the transaction has an id and succeeds.
     pub(super) named_write: Option<NamedWrite>,
 }
 

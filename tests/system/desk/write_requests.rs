@@ -1,6 +1,6 @@
-//! What a desk asks the members before it sends a write. Each further round costs a distant
-//! company a round trip, so a new request must not slip in unnoticed. A write that gets no answer
-//! must show in the desk's health.
+//! Counts the requests that a desk makes before it sends a write. Each further round costs a
+//! distant company a round trip, so a new request must not be added unnoticed. A write that gets no
+//! answer must show in the desk's health.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! What a follower of private records asks the members, and that it shows what a read does.
+//! Counts the requests of a follower of private records, and compares its entries with a read.
 
 use std::fs;
 

@@ -56,7 +56,7 @@ pub struct QueuedWrite<'a> {
     pub rewrites_erased_before_us: Option<u64>,
 }
 
-/// What a write reads before it is signed. Earlier writes of that must have executed by then.
+/// The data that a write reads before it is signed. Earlier writes to it must execute first.
 #[derive(Clone, Copy, Debug)]
 pub struct Dependencies {
     /// Whether it reads the records that it writes, or the counts of their erasures.

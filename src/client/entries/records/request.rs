@@ -19,7 +19,7 @@ use super::split::{check_names, is_declared_in, is_deletion, is_private_in};
 use crate::confidential::{Form, split};
 use crate::entries::Error;
 
-/// What a caller wants to write.
+/// The write that a caller has requested.
 pub(super) struct Request {
     pub(super) form: Form,
     /// The ordinary conditions and changes, with an empty put for each of `own_sets`.

@@ -56,7 +56,7 @@ impl RecordLocks {
 
         let mut guards = Vec::new();
         for held in wanted {
-            // What was read ahead cannot include the write that this one waits for.
+            // Answers that were read ahead cannot include the write that this one waits for.
             let is_held = held.try_lock().is_err();
             guards.push(held.lock_owned().await);
             if is_held {

@@ -80,7 +80,7 @@ pub(super) struct Restored {
 /// Encrypts and decrypts the pieces of one file, in their order.
 pub(super) struct Pieces<'a> {
     store: &'a Store,
-    /// What the next piece is bound to, besides its index.
+    /// The data that is authenticated with the next piece, in addition to its index.
     context: Vec<u8>,
     index: u64,
 }

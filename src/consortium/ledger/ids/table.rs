@@ -38,7 +38,7 @@ const CHUNKS_PER_BLOCK: usize = 16;
 /// records than that.
 type Position = u32;
 
-/// What a block adds to a table for one transaction.
+/// The entry that a block adds to a table for one transaction.
 pub(super) struct NewId {
     pub(super) account: Account,
     pub(super) record: IdRecord,

@@ -26,7 +26,7 @@ use super::chunk::{IdChunk, NamedWrite};
 use super::{ReplacedKeys, grace_blocks, id_step_blocks, is_marked};
 use crate::ledger::Ledger;
 
-/// What the expiry of a lone transaction means, if its sequence number is new.
+/// The meaning of a lone transaction's expiry, if its sequence number is new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::ledger) enum IdUse {
     /// It has no id.

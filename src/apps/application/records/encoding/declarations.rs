@@ -148,7 +148,7 @@ impl Declarations {
     }
 }
 
-/// What the entries under [`DECLARATIONS`] allow a writer to send.
+/// The values that the entries under [`DECLARATIONS`] allow a writer to send.
 #[derive(Clone, Debug, Default)]
 pub struct Admission {
     pub(crate) in_effect: Option<Declarations>,

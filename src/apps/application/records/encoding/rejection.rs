@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::code::Code;
 use crate::map::KEY_BYTES_MAX;
 
-/// What a rejection by `records` says.
+/// A decoded rejection by `records`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rejection {

@@ -28,7 +28,7 @@ fn has_seen_erasure(part_key: &[u8]) -> bool {
 }
 
 impl Write<'_> {
-    /// Gives the `id` of a proposed part the mark [`ERASURE_SEEN`] if it deserves it.
+    /// Adds [`ERASURE_SEEN`] to the `id` of a proposed part that respects the erasure.
     pub(in crate::entries::records) fn mark_erasure_seen(&self, group: &Group, id: &mut [u8]) {
         if self.is_proposed() && self.respects_erasure(group) {
             let start = id.len() - ERASURE_SEEN.len();
