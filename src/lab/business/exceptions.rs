@@ -2,7 +2,7 @@
 //!
 //! A limit has the manual's sentence that admits it. A fault has no such sentence, and stays here
 //! only until its cause is removed. Each exception has a plan in `plans/exceptions` that needs it,
-//! so a test fails when it can be deleted.
+//! so `./test --long` fails when it can be deleted.
 
 use crate::findings::Fact::*;
 use crate::findings::Symptom::*;

@@ -340,8 +340,8 @@ impl<'a> Copies<'a> {
         Ok(has_changed)
     }
 
-    /// Gives the `unopened` records their rows. Opening each with its event would cost a round trip
-    /// for every record that needs a request.
+    /// Opens the `unopened` records together, and builds their rows. Opening them one at a time
+    /// would cost a round trip for every record that needs a request.
     async fn open_records(&mut self) -> Result<(), Halt> {
         for (name, records) in mem::take(&mut self.unopened) {
             let maker = RowMaker {
