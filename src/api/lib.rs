@@ -79,7 +79,7 @@ pub use self::overlay::{
     UserEvents,
 };
 pub use self::problem::{Problem, Refusal};
-pub use self::proofs::{EventProof, Hex, PROOFS_KEYS_MAX, RECEIPTS_MAX, StateProofs};
+pub use self::proofs::{BATCH_MAX, EventProof, Hex, PROOFS_KEYS_MAX, RECEIPTS_MAX, StateProofs};
 pub use self::records::{Records, RecordsQuery};
 pub use self::replication::{Replication, ReplicationProcess};
 #[doc(hidden)]

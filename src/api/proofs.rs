@@ -17,6 +17,9 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of keys in one request.
 pub const PROOFS_KEYS_MAX: usize = 256;
+/// The maximum number of queries or dry runs in one request. Unstable.
+#[doc(hidden)]
+pub const BATCH_MAX: usize = 32;
 
 /// Proofs of several keys in the same state. The proofs share one block header, its certificate,
 /// and the committee history with which a client verifies that certificate.

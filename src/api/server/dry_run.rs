@@ -1,4 +1,5 @@
-//! `POST /v1/dry-run`: tells whether a write would pass now, without submitting it.
+//! `POST /v1/dry-run` tells whether a write would pass now, without submitting it, and
+//! `POST /v1/dry-runs` does so for several independent writes.
 //!
 //! The request needs no signature, because it changes nothing. A caller could use it to test
 //! guesses without leaving a trace, so the caller must be allowed to read every key on which the
@@ -7,11 +8,12 @@
 use axum::extract::Request;
 use axum::{Extension, Json};
 use consortium_blocks::json;
+use serde::de::DeserializeOwned;
 
 use super::access::Pass;
 use super::extract::{Ask, NoQuery, read_body};
 use super::state::Member;
-use crate::{DryRun, DryRunRequest, Problem};
+use crate::{BATCH_MAX, DryRun, DryRunRequest, Problem};
 
 /// The room for the signer and the names of the fields, in addition to the operation.
 const FRAME_BYTES: usize = 1024;
@@ -22,13 +24,50 @@ pub(super) async fn dry_run(
     _: Ask<NoQuery>,
     request: Request,
 ) -> Result<Json<DryRun>, Problem> {
+    let request = read_request(&member, &pass, request).await?;
+    member.catch_up().await?;
+    try_write(&member, &pass, request).await.map(Json)
+}
+
+pub(super) async fn dry_runs(
+    member: Member,
+    Extension(pass): Extension<Pass>,
+    _: Ask<NoQuery>,
+    request: Request,
+) -> Result<Json<Vec<DryRun>>, Problem> {
+    let requests: Vec<DryRunRequest> = read_request(&member, &pass, request).await?;
+    if requests.len() > BATCH_MAX {
+        let message = format!("a request has at most {BATCH_MAX} dry runs");
+        return Err(Problem::malformed(message));
+    }
+    pass.charge(requests.len())?;
+    member.catch_up().await?;
+
+    // Each waits for its own turn, so that a batch delays other callers no more than one dry run.
+    let mut results = Vec::new();
+    for request in requests {
+        results.push(try_write(&member, &pass, request).await?);
+    }
+    Ok(Json(results))
+}
+
+async fn read_request<T: DeserializeOwned>(
+    member: &Member,
+    pass: &Pass,
+    request: Request,
+) -> Result<T, Problem> {
     // Hex doubles the size of the operation.
     let bytes_max = 2 * member.host.about().bounds.group_bytes_max() + FRAME_BYTES;
-    let body = read_body(&member.state, &pass, request, bytes_max).await?;
-    let request: DryRunRequest = json::parse(&body)
-        .map_err(|why| Problem::malformed(format!("not a request for a dry run: {why}")))?;
+    let body = read_body(&member.state, pass, request, bytes_max).await?;
+    json::parse(&body)
+        .map_err(|why| Problem::malformed(format!("not a request for a dry run: {why}")))
+}
 
-    member.catch_up().await?;
+async fn try_write(
+    member: &Member,
+    pass: &Pass,
+    request: DryRunRequest,
+) -> Result<DryRun, Problem> {
     if let Some(problem) = member.host.plain_text_problem(&request) {
         return Err(problem);
     }
@@ -40,5 +79,5 @@ pub(super) async fn dry_run(
                   their rules read";
     pass.require_that(tried.keys.iter().all(may_read), needed)?;
 
-    Ok(Json(tried))
+    Ok(tried)
 }

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::records::Query;
 use consortium_application::{Application, Reader};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, SignedGroup};
@@ -361,6 +362,13 @@ pub trait Host: Send + Sync + 'static {
     /// - [`Refusal::Pruned`] if the requested state is no longer retained.
     fn records(&self, query: RecordsQuery) -> Answer<'_, Records> {
         let reason = format!("this ledger does not support the query '{}'", query.name);
+        Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
+    }
+
+    /// Proves the first page of each of `queries`, all in the newest certified state.
+    #[doc(hidden)]
+    fn queries(&self, _queries: Vec<Query>, _with_views: bool) -> Answer<'_, StateProofs> {
+        let reason = "this ledger does not support queries".into();
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 

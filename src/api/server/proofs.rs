@@ -18,8 +18,8 @@ use super::extract::{Ask, on, switch};
 use super::slots::Caller;
 use super::state::Member;
 use crate::{
-    EventProof, PROOFS_KEYS_MAX, Problem, RECEIPTS_MAX, Records, RecordsQuery, StateProofs,
-    first_key,
+    BATCH_MAX, EventProof, PROOFS_KEYS_MAX, Problem, RECEIPTS_MAX, Records, RecordsQuery,
+    StateProofs, first_key,
 };
 
 /// A proof of absence opens the entry at which the search for the key ends. It shows the unsalted
@@ -31,6 +31,19 @@ pub(super) const OTHER_APPLICATION: &str = "a proof from this ledger's applicati
 #[serde(deny_unknown_fields)]
 pub(super) struct KeysQuery {
     keys: String,
+    #[serde(default = "on", deserialize_with = "switch")]
+    views: bool,
+    #[serde(default, deserialize_with = "switch")]
+    current: bool,
+    nonce: Option<Digest>,
+    #[serde(default, deserialize_with = "switch")]
+    relay: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct QueriesQuery {
+    queries: String,
     #[serde(default = "on", deserialize_with = "switch")]
     views: bool,
     #[serde(default, deserialize_with = "switch")]
@@ -110,6 +123,29 @@ pub(super) async fn keys(
 
     Ok(Json(WithAttestations {
         fields: member.with_chance(proofs),
+        attestations,
+    }))
+}
+
+pub(super) async fn queries(
+    member: Member,
+    Extension(caller): Extension<Caller>,
+    Extension(pass): Extension<Pass>,
+    Ask(asked): Ask<QueriesQuery>,
+) -> Result<Json<WithAttestations<WithChance<StateProofs>>>, Problem> {
+    let read = CurrentRead::of(asked.current, asked.nonce, asked.relay)?;
+    let decode = |digits: &str| Query::from_bytes(&hex::decode(digits).ok()?).ok();
+    let queries: Option<Vec<Query>> = asked.queries.split(',').map(decode).collect();
+    let Some(queries) = queries.filter(|queries| queries.len() <= BATCH_MAX) else {
+        let message = format!("queries must be 1 to {BATCH_MAX} comma-separated queries in hex");
+        return Err(Problem::malformed(message));
+    };
+    pass.charge(queries.len())?;
+
+    let attestations = current::wait(&member, caller, &pass, read).await?;
+    let proofs = member.host.queries(queries, asked.views);
+    Ok(Json(WithAttestations {
+        fields: member.with_chance(member.state.read(proofs).await?),
         attestations,
     }))
 }

@@ -38,6 +38,7 @@ pub(super) struct Route {
 pub(super) const ROUTES: &[Route] = &[
     route("/v1/transactions", Write, || post(submit::submit)),
     route("/v1/dry-run", Write, || post(dry_run::dry_run)),
+    route("/v1/dry-runs", Write, || post(dry_run::dry_runs)),
     route("/v1/status", Credential, || get(status::status)),
     route("/v1/health", Monitor, || get(status::health)),
     route("/v1/blocks/{height}", Credential, || get(reads::block)),
@@ -45,6 +46,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/kv", SomeKeys, || get(reads::value_of_query)),
     route("/v1/kv/{key}", SomeKeys, || get(reads::value_of_path)),
     route("/v1/proofs", SomeKeys, || get(proofs::keys)),
+    route("/v1/queries", Read, || get(proofs::queries)),
     route("/v1/record", SomeKeys, || records("record")),
     route("/v1/list", SomeKeys, || records("list")),
     route("/v1/history", SomeKeys, || records("history")),

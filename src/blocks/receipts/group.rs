@@ -83,6 +83,19 @@ impl GroupProof {
         certified: &Digest,
     ) -> Result<Vec<Digest>, GroupProofError> {
         let (client, group) = signed;
+        self.check_each(client, |place| (*group, place), told, certified)
+    }
+
+    /// Like [`GroupProof::check`], for transactions from several groups. The function `origin` maps
+    /// a [`Told::place`] to the digest of a group and an index in it. Unstable.
+    #[doc(hidden)]
+    pub fn check_each(
+        &self,
+        client: &PublicKey,
+        origin: impl Fn(u32) -> (Digest, u32),
+        told: &[Told],
+        certified: &Digest,
+    ) -> Result<Vec<Digest>, GroupProofError> {
         let [first, .., last] = &self.headers[..] else {
             return Err(GroupProofError::Headers);
         };
@@ -120,13 +133,14 @@ impl GroupProof {
                 return Err(wrong);
             }
 
+            let (group, index) = origin(report.place);
             let receipt = Receipt {
                 sequence,
                 height: report.height.0,
                 client: *client,
                 client_sequence: report.sequence,
-                group: *group,
-                index: report.place,
+                group,
+                index,
                 outcome: report.outcome,
             };
             leaves.push((receipt.sequence, receipt.leaf()));

@@ -19,6 +19,7 @@ fn example(path: &str, method: &str) -> String {
         }
         ("/v1/forgettable", _) => format!("?key=a/1&digest={}", "00".repeat(32)),
         ("/v1/proofs", _) => format!("?keys={}", hex::encode("a/1")),
+        ("/v1/queries", _) => "?queries=00".into(),
         ("/v1/list" | "/v1/histories" | "/v1/rules", _) => "?prefix=a/".into(),
         ("/v1/provenance" | "/v1/confidential", _) => "?key=a/1".into(),
         ("/v1/reading-keys" | "/v1/signatures", _) => format!("?keys={}", "00".repeat(32)),

@@ -302,6 +302,17 @@ fn a_member_answers_as_its_document_says() {
     let proofs = door.get("/v1/proofs", &[], "?keys=6b,612f62");
     assert_eq!(proofs["maps"].as_array().map(Vec::len), Some(2));
     door.get("/v1/proofs", &[], "?keys=6b,,x");
+    let query = hex::encode(
+        records::Query::Get("a/b".into(), None)
+            .to_bytes()
+            .expect("in bounds"),
+    );
+    let queries = |count| format!("?queries={}", vec![&query[..]; count].join(","));
+    let proofs = door.get("/v1/queries", &[], &queries(32));
+    assert_eq!(proofs["maps"].as_array().map(Vec::len), Some(32));
+    for wrong in [queries(0), queries(33), "?queries=00".into()] {
+        assert_eq!(door.get("/v1/queries", &[], &wrong)["code"], "malformed");
+    }
     refused(&place, &mut door);
     operations_of_records(&mut door);
     pages(&place, &mut door);
@@ -591,10 +602,26 @@ fn dry_runs(door: &mut Door) {
     for operation in [json!("zz"), json!("ff"), json!({"get": {"key": "k"}})] {
         assert_eq!(ask("member-1", &operation)["code"], "invalid");
     }
-    let request = door.client.post(format!("{}{path}", door.base)).body("{");
-    assert_eq!(door.ask(path, "post", request)["code"], "malformed");
-    let (status, told) = declared(&door.base, "POST /v1/dry-run", 1 << 40);
-    (door.contract).hold(path, "post", status, "application/json", &told);
+
+    let mut ask_all = |operations: &[&Value]| {
+        let of_member = |operation| json!({"signer": "member-1", "operation": operation});
+        let body = Vec::from_iter(operations.iter().map(of_member));
+        let request = door.client.post(format!("{}/v1/dry-runs", door.base));
+        door.ask("/v1/dry-runs", "post", request.json(&body))
+    };
+    // The deletion does not see the put before it.
+    let results = ask_all(&[&put, &deletion]);
+    assert_eq!(results[0]["result"]["code"], 0);
+    assert_eq!(results[1]["result"]["code_name"], "absent");
+    assert_eq!(ask_all(&[&put, &json!("ff")])["code"], "invalid");
+    assert_eq!(ask_all(&[&put; 33])["code"], "malformed");
+
+    for path in [path, "/v1/dry-runs"] {
+        let request = door.client.post(format!("{}{path}", door.base)).body("{");
+        assert_eq!(door.ask(path, "post", request)["code"], "malformed");
+        let (status, told) = declared(&door.base, &format!("POST {path}"), 1 << 40);
+        (door.contract).hold(path, "post", status, "application/json", &told);
+    }
 }
 
 /// The errors of the routes for access with keys, at a member that does not accept keys.
@@ -638,6 +665,11 @@ fn other_application(door: &mut Door) {
     }
     let query = format!("?key=k&digest={}", "0".repeat(64));
     assert_eq!(door.get("/v1/forgettable", &[], &query)["code"], "invalid");
+    let get = records::Query::Get("k".into(), None)
+        .to_bytes()
+        .expect("in bounds");
+    let query = format!("?queries={}", hex::encode(get));
+    assert_eq!(door.get("/v1/queries", &[], &query)["code"], "invalid");
 }
 
 /// Every refusal of a submission that a caller can bring about.

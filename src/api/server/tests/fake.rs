@@ -490,6 +490,14 @@ impl Host for Fake {
         })
     }
 
+    fn queries(
+        &self,
+        _: Vec<consortium_application::records::Query>,
+        _: bool,
+    ) -> Answer<'_, crate::StateProofs> {
+        self.proofs(vec!["k".into()])
+    }
+
     fn forgettable(&self) -> Option<&dyn ForgettableHost> {
         Some(self)
     }

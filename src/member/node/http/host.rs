@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Refusal, Wait};
+use consortium_application::records::Query;
 use consortium_application::{Application, Reader};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, Header, SignedGroup, Step};
@@ -259,6 +260,16 @@ impl api::Host for Handle {
                 self.add_views(&mut page.proof).await?;
             }
             Ok(page)
+        })
+    }
+
+    fn queries(&self, queries: Vec<Query>, with_views: bool) -> Answer<'_, api::StateProofs> {
+        Box::pin(async move {
+            let mut proofs = records::proofs_of(self, queries).await?;
+            if with_views {
+                proofs.views = self.steps_to(&proofs.header).await?;
+            }
+            Ok(proofs)
         })
     }
 

@@ -21,6 +21,10 @@ use super::values::{certified, provable, unanswered};
 use crate::handle::held_states::{HELD_FOR, State};
 use crate::handle::{Handle, Parts};
 
+/// The size of the proofs after which a batch of queries is refused, so that it causes little more
+/// work than one large query.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
 /// Returns the state at `height`, or the newest certified state if `height` is `None`.
 fn choose(parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {
     if let Some(state) = height.and_then(|height| parts.held_states.get(height)) {
@@ -55,16 +59,45 @@ async fn let_go(parts: Weak<Parts>, height: Height) {
     }
 }
 
+fn require_queries(handle: &Handle) -> Result<(), Refusal> {
+    if handle.parts.application.offers(Service::Queries) {
+        return Ok(());
+    }
+
+    let application = handle.genesis().parameters.application_name();
+    let reason = format!(
+        "this ledger runs the application {application}, but only the records application has \
+         lists and history"
+    );
+    Err(Refusal::Invalid { reason })
+}
+
+/// Proves the first page of each of `queries`, which must not be empty, in the newest state.
+pub(super) async fn proofs_of(
+    handle: &Handle,
+    queries: Vec<Query>,
+) -> Result<api::StateProofs, Refusal> {
+    require_queries(handle)?;
+    let prove_all = move |parts: &Parts| {
+        let state = choose(parts, None)?;
+        let mut maps: Vec<Bytes> = Vec::new();
+        for query in &queries {
+            if maps.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {
+                let reason = "the proofs are too large for one response, so ask for fewer".into();
+                return Err(Refusal::Invalid { reason });
+            }
+            maps.push(prove(parts, &state, query)?);
+        }
+
+        let first = proofs::state(&state.certified, &[], maps.remove(0).into());
+        Ok(api::StateProofs::new(first, maps))
+    };
+    certified(handle, prove_all).await
+}
+
 /// Returns the page of records that the query requests.
 pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Records, Refusal> {
-    if !handle.parts.application.offers(Service::Queries) {
-        let application = handle.genesis().parameters.application_name();
-        let reason = format!(
-            "this ledger runs the application {application}, but only the records application has \
-             lists and history"
-        );
-        return Err(Refusal::Invalid { reason });
-    }
+    require_queries(handle)?;
 
     if asked.name == "book" {
         let book = move |parts: &Parts| closed::book(parts, &choose(parts, asked.state)?, &asked);
@@ -95,18 +128,27 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
     Ok(page)
 }
 
+fn prove(parts: &Parts, state: &State, query: &Query) -> Result<Bytes, Refusal> {
+    let request = query.to_bytes().map_err(failed)?;
+    Ok(Bytes::from(
+        match Dropped::of_query(&*state.reader, query) {
+            Some(dropped) => dropped.prove(parts, query)?,
+            None => state.reader.query(&request).map_err(unanswered)?,
+        },
+    ))
+}
+
 /// Runs `query`, and returns its answer with its proof.
 fn run(parts: &Parts, state: &State, query: &Query) -> Result<(Answer, Bytes), Refusal> {
-    let failed = |reason: String| Refusal::Failed { reason };
-    let request = query.to_bytes().map_err(|why| failed(why.to_string()))?;
-    let proof = Bytes::from(match Dropped::of_query(&*state.reader, query) {
-        Some(dropped) => dropped.prove(parts, query)?,
-        None => state.reader.query(&request).map_err(unanswered)?,
-    });
-
+    let proof = prove(parts, state, query)?;
     let checked = check_answer(&state.certified.header.state.unwrap_or_default(), &proof);
-    let (_, answer) = checked.map_err(|why| failed(why.to_string()))?;
+    let (_, answer) = checked.map_err(failed)?;
     Ok((answer, proof))
+}
+
+fn failed(why: impl ToString) -> Refusal {
+    let reason = why.to_string();
+    Refusal::Failed { reason }
 }
 
 /// Returns up to `limit` results of a `query` for spaces or agreements that `scopes` may see. It
