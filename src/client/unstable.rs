@@ -18,3 +18,4 @@ pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::feed::position::{amid_removal, is_amid_removal};
 pub use crate::keystore::{IdStore, with_id_store};
 pub use crate::write::failed_key::rejection_of;
+pub use crate::write::first_attempt::assume_new_id;

@@ -43,7 +43,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The most memory that is reserved for a response before its bytes have arrived.
 const RESERVED_BYTES_MAX: usize = 4 << 20;
 /// The maximum length of a path with its query. nginx and Apache accept request lines of 8 KiB.
-const PATH_BYTES_MAX: usize = 7_000;
+pub(crate) const PATH_BYTES_MAX: usize = 7_000;
 /// The extra time that a submission waits, so that the member's own timeout error can arrive.
 const GRACE: Duration = Duration::from_millis(500);
 /// The error code of a request that exceeds the rate limit of a token or of a proxy.
@@ -56,7 +56,7 @@ const RATE_PAUSE: Duration = Duration::from_secs(1);
 const STREAM_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a member that has rejected `views=false` or `current=true` is asked without it. It may
 /// then have been upgraded.
-const OLD_RELEASE_FOR: Duration = Duration::from_secs(60);
+pub(super) const OLD_RELEASE_FOR: Duration = Duration::from_secs(60);
 
 /// The status fields that are not in [`Status`]. Members of earlier releases omit them.
 #[derive(Clone, Debug, Default, serde::Deserialize)]

@@ -3,6 +3,7 @@
 //! `member_api` calls one member, and `members` treats several as one reliable server. Of what a
 //! response says about the ledger, only the changes of its committee are verified here (`views`).
 
+pub(crate) mod batcher;
 pub(crate) mod challenge;
 pub(crate) mod credentials;
 pub(crate) mod denial;

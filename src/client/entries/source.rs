@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Error;
 use crate::confidential::{Fetched, Pages, Verified};
+use crate::write::preparation::is_preparing;
 use crate::{
     AskError, CertifiedValue, Client, ClientError, Members, Page, Proved, TrustRoot, closing_query,
     dropped_at,
@@ -104,9 +105,21 @@ impl Live {
         let known = self.known_height();
         let executed = self.executed.load(Ordering::Relaxed);
 
+        let query = &query;
+        let read = |floor: Height| async move {
+            let known = floor.max(known);
+            let query = query.clone();
+            if let Some(client) = &self.client
+                && is_preparing()
+            {
+                let shared = &client.shared.queries;
+                return shared.query_since(members, known, query, rules).await;
+            }
+            members.query_since(known, query, rules).await
+        };
+
         let start = Instant::now();
         loop {
-            let read = |floor: Height| members.query_since(floor.max(known), query.clone(), rules);
             let page = match self.pages.recent(read).await {
                 Err(AskError::Problem(problem))
                     if problem.status == 404 && matches!(query, Query::Histories { .. }) =>

@@ -12,6 +12,7 @@ pub mod freshness;
 pub(crate) mod prover;
 pub(crate) mod records;
 pub(crate) mod replaced_key;
+pub(crate) mod shared_queries;
 pub(crate) mod tail;
 pub(crate) mod withheld;
 pub(crate) mod witnesses;

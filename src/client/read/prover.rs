@@ -122,10 +122,20 @@ impl Prover {
         request: Request,
         keys: &[Bytes],
     ) -> Result<Attested<StateProofs>, AskError> {
+        let plain = || self.transport.proofs(request.member, keys, request.limit);
+        self.state_proofs(request, &proofs_path(keys), plain).await
+    }
+
+    /// Requests the proofs at `path`, or calls `plain` if the request cannot have a challenge.
+    pub(super) async fn state_proofs<'a>(
+        &self,
+        request: Request,
+        path: &str,
+        plain: impl FnOnce() -> Asked<'a, StateProofs>,
+    ) -> Result<Attested<StateProofs>, AskError> {
         let Request { member, limit, .. } = request;
         let start = Instant::now();
-        let plain = || self.transport.proofs(member, keys, limit);
-        let mut proofs = self.send(request, &proofs_path(keys), plain).await?;
+        let mut proofs = self.send(request, path, plain).await?;
 
         let sent = std::mem::take(&mut proofs.answer.views);
         let header = &proofs.answer.header;

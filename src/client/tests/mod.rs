@@ -910,7 +910,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
     };
     let rules = TrustRoot::unchecked(Digest::ZERO, 1);
     let submission = Submission {
-        group: SignedGroup::sign(&Digest::ZERO, &secret, &[]),
+        groups: vec![SignedGroup::sign(&Digest::ZERO, &secret, &[])],
         bytes: Bytes::new(),
         bounds: Parameters::default().bounds(),
         wait: Wait::Durable,

@@ -22,8 +22,10 @@ use super::preparation::forget_answers;
 use super::result_quorum::{ResultQuorum, TransactionResult};
 use super::route::{Submission, route};
 use super::session::{Job, Session};
-use super::{forgettable, former_keys, guard, ids, reservation};
+use super::{bundles, dry_runs, forgettable, former_keys, guard, ids, reservation};
 use crate::connect::DEFAULT_LIMIT;
+use crate::connect::batcher::{Batcher, Crowd};
+use crate::read::shared_queries::SharedQueries;
 use crate::{
     AskError, ClientError, Discovery, HttpTransport, Keystore, Members, Transport, TrustRoot, lock,
 };
@@ -75,6 +77,11 @@ pub(crate) struct Shared {
     /// One permit for each forgettable value that is being uploaded.
     pub(super) uploads: Semaphore,
     pub(super) id_turns: ids::Turns,
+    /// The writes that are being prepared or sent.
+    pub(super) writes: Crowd,
+    pub(crate) queries: SharedQueries,
+    pub(super) dry_runs: dry_runs::DryRuns,
+    pub(super) bundles: bundles::Bundles,
     pub(super) bounds: Bounds,
     pub(crate) options: Options,
     pub(crate) height: AtomicU64,
@@ -125,12 +132,18 @@ impl Client {
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
 
+        let writes = Crowd::default();
         let shared = Arc::new(Shared {
             link: Mutex::new(Link::new(transport, &rules, &secret.public())),
             rules,
             secret,
             uploads: Semaphore::new(forgettable::UPLOADS_MAX),
             id_turns: ids::Turns::new(),
+            queries: SharedQueries::new(writes.clone()),
+            dry_runs: Batcher::new(dry_runs::PATIENCE, writes.clone()),
+            // Every write announces its submission.
+            bundles: Batcher::new(bundles::PATIENCE, Crowd::default()),
+            writes,
             bounds: parameters.bounds(),
             options,
             height: AtomicU64::new(0),
@@ -229,8 +242,8 @@ impl Client {
     /// uses the same key and `keystore`, where the signed transaction is saved, but may otherwise
     /// execute again. `docs/use/clients.md` has the details, and the guarantee of earlier formats.
     ///
-    /// Each call needs its own connection, so a client and its clones send at most 64 at once.
-    /// Further calls wait, and do not time out while the members answer the earlier ones.
+    /// Concurrent calls share their requests, and a client and its clones send at most 64 calls at
+    /// once. Further calls wait, and do not time out while the members answer the earlier ones.
     ///
     /// # Errors
     ///
@@ -330,11 +343,26 @@ impl Shared {
 
     /// Prepares `group` for [`Shared::send`]. The timeout counts from `start`.
     pub(crate) fn submission(&self, group: SignedGroup, wait: Wait, start: Instant) -> Submission {
-        // The key, the length and the signature surround the transactions.
-        let size_bytes = 32 + 8 + group.bytes.len() + 64;
+        self.bundle(vec![group], wait, start)
+    }
+
+    /// Like [`Shared::submission`]. If there are several `groups`, each must have one transaction.
+    pub(super) fn bundle(
+        &self,
+        groups: Vec<SignedGroup>,
+        wait: Wait,
+        start: Instant,
+    ) -> Submission {
+        let encode = |group: &SignedGroup| {
+            codec::encode_sized(group, bundles::GROUP_FRAME_BYTES + group.bytes.len())
+        };
+        let mut encoded = groups.iter().map(encode);
+        let mut bytes = encoded.next().unwrap_or_default();
+        bytes.extend(encoded.flatten());
+
         Submission {
-            bytes: Bytes::from(codec::encode_sized(&group, size_bytes)),
-            group,
+            bytes: Bytes::from(bytes),
+            groups,
             bounds: self.bounds,
             wait,
             limit: self.time_left(start),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use consortium_api::{DryRun, DryRunRequest, Problem};
 use hyper::Method;
 
+use super::dry_runs::common;
 use crate::connect::denial::is_denial;
 use crate::connect::member_api::parse;
 use crate::read::withheld::since;
@@ -48,6 +49,11 @@ impl Client {
 
     /// Tries an operation that contains no secret.
     pub(crate) async fn dry_run_unchecked(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
+        let alone = Box::pin(self.dry_run_alone(operation));
+        self.shared.dry_run_in_batch(operation, alone).await
+    }
+
+    async fn dry_run_alone(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
         let request = &DryRunRequest::new(self.public(), operation);
         let members = self.members()?;
         let shared = &self.shared;
@@ -67,14 +73,7 @@ impl Client {
 
         let answers: Result<Vec<_>, _> = verdicts.into_iter().collect();
         let answers = answers.map_err(|problem| self.failed(AskError::Problem(problem)))?;
-        let common = answers.into_iter().reduce(|mut common, other| {
-            common.height = common.height.min(other.height);
-            if common.failed != other.failed {
-                common.failed = None;
-            }
-            common
-        });
-        common.ok_or_else(|| self.failed(AskError::Silent))
+        common(answers).ok_or_else(|| self.failed(AskError::Silent))
     }
 }
 

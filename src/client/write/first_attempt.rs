@@ -310,6 +310,14 @@ impl Shared {
     }
 }
 
+/// Spares the current write the search for an earlier attempt with `id`. Call it only if no such
+/// attempt can have succeeded. If one was rejected, the write may end in [`ClientError::Conflict`],
+/// and must then be repeated.
+pub async fn assume_new_id(id: &str) {
+    let absent = Box::pin(async { Ok::<Option<ProvedAttempt>, Infallible>(None) });
+    let Ok(_attempt) = ask_once(Question::Attempt(id.to_owned()), absent).await;
+}
+
 impl Prover {
     /// Asks `member` to prove the transaction that `signer` has executed with `id`.
     pub(crate) async fn attempt(

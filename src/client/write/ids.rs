@@ -33,7 +33,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::first_attempt::{ID_IN_USE, Recalled};
-use super::preparation::height_needed_since;
+use super::preparation::{height_needed_since, withdraw_announcement};
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
 use crate::error::timed_out;
@@ -49,7 +49,7 @@ const GRACE_BLOCKS: u64 = 10_000;
 /// How often a confidential write is sealed if new epochs keep overtaking it.
 pub(crate) const ATTEMPTS_MAX: u32 = 3;
 
-/// The most writes with an id that a client has in flight. Each is signed alone and occupies a
+/// The most writes with an id that a client has in flight. One that is not in a bundle occupies a
 /// connection until it commits, and a member serves 256 connections for all of its clients.
 pub(crate) const IN_FLIGHT_MAX: usize = 64;
 
@@ -81,6 +81,7 @@ impl Turns {
             return Ok((permit, start));
         }
 
+        withdraw_announcement();
         let mut acquire = pin!(self.permits.acquire());
         loop {
             let left = limit.saturating_sub(self.restarted(start).elapsed());
@@ -192,8 +193,15 @@ impl Shared {
             return self.recalled_or(ClientError::Conflict, id, operation).await;
         }
 
+        withdraw_announcement();
         let expiry = kept.expiry;
-        let refusal = match self.send_signed(kept, is_repeated, wait, start).await {
+        let alone = Box::pin(self.send_signed(kept.clone(), is_repeated, wait, start));
+        let sent = if is_repeated || wait != Wait::Durable {
+            alone.await
+        } else {
+            self.send_in_bundle(&kept, start, alone).await
+        };
+        let refusal = match sent {
             Err(error) if error.has_code(ID_IN_USE) => error,
             result => return result,
         };

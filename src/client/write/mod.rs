@@ -7,8 +7,10 @@
 
 pub(crate) mod agreements;
 pub(crate) mod block_pace;
+pub(crate) mod bundles;
 pub(crate) mod client;
 pub(crate) mod dry_run;
+pub(crate) mod dry_runs;
 pub(crate) mod failed_key;
 pub(crate) mod first_attempt;
 pub(crate) mod forgettable;

@@ -23,6 +23,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::client::HEIGHT_AGE;
+use crate::connect::batcher::Presence;
 use crate::{Client, ClientError, Shared, lock};
 
 /// A write that takes longer than this reads its facts again, so that it notices a new rulebook.
@@ -48,6 +49,8 @@ struct Preparation {
     #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
     will_sign: bool,
     answers: Mutex<BTreeMap<Question, Arc<dyn Any + Send + Sync>>>,
+    /// While it is set, the next bundle waits for this write.
+    announcement: Mutex<Option<Presence>>,
 }
 
 tokio::task_local! {
@@ -61,6 +64,7 @@ impl Preparation {
             began_at: Instant::now(),
             will_sign,
             answers: Mutex::default(),
+            announcement: Mutex::default(),
         })
     }
 }
@@ -70,13 +74,16 @@ impl Client {
     /// what signing it will need.
     #[doc(hidden)]
     pub async fn preparing<T>(&self, has_id: bool, write: impl Future<Output = T> + Unpin) -> T {
-        if PREPARATION.try_with(|_| ()).is_ok() {
+        if is_preparing() {
             return write.await;
         }
 
         // A failure is reported by the step that needs the answer.
         let shared = &self.shared;
         let preparation = Preparation::begin(true);
+        let _under_way = shared.writes.enter();
+        *lock(&preparation.announcement) = has_id.then(|| shared.bundles.announce());
+
         let began_at = preparation.began_at;
         let ask_ahead = async {
             if has_id {
@@ -161,6 +168,17 @@ pub(crate) fn ask_ahead(requests: BoxFuture<'static, ()>) {
     {
         tokio::spawn(PREPARATION.scope(preparation, requests));
     }
+}
+
+/// Stops bundles from waiting for the current write, because it is being sent or must wait itself.
+pub(crate) fn withdraw_announcement() {
+    let withdraw = |preparation: &Arc<Preparation>| lock(&preparation.announcement).take();
+    PREPARATION.try_with(withdraw).ok();
+}
+
+/// Returns whether the caller is a step of a write or of a dry run.
+pub(crate) fn is_preparing() -> bool {
+    PREPARATION.try_with(|_| ()).is_ok()
 }
 
 /// Makes the current write ask again, because it knows that the ledger has changed.

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use consortium_api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
 use consortium_blocks::proof::TransactionProof;
-use consortium_blocks::receipts;
+use consortium_blocks::{SignedGroup, receipts};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::Digest;
 
@@ -43,9 +43,8 @@ pub(crate) enum Assessment {
 pub(crate) struct ResultQuorum<'a> {
     rules: &'a TrustRoot,
     submission: &'a Submission,
-    /// The digest of the signed transactions. Each transaction's receipt on the ledger contains
-    /// this digest.
-    group: Digest,
+    /// The digest of each signed group, which the receipts of its transactions contain.
+    groups: Vec<Digest>,
     members_count: usize,
     /// The number of those members that deny access.
     excluded_count: usize,
@@ -98,7 +97,7 @@ impl<'a> ResultQuorum<'a> {
         Self {
             rules,
             submission,
-            group: submission.group.digest(),
+            groups: submission.groups.iter().map(SignedGroup::digest).collect(),
             members_count,
             excluded_count: 0,
             pending: pending.collect(),
@@ -306,8 +305,12 @@ impl<'a> ResultQuorum<'a> {
         };
         self.rules.certifies(certificate, highest)?;
 
-        let group = (&self.submission.group.client, &self.group);
-        let proved = proof.check(group, &stated, &certificate.ballot.digest);
+        let origin = |place: u32| {
+            let (group, index) = self.submission.origin(place as usize);
+            (self.groups[group], index as u32)
+        };
+        let client = self.submission.client();
+        let proved = proof.check_each(&client, origin, &stated, &certificate.ballot.digest);
         let proved = proved.map_err(unproved)?;
         if !blocks.into_iter().eq(proved.iter().copied().map(Some)) {
             return Err(unproved(
@@ -355,7 +358,7 @@ impl<'a> ResultQuorum<'a> {
 
     /// Returns whether `submitted` names the transaction at `index`.
     fn is_about(&self, index: usize, submitted: &Submitted) -> bool {
-        submitted.client == self.submission.group.client
+        submitted.client == self.submission.client()
             && submitted.sequence == self.pending[index].sequence
     }
 
@@ -376,9 +379,10 @@ impl<'a> ResultQuorum<'a> {
         if let Some(proof) = answer.proof
             && self.rules.is_checked()
         {
+            let (group, _) = self.submission.origin(index);
             return match self.rules.check_transaction(
                 proof,
-                &self.submission.group,
+                &self.submission.groups[group],
                 &self.submission.bounds,
                 submitted,
             ) {

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use consortium_api::{Problem, Wait};
 use consortium_blocks::{Bounds, SignedGroup};
 use consortium_committee::Height;
+use consortium_crypto::PublicKey;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
@@ -76,17 +77,32 @@ impl MemberStats {
     }
 }
 
-/// A signed group of transactions to send, with the stage to wait for and the timeout.
+/// The signed transactions of one request, with the stage to wait for and the timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct Submission {
-    pub(crate) group: SignedGroup,
+    /// One group, or a bundle of groups that each have one transaction.
+    pub(crate) groups: Vec<SignedGroup>,
     /// The signed transactions, encoded as the request body.
     pub(crate) bytes: Bytes,
     pub(crate) bounds: Bounds,
     pub(crate) wait: Wait,
     pub(crate) limit: Duration,
-    /// The expiry of the only transaction, if it has an id and so may have been signed before.
+    /// The latest expiry, if the transactions have ids and so may have been signed before.
     pub(crate) id_expiry: Option<Height>,
+}
+
+impl Submission {
+    pub(super) fn client(&self) -> PublicKey {
+        self.groups[0].client
+    }
+
+    /// Returns the group of the transaction at `index`, and the transaction's index in that group.
+    pub(super) fn origin(&self, index: usize) -> (usize, usize) {
+        match self.groups.len() {
+            1 => (0, index),
+            _ => (index, 0),
+        }
+    }
 }
 
 /// A request to one member.
@@ -177,7 +193,7 @@ async fn ask(
     let lookup = Lookup {
         transport,
         member,
-        client: submission.group.client,
+        client: submission.client(),
         deadline,
     };
 

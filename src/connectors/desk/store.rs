@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use consortium_crypto::{Digest, SecretKey, sha256};
-use redb::{Database, ReadableDatabase, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, TableDefinition};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -31,6 +31,8 @@ const EXPIRIES: TableDefinition<&[u8], ()> = TableDefinition::new("expiries");
 
 /// The most changes that wait for the next commit. Further requests wait for room.
 const QUEUE_MAX: usize = 4096;
+/// How long a busy store waits for further changes. A commit costs far more than a change in it.
+const GATHER: Duration = Duration::from_millis(2);
 const CACHE_BYTES: usize = 16 << 20;
 /// How many expired items a commit removes, besides one for each of its changes.
 const SWEPT_ITEMS: usize = 64;
@@ -64,6 +66,7 @@ struct Edit {
     key: Vec<u8>,
     /// `None` removes the item.
     stored: Option<Vec<u8>>,
+    needs_sync: bool,
     done: oneshot::Sender<Result<(), String>>,
 }
 
@@ -212,17 +215,43 @@ impl Store {
     ) -> Result<(), Problem> {
         let key = key_of(shelf, id);
         let stored = self.encode(&key, value, lifetime);
-        self.edit(key, Some(stored)).await
+        self.edit(key, Some(stored), true).await
+    }
+
+    /// Like [`Store::put`], but `value` becomes durable only with the next change that is synced.
+    pub(crate) async fn put_unsynced(
+        &self,
+        shelf: Shelf,
+        id: &Digest,
+        value: &impl Serialize,
+        lifetime: Duration,
+    ) -> Result<(), Problem> {
+        let key = key_of(shelf, id);
+        let stored = self.encode(&key, value, lifetime);
+        self.edit(key, Some(stored), false).await
     }
 
     pub(crate) async fn remove(&self, shelf: Shelf, id: &Digest) -> Result<(), Problem> {
-        self.edit(key_of(shelf, id), None).await
+        self.edit(key_of(shelf, id), None, true).await
     }
 
-    async fn edit(&self, key: Vec<u8>, stored: Option<Vec<u8>>) -> Result<(), Problem> {
+    async fn edit(
+        &self,
+        key: Vec<u8>,
+        stored: Option<Vec<u8>>,
+        needs_sync: bool,
+    ) -> Result<(), Problem> {
         let (done, outcome) = oneshot::channel();
         let stopped = || Code::Unavailable.because("the desk is stopping");
-        let sent = self.edits.send(Edit { key, stored, done }).await;
+        let sent = self
+            .edits
+            .send(Edit {
+                key,
+                stored,
+                needs_sync,
+                done,
+            })
+            .await;
         sent.map_err(|_| stopped())?;
 
         let committed = outcome.await.map_err(|_| stopped())?;
@@ -277,7 +306,14 @@ fn keep_committing(
     ledger_time_s: &AtomicU64,
 ) {
     let mut edits = Vec::new();
+    let mut was_shared = false;
     while queue.blocking_recv_many(&mut edits, QUEUE_MAX) > 0 {
+        if was_shared {
+            std::thread::sleep(GATHER);
+            edits.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(QUEUE_MAX));
+        }
+        was_shared = edits.len() > 1;
+
         let swept_until_s = now_s().min(ledger_time_s.load(Ordering::Relaxed));
         let outcome = commit(database, &edits, swept_until_s).map_err(|error| error.to_string());
         has_failed.store(outcome.is_err(), Ordering::Relaxed);
@@ -288,7 +324,11 @@ fn keep_committing(
 }
 
 fn commit(database: &Database, edits: &[Edit], swept_until_s: u64) -> Result<(), redb::Error> {
-    let transaction = database.begin_write()?;
+    let mut transaction = database.begin_write()?;
+    if !edits.is_empty() && edits.iter().all(|edit| !edit.needs_sync) {
+        transaction.set_durability(Durability::None)?;
+    }
+
     let mut items = transaction.open_table(ITEMS)?;
     let mut expiries = transaction.open_table(EXPIRIES)?;
     let expiry_key = |stored: &[u8], key: &[u8]| [&expiry_of(stored).to_be_bytes(), key].concat();

@@ -22,8 +22,12 @@ pub(crate) enum Handling {
     Respond(serde_json::Value),
 }
 
+/// A liar lacks these routes unless a test asks for them, because its lies would miss a batch.
+const BATCH_ROUTES: [&str; 2] = ["/v1/queries", "/v1/dry-runs"];
+
 pub(crate) struct Liar {
     address: SocketAddr,
+    has_batches: Arc<AtomicBool>,
     is_over: Arc<AtomicBool>,
 }
 
@@ -63,6 +67,15 @@ impl Liar {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let is_over = Arc::new(AtomicBool::new(false));
+        let has_batches = Arc::new(AtomicBool::new(false));
+        let passes_batches = Arc::clone(&has_batches);
+        let ask = move |path: &str| {
+            let is_batch = BATCH_ROUTES.iter().any(|route| path.starts_with(route));
+            if is_batch && !passes_batches.load(Ordering::Relaxed) {
+                return "/v1/unknown".to_owned();
+            }
+            ask(path)
+        };
         let (ends, lies) = (Arc::clone(&is_over), Arc::new((ask, submit, tell)));
         let member = member.to_owned();
         thread::spawn(move || {
@@ -73,7 +86,16 @@ impl Liar {
                 thread::spawn(move || relay(client, &member, &lies.0, &lies.1, &lies.2).ok());
             }
         });
-        Self { address, is_over }
+        Self {
+            address,
+            has_batches,
+            is_over,
+        }
+    }
+
+    pub(crate) fn with_batches(self) -> Self {
+        self.has_batches.store(true, Ordering::Relaxed);
+        self
     }
 
     /// A member that only changes what it is asked.

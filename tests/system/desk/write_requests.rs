@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 
 use consortium_testing::until_async;
+use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -63,11 +64,25 @@ fn kind_of(path: &str) -> Option<&'static str> {
     match path.split('?').next()? {
         "/v1/spaces" => Some("spaces"),
         "/v1/record" if has_key("invoices/") || has_key("notes/") => Some("record"),
-        "/v1/dry-run" => Some("dry run"),
+        "/v1/queries" => Some("queries"),
+        "/v1/dry-run" | "/v1/dry-runs" => Some("dry run"),
         "/v1/transactions" => Some("submission"),
         route if route.starts_with("/v1/transactions/") => Some("earlier attempt"),
         _ => None,
     }
+}
+
+/// Returns a proxy for each member. Like release 0.5.0, it lacks the routes for batches.
+fn counting_fronts(world: &World, members: &[Arc<Requests>; 2]) -> Vec<Liar> {
+    let mut fronts = Vec::new();
+    for (url, requests) in world.member_urls().into_iter().zip(members.clone()) {
+        let ask = move |path: &str| {
+            requests.on_request(path);
+            path.to_owned()
+        };
+        fronts.push(Liar::new(&url, ask, |_, line| line.to_owned()));
+    }
+    fronts
 }
 
 /// Repeats the write that `change` makes of a number, until it needs exactly the `expected`
@@ -96,15 +111,7 @@ async fn assert_requests(
 async fn a_write_asks_each_question_once_and_all_in_one_round() {
     let world = World::with_rulebook(RULEBOOK);
     let members = [Arc::<Requests>::default(), Arc::default()];
-    let mut fronts = Vec::new();
-    for (url, requests) in world.member_urls().into_iter().zip(members.clone()) {
-        let ask = move |path: &str| {
-            requests.on_request(path);
-            path.to_owned()
-        };
-        fronts.push(Liar::new(&url, ask, |_, line| line.to_owned()));
-    }
-
+    let fronts = counting_fronts(&world, &members);
     let mut desk = world.desk("alice", "");
     desk.restart_behind(&fronts);
     let erp = desk.program("erp --write *");
@@ -118,12 +125,12 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
 
     let fields = json!({"buyer": "bob", "total": 0});
     let invoice = |number: u32| put("invoices", &number.to_string(), 0, fields.clone());
-    let before = ["dry run", "dry run", "earlier attempt", "earlier attempt"];
-    let private = [&before[..], &public[..]].concat();
+    let private = [&["dry run", "dry run"], &public[..]].concat();
     assert_requests(&erp, &members, invoice, &private).await;
 
     let total = |number: u32| set("invoices", &["1"], json!({"total": number}));
-    let mut with_record = [&private[..], &["record", "record"]].concat();
+    let before = ["earlier attempt", "earlier attempt", "record", "record"];
+    let mut with_record = [&private[..], &before[..]].concat();
     with_record.sort_unstable();
     assert_requests(&erp, &members, total, &with_record).await;
 
@@ -141,6 +148,83 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
     let changes = [total(0)];
     let (written, ()) = tokio::join!(erp.write(&changes), release);
     written.unwrap();
+}
+
+#[tokio::test]
+async fn concurrent_writes_share_their_requests_and_keep_their_own_results() {
+    const WRITES: usize = 24;
+    let world = World::with_rulebook(RULEBOOK);
+    let members = [Arc::<Requests>::default(), Arc::default()];
+    let fronts = counting_fronts(&world, &members);
+    let fronts = Vec::from_iter(fronts.into_iter().map(Liar::with_batches));
+    let mut desk = world.desk("alice", "");
+    desk.restart_behind(&fronts);
+    let erp = desk.program("erp --write *");
+
+    let invoice = |key: &str| put("invoices", key, 0, json!({"buyer": "bob", "total": 7}));
+    let note = || put("notes", "taken", 0, json!({"text": "new"}));
+    erp.write(&[invoice("taken"), note()]).await.unwrap();
+
+    // A dry run refuses the first write, and the ledger rejects the second.
+    let mut round = 0;
+    let write_together = async || {
+        round += 1;
+        let mut writes = vec![[invoice("taken")], [note()]];
+        writes.extend((2..WRITES).map(|number| [invoice(&format!("{round}-{number}"))]));
+
+        members.iter().for_each(|requests| drop(requests.take()));
+        let mut results = join_all(writes.iter().map(|changes| erp.write(changes))).await;
+        for result in results.split_off(2) {
+            result.unwrap();
+        }
+        assert_eq!(
+            Vec::from_iter(results.into_iter().map(problem)),
+            ["changed"; 2]
+        );
+
+        // Alone, each write would need a submission and two dry runs.
+        let kinds = Vec::from_iter(members.iter().flat_map(|requests| requests.take()));
+        let count = |kind: &str| kinds.iter().filter(|other| **other == kind).count();
+        println!("{kinds:?}");
+        let is_shared = count("submission") <= WRITES / 2 && count("dry run") <= WRITES;
+        (is_shared && count("queries") > 0).then_some(())
+    };
+    until_async("writes that share requests", write_together).await;
+
+    let written = json!(1 + round * (WRITES - 2));
+    erp.until("/v1/spaces/invoices/records", "/count", written)
+        .await;
+}
+
+#[tokio::test]
+async fn proofs_of_other_queries_are_not_taken_from_a_batch() {
+    let world = World::with_rulebook(RULEBOOK);
+    let has_lied = Arc::new(AtomicBool::new(false));
+    let fronts = world.member_urls().map(|url| {
+        let has_lied = Arc::clone(&has_lied);
+        // The member proves that a record is absent, although it was asked about another one.
+        let ask = move |path: &str| {
+            let key = hex::encode("invoices/1");
+            if !path.starts_with("/v1/queries") || !path.contains(&key) {
+                return path.to_owned();
+            }
+            has_lied.store(true, Ordering::Relaxed);
+            path.replace(&key, &hex::encode("invoices/2"))
+        };
+        Liar::new(&url, ask, |_, line| line.to_owned()).with_batches()
+    });
+    let mut desk = world.desk("alice", "");
+    desk.restart_behind(&fronts);
+    let erp = desk.program("erp --write *");
+
+    let invoice = put("invoices", "1", 0, json!({"buyer": "bob", "total": 0}));
+    erp.write(&[invoice]).await.unwrap();
+    let write = async || {
+        let total = set("invoices", &["1"], json!({"total": 1}));
+        erp.write(&[total]).await.unwrap();
+        has_lied.load(Ordering::Relaxed).then_some(())
+    };
+    until_async("a write whose record is read in a batch", write).await;
 }
 
 #[tokio::test]

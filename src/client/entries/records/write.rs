@@ -30,7 +30,9 @@ use crate::entries::retries::unless_executed;
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
-use crate::write::preparation::{Question, ask_once, forget_answers, sharing_facts};
+use crate::write::preparation::{
+    Question, ask_once, forget_answers, sharing_facts, withdraw_announcement,
+};
 use crate::{ClientError, Keystore, lock};
 
 /// The bytes of the shortest envelope.
@@ -58,6 +60,9 @@ impl RecordLocks {
         for held in wanted {
             // Answers that were read ahead cannot include the write that this one waits for.
             let is_held = held.try_lock().is_err();
+            if is_held {
+                withdraw_announcement();
+            }
             guards.push(held.lock_owned().await);
             if is_held {
                 forget_answers();

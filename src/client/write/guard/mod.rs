@@ -375,7 +375,7 @@ impl Shared {
             Some(earlier) => earlier.source.members.clone(),
             None => Members::new(self.link().transport.doors().to_vec(), self.options.limit),
         };
-        MemberAnswers::new(members, &self.rules, self.known_height()).for_signing()
+        MemberAnswers::new(members, &self.rules, self.known_height()).for_signing(&self.queries)
     }
 
     async fn run_checks(

@@ -21,6 +21,7 @@ use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use super::{Check, SPACES_AGE};
 use crate::error::malformed;
 use crate::private_prefix::{is_possible, is_private};
+use crate::read::shared_queries::SharedQueries;
 use crate::read::withheld::since;
 use crate::{Api, AskError, ForgettableSpace, Members, Page, StaleReason, TrustRoot};
 
@@ -39,8 +40,8 @@ pub(super) struct MemberAnswers {
     rules: TrustRoot,
     /// The greatest height that the client had seen at `began_at`.
     known: Height,
-    /// Whether an operation will be signed on these answers, so that they have to be current.
-    is_for_signing: bool,
+    /// It is set if an operation will be signed on these answers, so that they have to be current.
+    for_signing: Option<SharedQueries>,
     /// Why the answers for such an operation were not current, if any of them was not.
     pub(super) stale_reason: Option<StaleReason>,
     /// Whether the ledger is known to have a block, although its height is not known yet.
@@ -59,6 +60,29 @@ pub(super) struct MemberAnswers {
     formats: BTreeMap<u8, bool>,
 }
 
+/// Makes single attempts to read the first page of a query.
+struct PageReader {
+    members: Members,
+    rules: TrustRoot,
+    known: Height,
+    shared: Option<SharedQueries>,
+}
+
+impl PageReader {
+    async fn read(&self, query: Query) -> Result<Page, AskError> {
+        let Self {
+            members,
+            rules,
+            known,
+            shared,
+        } = self;
+        match shared {
+            Some(shared) => shared.query_since(members, *known, query, rules).await,
+            None => members.query_since(*known, query, rules).await,
+        }
+    }
+}
+
 impl MemberAnswers {
     pub(super) fn new(members: Members, rules: &TrustRoot, known: Height) -> Self {
         let began_at = Instant::now();
@@ -66,7 +90,7 @@ impl MemberAnswers {
             members,
             rules: rules.clone(),
             known,
-            is_for_signing: false,
+            for_signing: None,
             stale_reason: None,
             is_not_empty: false,
             began_at,
@@ -80,8 +104,8 @@ impl MemberAnswers {
         }
     }
 
-    pub(super) fn for_signing(mut self) -> Self {
-        self.is_for_signing = true;
+    pub(super) fn for_signing(mut self, queries: &SharedQueries) -> Self {
+        self.for_signing = Some(queries.clone());
         self
     }
 
@@ -96,9 +120,16 @@ impl MemberAnswers {
     pub(super) async fn read_early(&self) -> Result<Page, AskError> {
         let mut members = self.members.clone();
         members.limit = self.early_limit();
-        members
-            .query_since(self.known, spaces_from(Bytes::new()), &self.rules)
-            .await
+        self.reader(&members).read(spaces_from(Bytes::new())).await
+    }
+
+    fn reader(&self, members: &Members) -> PageReader {
+        PageReader {
+            members: members.clone(),
+            rules: self.rules.clone(),
+            known: self.known,
+            shared: self.for_signing.clone(),
+        }
     }
 
     pub(super) fn early_limit(&self) -> Duration {
@@ -171,8 +202,6 @@ impl MemberAnswers {
     /// write needs a quorum too. A reader gets the first answer.
     async fn current_page(&mut self, query: Query) -> Result<Page, AskError> {
         let mut members = self.members.clone();
-        let rules = self.rules.clone();
-        let known = self.known;
         let start = Instant::now();
         let mut was_stale = false;
 
@@ -180,15 +209,15 @@ impl MemberAnswers {
             let read = match self.early.take_if(|_| query == spaces_from(Bytes::new())) {
                 Some(early) => early,
                 None => {
-                    self.retry(|| members.query_since(known, query.clone(), &rules))
-                        .await
+                    let reader = self.reader(&members);
+                    self.retry(|| reader.read(query.clone())).await
                 }
             };
             let page = match read {
                 Err(AskError::Silent) if was_stale => break,
                 page => page?,
             };
-            if !self.is_for_signing || !rules.is_checked() {
+            if self.for_signing.is_none() || !self.rules.is_checked() {
                 return Ok(page);
             }
             if page.stale_reason.is_none_or(StaleReason::is_tolerable) {

@@ -142,7 +142,12 @@ impl Desk {
             return self.replay(ticket, note).await;
         }
         if !is_repeated {
-            self.save(ticket, &note).await?;
+            // The note matters once a transaction is signed, and saving that syncs the note too.
+            let lifetime = self.retention();
+            let saved = self
+                .store
+                .put_unsynced(Shelf::Journal, &ticket.id, &note, lifetime);
+            saved.await?;
         }
 
         let id = if Bug::IdFromClock.is_planted() {
@@ -273,11 +278,14 @@ impl Desk {
     }
 
     async fn save(&self, ticket: Ticket, note: &Note) -> Result<(), Problem> {
-        // If our clock is behind, the note would otherwise expire when the clock is corrected.
-        let lifetime = RETENTION + self.store.clock_lag();
         self.store
-            .put(Shelf::Journal, &ticket.id, note, lifetime)
+            .put(Shelf::Journal, &ticket.id, note, self.retention())
             .await
+    }
+
+    fn retention(&self) -> Duration {
+        // If our clock is behind, the note would otherwise expire when the clock is corrected.
+        RETENTION + self.store.clock_lag()
     }
 }
 

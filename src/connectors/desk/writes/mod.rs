@@ -8,8 +8,8 @@ mod signing;
 pub(crate) mod trial;
 pub(crate) mod unconfirmed;
 
-use consortium_application::records::Update;
-use consortium_client::unstable::read_ahead;
+use consortium_application::records::{Condition, Update};
+use consortium_client::unstable::{assume_new_id, read_ahead};
 use consortium_rulebook::Space;
 
 use self::journal::{Failure, Ticket};
@@ -72,12 +72,17 @@ impl Desk {
         };
 
         let written = self.once(ticket, |attempt| async move {
-            read_ahead(&self.entries, &terms, Some(&attempt.id.to_string()));
+            let id = attempt.id.to_string();
+            let is_ruled_out = !attempt.is_repeated && dry_run_detects_repeat(&terms, &book);
+            read_ahead(&self.entries, &terms, (!is_ruled_out).then_some(&id));
 
             // The client repeats no dry run of exactly the terms that it signs.
             let person = &caller.identity.person;
             let named = signed_by(terms.clone(), person)?;
             let checked = self.check_write(&named, &book).await;
+            if is_ruled_out && checked.is_ok() {
+                assume_new_id(&id).await;
+            }
             self.heed(checked, attempt).await?;
 
             self.confirm(caller)?;
@@ -96,13 +101,8 @@ impl Desk {
         self.check_records(terms, book).await?;
 
         // The parties could decrypt a rejected write, even one that needed their approval.
-        let is_private = |key: &[u8]| book.space_of(key).is_some_and(Space::has_private_fields);
-        if terms
-            .outline()
-            .changes
-            .iter()
-            .any(|(key, _)| is_private(key))
-        {
+        let changes = &terms.outline().changes;
+        if changes.iter().any(|(key, _)| is_private(key, book)) {
             Box::pin(self.try_alone(terms, book)).await?;
         }
         Ok(())
@@ -125,4 +125,23 @@ impl Desk {
         }
         failure
     }
+}
+
+fn is_private(key: &[u8], book: &Book) -> bool {
+    book.space_of(key).is_some_and(Space::has_private_fields)
+}
+
+/// Returns whether [`Desk::check_write`] fails for `terms` once they have taken effect. It does if
+/// they name the version of a private record, because writing it raises that version.
+fn dry_run_detects_repeat(terms: &Update, book: &Book) -> bool {
+    let outline = terms.outline();
+    let is_written = |key: &[u8]| {
+        let mut changes = outline.changes.iter();
+        changes.any(|(changed, value)| changed == key && value.is_some())
+    };
+
+    let mut conditions = terms.transaction.conditions.iter();
+    conditions.any(|(key, condition)| {
+        matches!(condition, Condition::Version(_)) && is_private(key, book) && is_written(key)
+    })
 }

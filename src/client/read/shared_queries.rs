@@ -1,0 +1,128 @@
+//! Answers the concurrent queries of writes from one state, under one attestation.
+//!
+//! Signing and verifying the attestations of a current read costs more than a small proof does. A
+//! write needs several such proofs, and so do the writes beside it, so they share a request to
+//! `GET /v1/queries`. Only a current answer is shared. After any other, each query is read alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_application::records::Query;
+use consortium_blocks::proof::Proof;
+use consortium_committee::Height;
+use futures_util::FutureExt;
+
+use super::freshness::{Answer, Proved, State};
+use super::prover::{Prover, Request};
+use crate::connect::batcher::{BATCH_MAX, Batcher, Crowd};
+use crate::connect::challenge::Attested;
+use crate::connect::member_api::PATH_BYTES_MAX;
+use crate::error::malformed;
+use crate::{AskError, Members, Page, StaleReason, TrustRoot};
+
+/// A query waits this long for an earlier one, which is little beside a distant round trip.
+const PATIENCE: Duration = Duration::from_millis(5);
+/// The time after which the queries of a batch are read alone instead.
+const BATCH_LIMIT: Duration = Duration::from_secs(2);
+/// The longest query that is shared, so that a full batch fits into a URL in hex.
+const QUERY_BYTES_MAX: usize = PATH_BYTES_MAX / BATCH_MAX / 2 - 1;
+
+/// The queries that the writes of one client are waiting for, each with its encoding.
+#[derive(Clone)]
+pub(crate) struct SharedQueries(Arc<Batcher<(Query, Bytes), Result<Page, AskError>>>);
+
+/// One page for each query of a batch, all from the same state.
+struct Pages {
+    pages: Vec<Page>,
+    is_stale: bool,
+}
+
+impl Proved for Pages {
+    fn proof(&self) -> &Proof {
+        &self.pages[0].proof
+    }
+
+    fn set_stale_for(&mut self, _: Duration) {
+        self.is_stale = true;
+    }
+}
+
+impl Answer for Pages {
+    fn set_stale_reason(&mut self, _: StaleReason) {}
+}
+
+impl SharedQueries {
+    pub(crate) fn new(writes: Crowd) -> Self {
+        Self(Batcher::new(PATIENCE, writes))
+    }
+
+    /// Like [`Members::query_since`]. All callers must pass the same members and root of trust.
+    pub(crate) async fn query_since(
+        &self,
+        members: &Members,
+        known: Height,
+        query: Query,
+        rules: &TrustRoot,
+    ) -> Result<Page, AskError> {
+        let alone = members.query_since(known, query.clone(), rules).boxed();
+        let encoded = match query.to_bytes() {
+            Ok(encoded) if encoded.len() <= QUERY_BYTES_MAX && rules.is_checked() => encoded,
+            Ok(_) | Err(_) => return alone.await,
+        };
+
+        let members = members.clone();
+        let rules = rules.clone();
+        let together = move |queries| read_together(members, rules, queries).boxed();
+        let question = (query, encoded.into());
+        self.0.ask(question, Box::new(together), alone).await
+    }
+}
+
+async fn read_together(
+    members: Members,
+    rules: TrustRoot,
+    queries: Vec<(Query, Bytes)>,
+) -> Vec<Option<Result<Page, AskError>>> {
+    let mut members = members.current();
+    members.limit = BATCH_LIMIT.min(members.limit / 4);
+
+    let prover = Prover::of(&members.apis, rules.clone());
+    let prove = |request| prover.pages(request, &queries);
+    match members.read(&rules, State::Newest(Height(0)), prove).await {
+        Ok(found) if !found.is_stale => found.pages.into_iter().map(Ok).map(Some).collect(),
+        Ok(_) | Err(_) => Vec::new(),
+    }
+}
+
+impl Prover {
+    /// Requests the first page of each of `queries` from one member, and verifies them.
+    async fn pages(
+        &self,
+        request: Request,
+        queries: &[(Query, Bytes)],
+    ) -> Result<Attested<Pages>, AskError> {
+        let encoded = Vec::from_iter(queries.iter().map(|(_, bytes)| const_hex::encode(bytes)));
+        let path = format!("/v1/queries?queries={}", encoded.join(","));
+        let unsupported = || async { Err(malformed("the member cannot attest")) }.boxed();
+        let found = self.state_proofs(request, &path, unsupported).await?;
+
+        found.try_map(|proofs| {
+            // The proof of a query has the empty key.
+            let keys = vec![Bytes::new(); queries.len()];
+            let mut pages = Vec::new();
+            for proof in proofs.each(&keys) {
+                pages.push(Page::of(Proof::State(proof), &self.rules).map_err(malformed)?);
+            }
+
+            let asked = queries.iter().map(|(query, _)| query);
+            if !pages.iter().map(|page| &page.query).eq(asked) {
+                return Err(malformed("its proofs do not match the request"));
+            }
+            Ok(Pages {
+                pages,
+                is_stale: false,
+            })
+        })
+    }
+}
