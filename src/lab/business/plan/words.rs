@@ -251,6 +251,9 @@ words! {
         Clear = "clear",
         /// A dry run comes first.
         Preview = "preview",
+        /// A put through a desk or the library writes all records of its space at once, each with a
+        /// request of its own. Only saved plans have this flag.
+        Together = "together",
         /// Values have text that programs tend to normalise or escape.
         Unicode = "unicode",
         /// The write is meant to follow an erasure.

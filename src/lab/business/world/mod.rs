@@ -192,6 +192,7 @@ impl World {
         }
 
         let outcome = match step.kind {
+            Kind::Put if step.has(Flag::Together) => self.put_together(step).await?,
             Kind::Put | Kind::Set | Kind::Delete | Kind::Attach | Kind::Forget => {
                 self.write(step).await?
             }

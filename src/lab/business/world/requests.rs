@@ -11,7 +11,7 @@ use crate::Result;
 use crate::findings::{Fact, Symptom};
 use crate::markers;
 use crate::model::{Object, Operation, Origin, Place, Write};
-use crate::plan::{Fault, Field, Flag, Kind, Slip, Space, Step, Via};
+use crate::plan::{Fault, Field, Flag, Kind, Number, Record, Slip, Space, Step, Via};
 
 /// A decomposed accent, a character outside the basic plane, and signs that CSV must quote.
 const AWKWARD_TEXT: &str = "-Rene\u{301}e,\"\u{1f4e6}\"";
@@ -238,6 +238,44 @@ impl World {
         self.attempt(step, index).await
     }
 
+    /// Puts all records of the step's space concurrently, so that the writes share their requests.
+    /// Returns the outcome for the step's own record.
+    pub(super) async fn put_together(&mut self, step: &Step) -> Result<Outcome> {
+        let mut writes = Vec::new();
+        for &number in Number::ALL {
+            let mut single = step.clone();
+            single.arguments.record = Some(Record {
+                number,
+                ..step.record()
+            });
+            writes.extend(self.write_with_values(&single, Operation::Put));
+        }
+        if writes.is_empty() {
+            return Ok(Outcome::Skipped);
+        }
+
+        let replies = self.send_all_under_fault(step, &mut writes, Mode::Write);
+        let replies = replies.await?;
+        let mut own = Outcome::Skipped;
+        for (write, reply) in writes.into_iter().zip(replies) {
+            if write.record == step.record() {
+                own = reply.outcome.clone();
+            }
+
+            let executions = self.count_executions(&write).await?;
+            self.check_once(&write, &reply.outcome, executions);
+            self.requests.push(Request {
+                write,
+                has_executed: executions > 0,
+                is_answered: !matches!(reply.outcome, Outcome::Uncertain(_)),
+            });
+        }
+
+        // The model knows who may decrypt a block only when it has all of the block's writes.
+        self.decrypt_blocks().await?;
+        Ok(own)
+    }
+
     async fn attempt_new(&mut self, step: &Step, write: Write) -> Result<Outcome> {
         self.requests.push(Request {
             write,
@@ -290,6 +328,13 @@ impl World {
 
     /// Tells the model whether `write` has just executed, and returns how often.
     pub(super) async fn observe(&mut self, write: &Write) -> Result<u64> {
+        let executions = self.count_executions(write).await?;
+        self.decrypt_blocks().await?;
+        Ok(executions)
+    }
+
+    /// Like [`World::observe`], but leaves the new blocks unexamined.
+    async fn count_executions(&mut self, write: &Write) -> Result<u64> {
         self.search_traffic().await?;
         let known = self.model.version(&write.key);
         let existed = self.model.content(&write.key).is_some();
@@ -307,8 +352,6 @@ impl World {
                 self.check_record(&write.key).await?;
             }
         }
-
-        self.decrypt_blocks().await?;
         Ok(executions)
     }
 

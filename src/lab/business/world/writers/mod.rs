@@ -4,6 +4,9 @@ mod command;
 mod scripts;
 mod sql;
 
+use std::slice;
+
+use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::{Outcome, World};
@@ -132,31 +135,52 @@ impl World {
         write: &mut Write,
         mode: Mode,
     ) -> Result<Reply> {
-        self.prepare(write.company, write.via).await?;
-        self.model.sent(write);
+        let replies = self.send_all_under_fault(step, slice::from_mut(write), mode);
+        Ok(replies.await?.remove(0))
+    }
 
-        let attempt = self.send(write, mode);
-        if let Some(reply) = self
+    /// Sends `writes` at the same time. They must have one company and one interface.
+    pub(super) async fn send_all_under_fault(
+        &mut self,
+        step: &Step,
+        writes: &mut [Write],
+        mode: Mode,
+    ) -> Result<Vec<Reply>> {
+        let Write { company, via, .. } = writes[0];
+        self.prepare(company, via).await?;
+        for write in &*writes {
+            self.model.sent(write);
+        }
+
+        let attempts = self.send_all(writes, mode);
+        if let Some(replies) = self
             .ledger
             .proxy
-            .disturb(step.arguments.fault, step.arguments.count, attempt)
+            .disturb(step.arguments.fault, step.arguments.count, attempts)
             .await
         {
-            return reply;
+            return replies;
         }
 
         // A command has been killed together with the attempt.
-        if let Some(program) = program_of(write.via) {
-            self.office(write.company).stop(program);
+        if let Some(program) = program_of(via) {
+            self.office(company).stop(program);
         }
         self.observer.make_block().await?;
-        write.origin.facts.insert(Fact::Interrupted);
+        for write in &mut *writes {
+            write.origin.facts.insert(Fact::Interrupted);
+        }
 
         // An outbox would continue at its next start, in the middle of another step.
-        if write.via == Via::Sql {
-            self.prepare(write.company, write.via).await?;
-            return self.send(write, mode).await;
+        if via == Via::Sql {
+            self.prepare(company, via).await?;
+            return self.send_all(writes, mode).await;
         }
-        Ok(Outcome::Uncertain("the program was killed".into()).into())
+        let killed = |_| Outcome::Uncertain("the program was killed".into()).into();
+        Ok(writes.iter().map(killed).collect())
+    }
+
+    async fn send_all(&self, writes: &[Write], mode: Mode) -> Result<Vec<Reply>> {
+        try_join_all(writes.iter().map(|write| self.send(write, mode))).await
     }
 }
