@@ -26,6 +26,7 @@
 //! cargo run --release --example campaign -- links --most 100
 //! cargo run --release --example campaign -- bench                      # etcd
 //! cargo run --release --example campaign -- clients                    # Node.js, cryptography
+//! cargo run --release --example campaign -- desk                       # PostgreSQL
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
 //! cargo run --release --example campaign -- ages --members 1
@@ -158,6 +159,8 @@ enum Campaign {
     Life(python::Arguments),
     /// Measure the real clients, also with distant members and beside a flood
     Clients(python::Arguments),
+    /// Measure a desk's writes, lists and restarts, beside another release and PostgreSQL
+    Desk(python::Arguments),
     #[command(hide = true)]
     Relay(relay::Arguments),
     /// Check that requests from SQL execute once through faults, or measure them and the copies
@@ -226,6 +229,7 @@ fn main() -> ExitCode {
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Life(arguments) => return python::run("life", &plan, &arguments),
         Campaign::Clients(arguments) => return python::run("clients", &plan, &arguments),
+        Campaign::Desk(arguments) => return python::run("desk", &plan, &arguments),
         Campaign::Relay(arguments) => return relay::run(&arguments),
         Campaign::Outbox(arguments) => return python::run("outbox", &plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
