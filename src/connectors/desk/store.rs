@@ -299,6 +299,10 @@ impl Store {
     }
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the pause lets changes accumulate, and is too short to delay shutdown"
+)]
 fn keep_committing(
     database: &Database,
     mut queue: mpsc::Receiver<Edit>,
