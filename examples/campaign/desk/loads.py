@@ -3,6 +3,7 @@
 import argparse
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -19,8 +20,9 @@ from .programs import Desk, Ledger, running_desk, wait_until
 
 Figures = Iterator[tuple[str, float]]
 
-#: It is long enough that the local work of a write adds less than half a round trip.
-WRITER_ROUND_TRIP_MS = 200
+#: Local work adds less than half of it. From 100 ms on, the desk would ask its own member to relay
+#: its reads, which hides the distance because the members are near each other.
+WRITER_ROUND_TRIP_MS = 80
 FOLLOWER_ROUND_TRIP_MS = 40
 #: A client checks a partner's readers again after five seconds.
 PAUSE_SECONDS = 6
@@ -69,7 +71,10 @@ def distant(ledger: Ledger, options: argparse.Namespace) -> Figures:
     with distant_desk(ledger, WRITER_ROUND_TRIP_MS, options) as desk:
 
         def round_trips(changes: list[Change]) -> float:
-            return measure(desk, changes, 1, 60).median_ms / WRITER_ROUND_TRIP_MS
+            trips = measure(desk, changes, 1, 60).median_ms / WRITER_ROUND_TRIP_MS
+            if trips < 1:
+                sys.exit(f"the relays were bypassed: a write took {trips:.1f} round trips")
+            return trips
 
         yield "Round trips of a public put", round_trips([put(PUBLIC, n) for n in for_one_buyer])
         yield "Round trips of a private put", round_trips([put(PRIVATE, n) for n in for_one_buyer])
