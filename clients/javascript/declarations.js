@@ -109,7 +109,7 @@ export class Declarations {
       prefix: reader.part(),
       fields: readFields(reader),
     }));
-    reader.end();
+    // The definitions of totals can follow, which only members need.
 
     if (same(key, DECLARATIONS)) {
       this.inEffect = spaces;

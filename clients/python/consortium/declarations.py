@@ -92,7 +92,7 @@ class Declarations:
         for _ in range(reader.u(8)):
             prefix = reader.part()
             spaces[prefix] = read_fields(reader)
-        reader.end()
+        # The definitions of totals can follow, which only members need.
 
         if key == DECLARATIONS:
             self.in_effect = spaces

@@ -16,6 +16,7 @@ use super::form::{FormError, copy, require};
 use super::private_fields::{PARTS_FIELD, is_for_fields};
 use super::space::PREFIX;
 use super::table_keys::{is_private_table, is_reserved};
+use super::totals::{TOTALS_MAX, Total};
 use crate::read::{Cursor, check_end, cursor_over};
 
 /// The key of the [`Declarations`] in effect. Until there are any, the same key followed by a comma
@@ -24,7 +25,11 @@ pub const DECLARATIONS: &str = "_tables/rulebook,terms";
 
 /// The spaces of a rulebook of edition 2, each with the fields that members may see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Declarations(Arc<[Declaration]>);
+pub struct Declarations {
+    spaces: Arc<[Declaration]>,
+    /// The totals that members keep, in ascending order.
+    totals: Arc<[Total]>,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 struct Declaration {
@@ -64,12 +69,43 @@ impl Declarations {
             all.push(Declaration { prefix, fields });
         }
         all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
-        Self(all.into())
+        Self {
+            spaces: all.into(),
+            totals: Arc::default(),
+        }
+    }
+
+    /// Declares the `totals` that members keep, in any order. A proposal can have at most 64, each
+    /// over one of its spaces.
+    pub fn with_totals(mut self, mut totals: Vec<Total>) -> Self {
+        totals.sort();
+        totals.dedup();
+        self.totals = totals.into();
+        self
+    }
+
+    /// Returns the totals that members keep.
+    pub fn totals(&self) -> &[Total] {
+        &self.totals
+    }
+
+    fn check_totals(&self) -> Result<(), FormError> {
+        let is_few = self.totals.len() <= TOTALS_MAX;
+        require(is_few, "a rulebook can have at most 64 totals")?;
+
+        let ascend = self.totals.is_sorted_by(|one, next| one < next);
+        require(ascend, "totals must be sorted")?;
+
+        for total in self.totals.iter() {
+            let is_declared = self.prefixes().any(|prefix| *prefix == total.source);
+            require(is_declared, "a total must be over a space of its rulebook")?;
+        }
+        Ok(())
     }
 
     /// Returns the prefixes of the spaces in ascending order.
     pub fn prefixes(&self) -> impl Iterator<Item = &Bytes> {
-        self.0.iter().map(|space| &space.prefix)
+        self.spaces.iter().map(|space| &space.prefix)
     }
 
     /// Returns the public fields of the space of `key`, or `None` if that is not declared.
@@ -78,8 +114,10 @@ impl Declarations {
     }
 
     fn space_of(&self, key: &[u8]) -> Option<&Declaration> {
-        let after = self.0.partition_point(|space| space.prefix[..] <= *key);
-        let space = self.0[..after].last()?;
+        let after = self
+            .spaces
+            .partition_point(|space| space.prefix[..] <= *key);
+        let space = self.spaces[..after].last()?;
         key.starts_with(&space.prefix).then_some(space)
     }
 
@@ -109,14 +147,24 @@ impl Declarations {
     }
 
     pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
-        out.push(count(self.0.len())?);
-        for space in self.0.iter() {
+        self.check_totals()?;
+
+        out.push(count(self.spaces.len())?);
+        for space in self.spaces.iter() {
             PREFIX.write(&space.prefix, out)?;
             space.fields.write(out)?;
+        }
+
+        if !self.totals.is_empty() {
+            out.push(self.totals.len() as u8);
+        }
+        for total in self.totals.iter() {
+            total.write(out)?;
         }
         Ok(())
     }
 
+    /// Reads declarations, which must be the last thing in the input.
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         let mut all = Vec::new();
         for _ in 0..cursor.u8()? {
@@ -127,7 +175,24 @@ impl Declarations {
 
         let ascend = all.is_sorted_by(|one, next| one.prefix < next.prefix);
         require(ascend, "declarations must be sorted")?;
-        Ok(Self(all.into()))
+
+        let mut totals = Vec::new();
+        if !cursor.rest().is_empty() {
+            for _ in 0..cursor.u8()? {
+                totals.push(Total::read(cursor)?);
+            }
+            require(
+                !totals.is_empty(),
+                "an empty list of totals must be left out",
+            )?;
+        }
+
+        let declarations = Self {
+            spaces: all.into(),
+            totals: totals.into(),
+        };
+        declarations.check_totals()?;
+        Ok(declarations)
     }
 
     /// Returns the value of an entry under [`DECLARATIONS`] that holds until `deadline_us`.

@@ -39,5 +39,6 @@ pub(super) mod space_terms;
 pub(super) mod summary;
 pub(super) mod table_keys;
 pub(super) mod title;
+pub(super) mod totals;
 pub(super) mod transaction;
 pub(super) mod update;
