@@ -12,6 +12,7 @@ use consortium_rules::is_deceptive;
 use crate::book::Edition;
 use crate::field::{Field, Kind};
 use crate::key::KeyTemplate;
+use crate::kind::{Definition, Form};
 use crate::space::Space;
 
 /// The longest message that a rule can have.
@@ -176,7 +177,7 @@ impl Compiler<'_> {
             template.parts.iter().zip(self.key_fields(space, template))
         {
             let name = &field.name;
-            let value = if field.kind == Kind::Integer {
+            let value = if Form::of(&field.kind) == Form::Integer {
                 format!("string(new.{name})")
             } else {
                 format!("new.{name}")
@@ -193,7 +194,7 @@ impl Compiler<'_> {
             }
             // A date always has ten characters, so its end can be found without a separator.
             if let Some(separator) = separator
-                && field.kind != Kind::Date
+                && Form::of(&field.kind) != Form::Date
             {
                 let message = format!("{name} must not contain {separator}");
                 let condition = format!("!{value}.contains({})", literal(&separator.to_string()));
@@ -228,7 +229,7 @@ impl Compiler<'_> {
     /// Returns the condition that `field` of `record` has its type, and is present if it must be.
     fn fits(&self, record: &str, field: &Field) -> String {
         let value = format!("{record}.{}", field.name);
-        let has_type = self.has_type(&value, &field.kind);
+        let has_type = Definition::of(&field.kind, &value, self.members).test;
         if field.is_optional {
             unless_absent(record, field, &has_type)
         } else {
@@ -236,59 +237,8 @@ impl Compiler<'_> {
         }
     }
 
-    fn has_type(&self, x: &str, kind: &Kind) -> String {
-        match kind {
-            // PostgreSQL cannot store U+0000 in text.
-            Kind::Text | Kind::Reference { .. } => format!("!{x}.contains(\"\\x00\")"),
-            Kind::Integer => format!("int({x}) == {x}"),
-            // Arithmetic fails for anything but a number of up to 38 digits.
-            Kind::Decimal { places: None } => format!("{x} * 0 == 0"),
-            Kind::Decimal {
-                places: Some(places),
-            } => {
-                let scaled = format!("{x} * 1{}", "0".repeat(usize::from(*places)));
-                format!("int({scaled}) == {scaled}")
-            }
-            Kind::Boolean => format!("{x} in [true, false]"),
-            Kind::Date => format!("size({x}) == 10 && timestamp({x}) != null"),
-            // PostgreSQL refuses an offset of 16 hours or more.
-            Kind::Time => format!(
-                "size({x}) > 10 && timestamp({x}) != null \
-                 && ({x}.endsWith(\"Z\") || {x}.substring(size({x}) - 5) < \"16\")"
-            ),
-            Kind::Choice(choices) => format!("{x} in {}", list(choices)),
-            Kind::Member => format!("{x} in {}", list(self.members)),
-            Kind::Document => format!(
-                "!{x}.name.contains(\"\\x00\") \
-                 && int({x}.size) == {x}.size && {x}.size >= 0 && {x}.size <= 1099511627776 \
-                 && {x}.sha256.matches(\"^[0-9a-f]{{64}}$\") \
-                 && (!has({x}.id) && !has({x}.secret) \
-                 || {x}.id.matches(\"^[0-9a-f]{{32}}$\") \
-                 && {x}.secret.matches(\"^[0-9a-f]{{64}}$\"))"
-            ),
-            // Only a list can be joined with a list.
-            Kind::Lines(_) => format!("{x} + [] != null"),
-        }
-    }
-
     fn type_message(&self, label: &str, field: &Field) -> String {
-        let expected = match &field.kind {
-            Kind::Text => "text".into(),
-            Kind::Integer => "a whole number".into(),
-            Kind::Decimal { places: None } => "a number".into(),
-            Kind::Decimal { places: Some(1) } => "a number with at most 1 decimal place".into(),
-            Kind::Decimal {
-                places: Some(places),
-            } => format!("a number with at most {places} decimal places"),
-            Kind::Boolean => "true or false".into(),
-            Kind::Date => "a date such as 2027-01-31".into(),
-            Kind::Time => "a time such as 2027-01-31T12:00:00Z".into(),
-            Kind::Choice(choices) => format!("one of {}", choices.join(", ")),
-            Kind::Member => format!("one of {}", join(self.members.iter().cloned())),
-            Kind::Reference { space } => format!("text that names a record of {space}"),
-            Kind::Document => "a document with a name, a size and a sha256".into(),
-            Kind::Lines(_) => "a list of lines".into(),
-        };
+        let expected = Definition::of(&field.kind, label, self.members).expected;
         detailed_or(
             format!("{label} must be {expected}"),
             format!("{label} must be one of the values in the rulebook"),

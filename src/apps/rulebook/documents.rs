@@ -7,6 +7,7 @@ use consortium_application::records::{Mode, Rules, SpaceTerms};
 
 use crate::book::{Rulebook, SPACES_MAX};
 use crate::field::{Field, Kind};
+use crate::kind::has_kind;
 use crate::space::Space;
 
 impl Space {
@@ -46,10 +47,7 @@ impl Rulebook {
 }
 
 fn has_document(field: &Field) -> bool {
-    if let Kind::Lines(fields) = &field.kind {
-        return fields.iter().any(has_document);
-    }
-    field.kind == Kind::Document
+    has_kind(field, &|kind| *kind == Kind::Document)
 }
 
 /// Returns the index of the first space whose companion cannot exist, and the reason.

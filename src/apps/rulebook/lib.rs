@@ -20,6 +20,7 @@ mod error;
 mod export;
 mod field;
 mod key;
+mod kind;
 mod private;
 mod read;
 mod space;
@@ -30,8 +31,9 @@ pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYT
 pub use self::check::{Finding, Report};
 pub use self::error::Error;
 pub use self::export::{ExistingSpace, ExportError, export};
-pub use self::field::{Field, Kind};
+pub use self::field::Field;
 pub use self::key::KeyTemplate;
+pub use self::kind::{Form, Kind, has_kind};
 pub use self::private::compile::is_generated_for_private_fields;
 pub use self::private::{Group, PrivateRule, PrivateWrite, Verdict, View};
 pub use self::space::{Mismatch, Space};

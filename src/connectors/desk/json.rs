@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use consortium_rulebook::{Field, Kind};
+use consortium_rulebook::{Field, Form, Kind};
 use consortium_util::json::{self, Reader, Token, VALUE_DEPTH_MAX};
 use serde_json::{Map, Value};
 
@@ -223,5 +223,5 @@ impl fmt::Display for Json {
 }
 
 pub(crate) fn is_numeric(field: &Field) -> bool {
-    matches!(field.kind, Kind::Integer | Kind::Decimal { .. })
+    Form::of(&field.kind).is_number()
 }

@@ -6,7 +6,7 @@ use consortium_blocks::time;
 use consortium_client::closing_query;
 use consortium_client::entries::{Entry, Hidden, HiddenField, QueryOptions};
 use consortium_client::unstable::erasure_condition;
-use consortium_rulebook::{Edition, Field, Kind};
+use consortium_rulebook::{Edition, Field, Form, Kind};
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -282,30 +282,34 @@ fn show_field(field: &Field) -> api::Field {
         lines: None,
     };
 
-    shown.kind = match &field.kind {
-        Kind::Integer => FieldType::Integer,
-        Kind::Boolean => FieldType::Boolean,
-        Kind::Date => FieldType::Date,
-        Kind::Time => FieldType::Time,
-        Kind::Member => FieldType::Member,
-        Kind::Document => FieldType::Document,
-        Kind::Decimal { places } => {
-            shown.places = *places;
+    shown.kind = match Form::of(&field.kind) {
+        Form::Integer => FieldType::Integer,
+        Form::Boolean => FieldType::Boolean,
+        Form::Date => FieldType::Date,
+        Form::Time => FieldType::Time,
+        Form::Document => FieldType::Document,
+        Form::Decimal(places) => {
+            shown.places = places;
             FieldType::Decimal
         }
-        Kind::Choice(choices) => {
-            shown.choices = Some(choices.clone());
+        Form::Choice(choices) => {
+            shown.choices = Some(choices.to_vec());
             FieldType::Choice
         }
-        Kind::Reference { space } => {
-            shown.refers_to = Some(space.clone());
-            FieldType::Reference
-        }
-        Kind::Lines(inner) => {
+        Form::Lines(inner) => {
             shown.lines = Some(inner.iter().map(show_field).collect());
             FieldType::Lines
         }
-        Kind::Text | _ => FieldType::Text,
+        Form::Text => {
+            if let Kind::Reference { space } = &field.kind {
+                shown.refers_to = Some(space.clone());
+                FieldType::Reference
+            } else if field.kind == Kind::Member {
+                FieldType::Member
+            } else {
+                FieldType::Text
+            }
+        }
     };
     shown
 }

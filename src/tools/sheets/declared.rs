@@ -5,7 +5,7 @@
 //! space. In a confidential or forgettable space, the members cannot make that check, because they
 //! do not see the values.
 
-use consortium_rulebook::{self as rulebook, Field, KeyTemplate, Mismatch, Space};
+use consortium_rulebook::{self as rulebook, Field, Form, KeyTemplate, Mismatch, Space};
 
 use crate::column::{Column, Kind};
 use crate::error::{Error, Problem, shown};
@@ -108,8 +108,8 @@ pub(crate) fn apply(
         if !column.is_stated {
             column.state(column_kind(&field.kind));
         }
-        if matches!(field.kind, rulebook::Kind::Date | rulebook::Kind::Time) {
-            column.needs_time = Some(field.kind == rulebook::Kind::Time);
+        if let form @ (Form::Date | Form::Time) = Form::of(&field.kind) {
+            column.needs_time = Some(form == Form::Time);
         }
     }
 
@@ -138,17 +138,13 @@ fn find_field<'a>(space: &'a Space, heading: &str) -> Option<&'a Field> {
 }
 
 pub(crate) fn column_kind(kind: &rulebook::Kind) -> Kind {
-    match kind {
-        rulebook::Kind::Integer => Kind::Integer,
-        rulebook::Kind::Decimal { .. } => Kind::Number,
-        rulebook::Kind::Boolean => Kind::Boolean,
-        rulebook::Kind::Date | rulebook::Kind::Time => Kind::Date,
-        rulebook::Kind::Document | rulebook::Kind::Lines(_) => Kind::Json,
-        rulebook::Kind::Text
-        | rulebook::Kind::Choice(_)
-        | rulebook::Kind::Member
-        | rulebook::Kind::Reference { .. }
-        | _ => Kind::Text,
+    match Form::of(kind) {
+        Form::Text | Form::Choice(_) => Kind::Text,
+        Form::Integer => Kind::Integer,
+        Form::Decimal(_) => Kind::Number,
+        Form::Boolean => Kind::Boolean,
+        Form::Date | Form::Time => Kind::Date,
+        Form::Document | Form::Lines(_) => Kind::Json,
     }
 }
 
@@ -248,9 +244,9 @@ fn has_too_many_places(number: &str, name: &str, space: &Space) -> bool {
     fields.any(|field| {
         field.name == name
             && matches!(
-                field.kind,
-                rulebook::Kind::Decimal { places: Some(places) } if count > usize::from(places)
-            )
+                           Form::of(&field.kind),
+            Form::Decimal(Some(places)) if count > usize::from(places)
+                       )
     })
 }
 

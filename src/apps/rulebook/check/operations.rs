@@ -1,6 +1,7 @@
 //! The types that the operators and functions of the rules take and return.
 
-use crate::field::{Field, Kind};
+use crate::field::Field;
+use crate::kind::Form;
 
 /// The type of an expression whenever it has a value other than `null`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,17 +27,12 @@ impl<'a> Type<'a> {
     }
 
     pub(super) fn of(field: &'a Field) -> Self {
-        match &field.kind {
-            Kind::Integer | Kind::Decimal { .. } => Self::Number,
-            Kind::Boolean => Self::Bool,
-            Kind::Document => Self::Map(&[]),
-            Kind::Lines(fields) => Self::List(fields),
-            Kind::Text
-            | Kind::Date
-            | Kind::Time
-            | Kind::Choice(_)
-            | Kind::Member
-            | Kind::Reference { .. } => Self::Text,
+        match Form::of(&field.kind) {
+            Form::Integer | Form::Decimal(_) => Self::Number,
+            Form::Boolean => Self::Bool,
+            Form::Document => Self::Map(&[]),
+            Form::Lines(fields) => Self::List(fields),
+            Form::Text | Form::Choice(_) | Form::Date | Form::Time => Self::Text,
         }
     }
 

@@ -19,6 +19,7 @@ use super::access::can_exist;
 use crate::book::Rulebook;
 use crate::error::suggestion;
 use crate::field::{Field, Kind};
+use crate::kind::Form;
 use crate::space::Space;
 
 /// A longer list of shapes is replaced by [`Shape::Any`], which bounds the work for a hostile rule.
@@ -230,16 +231,16 @@ impl<'a> Analysis<'a> {
 
     fn declared(&self, field: &'a Field, is_stored: bool) -> Shapes<'a> {
         let exactly = |text: &'a String| Shape::Text(Some(text));
-        let mut shapes = match &field.kind {
-            Kind::Text | Kind::Reference { .. } => vec![Shape::Text(None)],
-            Kind::Date => vec![Shape::Date],
-            Kind::Time => vec![Shape::Time],
-            Kind::Integer | Kind::Decimal { .. } => vec![Shape::Number],
-            Kind::Boolean => truth(true, true),
-            Kind::Choice(choices) => choices.iter().map(exactly).collect(),
-            Kind::Member => self.book.members.iter().map(exactly).collect(),
-            Kind::Document => vec![Shape::Any],
-            Kind::Lines(fields) => vec![Shape::List([Shape::Record { fields, is_stored }].into())],
+        let mut shapes = match Form::of(&field.kind) {
+            _ if field.kind == Kind::Member => self.book.members.iter().map(exactly).collect(),
+            Form::Text => vec![Shape::Text(None)],
+            Form::Choice(choices) => choices.iter().map(exactly).collect(),
+            Form::Date => vec![Shape::Date],
+            Form::Time => vec![Shape::Time],
+            Form::Integer | Form::Decimal(_) => vec![Shape::Number],
+            Form::Boolean => truth(true, true),
+            Form::Document => vec![Shape::Any],
+            Form::Lines(fields) => vec![Shape::List([Shape::Record { fields, is_stored }].into())],
         };
         if field.is_optional {
             shapes.push(Shape::Null);

@@ -10,6 +10,7 @@ use super::{ExistingSpace, values};
 use crate::book::Rulebook;
 use crate::error::Error;
 use crate::field::{Field, Kind};
+use crate::kind::has_kind;
 use crate::read::{default_prefix, normalized};
 use crate::space::{Space, owners};
 
@@ -62,7 +63,7 @@ impl<'a> Draft<'a> {
             match written {
                 // Private rules can stand between the others, and should stay in their places.
                 Some(rules) if !private.is_empty() && rules == &stored[generated.len()..] => {}
-                Some(rules) if !has_kind(&space.fields, &is_broken) => {
+                Some(rules) if !space.fields.iter().any(|field| has_kind(field, &is_broken)) => {
                     let is_private =
                         |rule: &&Rule| private.iter().any(|own| own.message == rule.message());
                     let kept = space.whole_rules.rules()[space.generated_count()..].iter();
@@ -160,7 +161,9 @@ impl<'a> Draft<'a> {
         let is_member = |kind: &Kind| *kind == Kind::Member;
         let lists_members = |space: &&Space| {
             let is_kept = spaces.iter().any(|found| found.prefix == space.prefix);
-            is_kept && space.is_enforced() && has_kind(&space.fields, &is_member)
+            is_kept
+                && space.is_enforced()
+                && space.fields.iter().any(|field| has_kind(field, &is_member))
         };
         let affected = Vec::from_iter(before.spaces.iter().filter(lists_members));
         if affected.is_empty() {
@@ -207,13 +210,6 @@ impl<'a> Draft<'a> {
         let trailing = format!("{trailing}{comments}");
         self.document.set_trailing(trailing);
     }
-}
-
-/// Returns whether one of the fields, or of the fields of their lines, has such a kind.
-fn has_kind(fields: &[Field], test: &impl Fn(&Kind) -> bool) -> bool {
-    fields.iter().any(|field| {
-        test(&field.kind) || matches!(&field.kind, Kind::Lines(inner) if has_kind(inner, test))
-    })
 }
 
 /// Turns each field of the type `member` into a choice between `members`.

@@ -9,23 +9,13 @@ use super::settings::NAME_BYTES_MAX;
 use crate::error::{Error, suggestion};
 use crate::field::{Field, Kind};
 use crate::key::KeyTemplate;
+use crate::kind::{Form, NAMED_KINDS};
 use crate::space::Space;
 
 /// An amount in its smallest unit must fit into 64 bits, which leaves six digits before the point.
 const PLACES_MAX: i64 = 12;
 /// The words that the language of rules does not accept after a dot.
 const KEYWORDS: [&str; 4] = ["in", "true", "false", "null"];
-
-const TYPES: [(&str, Kind); 8] = [
-    ("text", Kind::Text),
-    ("integer", Kind::Integer),
-    ("decimal", Kind::Decimal { places: None }),
-    ("boolean", Kind::Boolean),
-    ("date", Kind::Date),
-    ("time", Kind::Time),
-    ("member", Kind::Member),
-    ("document", Kind::Document),
-];
 
 /// The settings that give a field its type. A field has exactly one of them.
 const KINDS: [&str; 4] = ["type", "one_of", "refers_to", "lines"];
@@ -186,9 +176,9 @@ impl Reader<'_> {
 
 fn named_type(item: Item<'_>) -> Result<Kind, Error> {
     let name = item.string()?;
-    let found = TYPES.into_iter().find(|(known, _)| *known == name);
+    let found = NAMED_KINDS.into_iter().find(|(known, _)| *known == name);
     found.map(|(_, kind)| kind).ok_or_else(|| {
-        let advice = suggestion(name, TYPES.map(|(known, _)| known));
+        let advice = suggestion(name, NAMED_KINDS.map(|(known, _)| known));
         item.error(&format!("unknown type '{name}': {advice}"))
     })
 }
@@ -244,17 +234,7 @@ fn key(item: Item<'_>, space: &mut Space) -> Result<KeyTemplate, Error> {
             return Err(item.error(&format!("the space has no field '{name}': {advice}")));
         };
 
-        // A value of another type can be written in several ways, which would give several keys.
-        let has_one_spelling = matches!(
-            field.kind,
-            Kind::Text
-                | Kind::Integer
-                | Kind::Date
-                | Kind::Choice(_)
-                | Kind::Member
-                | Kind::Reference { .. }
-        );
-        if !has_one_spelling {
+        if !Form::of(&field.kind).can_be_in_key() {
             return Err(item.error(&format!(
                 "{name} is {}, but a key can contain only text, whole numbers, dates, choices, \
                  members and references",

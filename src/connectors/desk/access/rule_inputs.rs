@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::slice;
 
-use consortium_rulebook::{Field, Kind, Rulebook, Space};
+use consortium_rulebook::{Field, Kind, Rulebook, Space, has_kind};
 use consortium_rules::{Revision, RuleSet, Term, outline};
 
 use crate::config::ALL_SPACES;
@@ -85,10 +85,7 @@ pub(crate) fn inputs_of(rulebook: &Rulebook, space: &Space) -> BTreeSet<Input> {
 }
 
 fn has_reference(field: &Field) -> bool {
-    if let Kind::Lines(inner) = &field.kind {
-        return inner.iter().any(has_reference);
-    }
-    matches!(field.kind, Kind::Reference { .. })
+    has_kind(field, &|kind| matches!(kind, Kind::Reference { .. }))
 }
 
 impl Search<'_> {

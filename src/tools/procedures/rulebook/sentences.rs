@@ -9,7 +9,7 @@ use std::fmt::Display;
 use consortium_application::records::{
     Keep, MissingApprovals, Mode, RulebookConsent, SpaceTerms, SpaceTransition, Who,
 };
-use consortium_rulebook::{Edition, Field, Kind, Rulebook, Space};
+use consortium_rulebook::{Edition, Field, Kind, Rulebook, Space, has_kind};
 use consortium_rules::{Rule, RuleSet};
 use serde::Serialize;
 
@@ -552,10 +552,9 @@ pub(super) fn of_member_fields(
     previous: &Rulebook,
 ) -> Option<Sentence> {
     fn has_member(fields: &[Field]) -> bool {
-        fields.iter().any(|field| {
-            field.kind == Kind::Member
-                || matches!(&field.kind, Kind::Lines(fields) if has_member(fields))
-        })
+        fields
+            .iter()
+            .any(|field| has_kind(field, &|kind| *kind == Kind::Member))
     }
 
     if book.members() == previous.members() || !has_member(&space.fields) {

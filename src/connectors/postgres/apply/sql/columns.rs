@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_rulebook::{Field, Kind};
+use consortium_rulebook::{Field, Form as JsonForm, Kind};
 use postgres_protocol::escape::escape_literal;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
@@ -71,22 +71,22 @@ enum Form {
 
 impl Form {
     fn of(kind: &Kind) -> Self {
-        match kind {
-            Kind::Integer => Self::Integer,
-            Kind::Decimal { places } => Self::Decimal { places: *places },
-            Kind::Boolean => Self::Boolean,
-            Kind::Date => Self::Date,
-            Kind::Time => Self::Time,
-            Kind::Document => Self::Document,
-            Kind::Lines(fields) => Self::of_lines(fields),
-            Kind::Choice(choices) => {
+        match JsonForm::of(kind) {
+            JsonForm::Text => Self::Text,
+            JsonForm::Integer => Self::Integer,
+            JsonForm::Decimal(places) => Self::Decimal { places },
+            JsonForm::Boolean => Self::Boolean,
+            JsonForm::Date => Self::Date,
+            JsonForm::Time => Self::Time,
+            JsonForm::Document => Self::Document,
+            JsonForm::Lines(fields) => Self::of_lines(fields),
+            JsonForm::Choice(choices) => {
                 // PostgreSQL can store neither such a choice nor a value that has it.
                 let storable = choices.iter().filter(|choice| !choice.contains('\0'));
                 Self::Choice {
                     choices: storable.cloned().collect(),
                 }
             }
-            Kind::Text | Kind::Member | Kind::Reference { .. } | _ => Self::Text,
         }
     }
 
