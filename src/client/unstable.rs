@@ -12,7 +12,7 @@ pub use crate::entries::opened_change::step_opened;
 #[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
 #[cfg(feature = "confidential")]
-pub use crate::entries::read_ahead::read_ahead;
+pub use crate::entries::read_ahead::{plan_for_id, read_ahead};
 pub use crate::entries::retries::unless_attempted;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::feed::position::{amid_removal, is_amid_removal};

@@ -11,13 +11,14 @@
 //! - No answer serves a write after that has sent a transaction. Enforced by `forget_answers`.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_blocks::Feature;
+use consortium_crypto::Digest;
 use futures_util::future::{BoxFuture, join};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -41,6 +42,14 @@ pub(crate) enum Question {
     Erasures(Bytes),
     /// The result that this operation with plain values would have.
     DryRun(Bytes),
+    /// The seed from which a dry run makes the ids of its parts.
+    Seed,
+    /// The plan of an operation that has records for the spaces in `marked`.
+    Plan {
+        seed: Digest,
+        operation: Bytes,
+        marked: BTreeSet<Bytes>,
+    },
 }
 
 struct Preparation {

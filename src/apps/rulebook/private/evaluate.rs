@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consortium_rules::{Context, Reason, Record, Scratch, Steps, Stopped, Stored, names_signer};
 
 use super::PrivateRule;
-use super::needs::{Needs, is_whole};
+use super::needs::is_whole;
 use crate::space::{Mismatch, Space};
 
 /// A key's value, as far as a reader can see it.
@@ -117,7 +117,7 @@ impl PrivateRule {
             missing: None,
             lacks_signer: Cell::new(false),
         };
-        if evaluation.lacks_own_field() || !Needs::of(&self.compiled).are_met_by(write) {
+        if evaluation.lacks_own_field() || !self.needs.are_met_by(write) {
             return None;
         }
 

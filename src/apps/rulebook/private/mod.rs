@@ -14,6 +14,7 @@ use consortium_rules::{FieldUses, Record, RuleSet, names_signer};
 
 pub(crate) use self::evaluate::is_key;
 pub use self::evaluate::{PrivateWrite, Verdict, View};
+pub(crate) use self::needs::Needs;
 
 /// The private fields of a space that have the same readers. They are encrypted together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +83,7 @@ pub struct PrivateRule {
     /// The set with only this rule.
     pub(crate) compiled: RuleSet,
     pub(crate) uses: FieldUses,
+    pub(crate) needs: Needs,
 }
 
 impl PrivateRule {

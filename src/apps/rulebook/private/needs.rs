@@ -6,8 +6,8 @@ use consortium_rules::{RuleSet, Term, outline};
 
 use super::{PrivateWrite, View};
 
-#[derive(Default)]
-pub(super) struct Needs {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Needs {
     /// Whether the rule uses `old` at all, if only to compare it with `null`.
     old: bool,
     whole_old: bool,
@@ -18,7 +18,7 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    pub(super) fn of(rules: &RuleSet) -> Self {
+    pub(crate) fn of(rules: &RuleSet) -> Self {
         let mut needs = Self::default();
         for term in outline(rules, &[]) {
             needs.visit(&term, true);

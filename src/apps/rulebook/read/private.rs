@@ -8,7 +8,7 @@ use crate::book::Edition;
 use crate::compile::{Compiler, Generated, RuleKind};
 use crate::error::{Error, suggestion};
 use crate::field::{Field, Kind};
-use crate::private::{Group, PrivateRule, compile};
+use crate::private::{Group, Needs, PrivateRule, compile};
 use crate::space::Space;
 
 /// Takes the rules that need a private field out of the `rule_set` of `space`, which `item`
@@ -213,12 +213,14 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
         match private_use(space, &uses, compiler).cloned() {
             Some((record, used)) => {
                 let is_own = matches!(record, Record::Old | Record::New);
+                let alone = compiled([(rule.message(), rule.expression())])?;
                 private.push(PrivateRule {
                     message: rule.message().to_owned(),
                     expression: rule.expression().to_owned(),
                     is_written,
                     field: is_own.then_some(used),
-                    compiled: compiled([(rule.message(), rule.expression())])?,
+                    needs: Needs::of(&alone),
+                    compiled: alone,
                     uses,
                 });
             }

@@ -1,7 +1,10 @@
 //! A JSON object whose values keep their exact text, so that no number is ever rounded.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use consortium_application::records::raw_fields;
+use consortium_rulebook::Group;
 
 /// The top-level fields of a JSON object, in their order.
 #[derive(Clone, Debug, Default)]
@@ -61,10 +64,29 @@ impl Object {
     }
 
     pub(crate) fn to_json(&self) -> Bytes {
-        let fields = self.0.iter().map(|(name, value)| {
-            let name = serde_json::Value::from(name.as_str());
-            format!("{name}:{value}")
-        });
-        format!("{{{}}}", Vec::from_iter(fields).join(",")).into()
+        self.json_of(|_| true).into()
+    }
+
+    /// Returns the companies that can read `group` in this record.
+    pub(crate) fn parties(&self, group: &Group) -> BTreeSet<String> {
+        group.parties(&self.json_of(|name| group.reader_fields.contains(name)))
+    }
+
+    fn json_of(&self, is_wanted: impl Fn(&String) -> bool) -> Vec<u8> {
+        let wanted = self.0.iter().filter(|(name, _)| is_wanted(name));
+        let bytes = |(name, value): &(String, String)| name.len() + value.len() + r#""":,"#.len();
+        let mut json = Vec::with_capacity(wanted.clone().map(bytes).sum::<usize>() + 1);
+
+        json.push(b'{');
+        for (index, (name, value)) in wanted.enumerate() {
+            if index > 0 {
+                json.push(b',');
+            }
+            serde_json::to_writer(&mut json, name).expect("a string must serialize to JSON");
+            json.push(b':');
+            json.extend(value.as_bytes());
+        }
+        json.push(b'}');
+        json
     }
 }

@@ -5,6 +5,7 @@
 //! found private fields, and asks at once. A wrong guess costs a request and decides nothing.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use futures_util::future::{OptionFuture, join4};
 
 use super::facts::Facts;
 use super::open::{Opening, read_boxed};
+use super::write::seed_of;
 use crate::confidential::split;
 use crate::entries::reader::Fetching;
 use crate::entries::{Entries, Error};
@@ -55,6 +57,12 @@ impl PlannedSpaces {
 /// it within [`Client::preparing`](crate::Client::preparing).
 pub fn read_ahead(entries: &Entries, terms: &Update, id: Option<&str>) {
     read_ahead_of(entries, &terms.outline(), id);
+}
+
+/// Tells the dry runs of the current write that it will have `id`, so that it can use their plan.
+pub async fn plan_for_id(id: &str) {
+    let seed = async { Ok::<_, Infallible>(seed_of(id)) };
+    let Ok(_seed) = ask_once(Question::Seed, seed.boxed()).await;
 }
 
 /// Like [`read_ahead`], for the conditions and changes in `outline`.

@@ -114,7 +114,7 @@ impl Write<'_> {
         let mut adds_reader = false;
         let mut has_unnamed_reader = false;
         for group in self.groups_to_write()? {
-            let parties = group.parties(&self.new.to_json());
+            let parties = self.new.parties(group);
             let mut fields = group.fields.iter();
             adds_reader |= fields.any(|name| self.gains_reader(name, &parties));
             has_unnamed_reader |= !self.unnamed_readers(group).is_empty();
@@ -335,14 +335,14 @@ impl Write<'_> {
             return true;
         }
 
-        let parties = group.parties(&self.new.to_json());
+        let parties = self.new.parties(group);
         let reference = self.old.references.get(&group.name);
         let old = self.fields_of(group, &self.old.fields);
         let new = self.fields_of(group, &self.new);
 
         let is_hidden = |name: &String| self.old.hidden.contains_key(name);
         let is_empty = |object: &Object| object.names().all(|name| object.filled(name).is_none());
-        let had_parties = group.parties(&self.old.fields.to_json());
+        let had_parties = self.old.fields.parties(group);
         let keeps_parties =
             reference.map_or(&had_parties, |reference| &reference.space.parties) == &parties;
 
@@ -361,7 +361,7 @@ impl Write<'_> {
     }
 
     fn check_rewrite(&self, group: &Group) -> Result<(), Mismatch> {
-        let parties = group.parties(&self.new.to_json());
+        let parties = self.new.parties(group);
         for name in &group.fields {
             let source = self.old.sources.get(name);
             if source.is_some_and(|source| *source != group.name) {
@@ -391,7 +391,7 @@ impl Write<'_> {
         }
 
         let record = if has_parties { old } else { &self.new };
-        let parties = group.parties(&record.to_json());
+        let parties = record.parties(group);
         let is_party = parties.contains(self.writer);
 
         // A bare key may belong to any company.
@@ -434,7 +434,7 @@ impl Write<'_> {
             .new
             .select(|name| has_field(&set.fields, name) || has_field(&set.expected, name));
 
-        let mut unnamed = &group.parties(&self.new.to_json()) - &group.parties(&stated.to_json());
+        let mut unnamed = &self.new.parties(group) - &stated.parties(group);
         for signer in self
             .cosigners
             .iter()
@@ -449,7 +449,7 @@ impl Write<'_> {
     /// Checks that the writer can give a field to its present `group`, which the ledger lets only a
     /// reader of that group change.
     fn check_may_move(&self, name: &str, group: &Group) -> Result<(), Mismatch> {
-        let parties = group.parties(&self.old.fields.to_json());
+        let parties = self.old.fields.parties(group);
         if self.is_proposed() || parties.contains(self.writer) {
             return Ok(());
         }

@@ -113,6 +113,27 @@ impl Entries {
         seed: Digest,
         earlier: Option<&[u8]>,
     ) -> Result<Plan, Error> {
+        let make = self.make_plan(operation, marked, seed, earlier).boxed();
+        if earlier.is_some() {
+            return make.await;
+        }
+
+        // A write shares its facts with its dry run, so planning it again would change nothing.
+        let question = Question::Plan {
+            seed,
+            operation: Bytes::copy_from_slice(operation),
+            marked: marked.clone(),
+        };
+        ask_once(question, make).await
+    }
+
+    async fn make_plan(
+        &self,
+        operation: &[u8],
+        marked: &BTreeSet<Bytes>,
+        seed: Digest,
+        earlier: Option<&[u8]>,
+    ) -> Result<Plan, Error> {
         // Reading ahead lets the first record share a round trip with the rulebook.
         let opening = async {
             if earlier.is_some() {
@@ -216,7 +237,7 @@ impl Entries {
             let (seed, earlier) = match named {
                 Some(named) => {
                     let earlier = writer.client.first_attempt(named, Vec::new());
-                    (sha256(&[named.1.as_bytes()]), Box::pin(earlier).await?)
+                    (seed_of(named.1), Box::pin(earlier).await?)
                 }
                 None => (Digest(random_bytes()?), None),
             };
@@ -251,7 +272,8 @@ impl Entries {
     /// Returns the operation that a dry run tries for one with whole records. Its parts are only
     /// placeholders, so it needs no field space and contains no secret.
     pub(crate) async fn split_for_dry_run(&self, checked: &Checked) -> Result<Bytes, Error> {
-        let seed = Digest(random_bytes()?);
+        let random = async { random_bytes().map(Digest) };
+        let seed = ask_once(Question::Seed, random.boxed()).await?;
         let marked = &checked.with_private_fields;
         let plan = self.plan_write(checked.operation(), marked, seed, None);
         self.with_placeholders(Box::pin(plan).await?).await
@@ -297,6 +319,10 @@ impl Entries {
         let plan = self.tried_plan(&operation, &marked, seed, executed);
         Box::pin(plan).await?.encode()
     }
+}
+
+pub(super) fn seed_of(id: &str) -> Digest {
+    sha256(&[id.as_bytes()])
 }
 
 /// Returns the error for a write of the record `key` whose dry run has this `result`.

@@ -9,7 +9,7 @@ pub(crate) mod trial;
 pub(crate) mod unconfirmed;
 
 use consortium_application::records::{Condition, Update};
-use consortium_client::unstable::{assume_new_id, read_ahead};
+use consortium_client::unstable::{assume_new_id, plan_for_id, read_ahead};
 use consortium_rulebook::Space;
 
 use self::journal::{Failure, Ticket};
@@ -75,6 +75,7 @@ impl Desk {
             let id = attempt.id.to_string();
             let is_ruled_out = !attempt.is_repeated && dry_run_detects_repeat(&terms, &book);
             read_ahead(&self.entries, &terms, (!is_ruled_out).then_some(&id));
+            plan_for_id(&id).await;
 
             // The client repeats no dry run of exactly the terms that it signs.
             let person = &caller.identity.person;
