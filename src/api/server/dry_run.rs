@@ -26,7 +26,12 @@ pub(super) async fn dry_run(
 ) -> Result<Json<DryRun>, Problem> {
     let request = read_request(&member, &pass, request).await?;
     member.catch_up().await?;
-    try_write(&member, &pass, request).await.map(Json)
+    if let Some(problem) = member.host.plain_text_problem(&request) {
+        return Err(problem);
+    }
+
+    let tried = member.state.read(member.host.dry_run(request)).await?;
+    require_readable(&pass, tried).map(Json)
 }
 
 pub(super) async fn dry_runs(
@@ -43,12 +48,25 @@ pub(super) async fn dry_runs(
     pass.charge(requests.len())?;
     member.catch_up().await?;
 
-    // Each waits for its own turn, so that a batch delays other callers no more than one dry run.
+    for (index, request) in requests.iter().enumerate() {
+        if let Some(problem) = member.host.plain_text_problem(request) {
+            return Err(of_item(index, problem));
+        }
+    }
+
+    let all_tried = member.state.read(member.host.dry_runs(requests)).await?;
     let mut results = Vec::new();
-    for request in requests {
-        results.push(try_write(&member, &pass, request).await?);
+    for (index, tried) in all_tried.into_iter().enumerate() {
+        let tried = tried.map_err(Problem::from);
+        let shown = tried.and_then(|tried| require_readable(&pass, tried));
+        results.push(shown.map_err(|problem| of_item(index, problem))?);
     }
     Ok(Json(results))
+}
+
+fn of_item(index: usize, mut problem: Problem) -> Problem {
+    problem.message = format!("the dry run at index {index}: {}", problem.message);
+    problem
 }
 
 async fn read_request<T: DeserializeOwned>(
@@ -63,17 +81,7 @@ async fn read_request<T: DeserializeOwned>(
         .map_err(|why| Problem::malformed(format!("not a request for a dry run: {why}")))
 }
 
-async fn try_write(
-    member: &Member,
-    pass: &Pass,
-    request: DryRunRequest,
-) -> Result<DryRun, Problem> {
-    if let Some(problem) = member.host.plain_text_problem(&request) {
-        return Err(problem);
-    }
-
-    let tried = member.state.read(member.host.dry_run(request)).await?;
-
+fn require_readable(pass: &Pass, tried: DryRun) -> Result<DryRun, Problem> {
     let may_read = |key: &bytes::Bytes| pass.limited().is_none_or(|scopes| scopes.reads(key));
     let needed = "the scope read, or read:PREFIX for the keys that the operation names and that \
                   their rules read";

@@ -388,6 +388,21 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
+    /// Returns what [`Host::dry_run`] does for each of `requests`.
+    #[doc(hidden)]
+    fn dry_runs(
+        &self,
+        requests: Vec<crate::DryRunRequest>,
+    ) -> Answer<'_, Vec<Result<crate::DryRun, Refusal>>> {
+        Box::pin(async move {
+            let mut results = Vec::new();
+            for request in requests {
+                results.push(self.dry_run(request).await);
+            }
+            Ok(results)
+        })
+    }
+
     /// Returns the error for a dry run whose operation this member would refuse, because it has
     /// plain text that must not get into a block.
     #[doc(hidden)]

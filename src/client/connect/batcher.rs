@@ -6,7 +6,8 @@
 //! into many small sets, each of which pays for its own requests and blocks.
 //!
 //! A batch is only a short cut. Each call that it does not answer makes its own request afterwards,
-//! so retries, errors and members of earlier releases are handled in one place.
+//! so retries, errors and members of earlier releases are handled in one place. One invalid call
+//! can make its batch fail, but batching pauses only if the members do not serve its route.
 //!
 //! Invariants:
 //! - A batch is sent after all of its calls have begun, so its answers are as current as their own
@@ -22,8 +23,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::member_api::OLD_RELEASE_FOR;
-use crate::lock;
+use super::member_api::{OLD_RELEASE_FOR, RATE_LIMITED};
+use crate::{AskError, lock};
 
 /// The most calls in one batch, which is also the most that members accept.
 pub(crate) const BATCH_MAX: usize = consortium_api::BATCH_MAX;
@@ -52,9 +53,25 @@ impl Crowd {
     }
 }
 
-/// Sends a batch, and returns the answer to each of its calls, in order, or fewer if it has failed.
-pub(crate) type SendBatch<Q, A> =
-    Box<dyn FnOnce(Vec<Q>) -> BoxFuture<'static, Vec<Option<A>>> + Send>;
+/// The result of a batch.
+pub(crate) struct Answers<A> {
+    /// The answer to each call, in order, or fewer if the batch has failed.
+    pub(crate) each: Vec<Option<A>>,
+    /// Whether a member has responded with an error that [`is_about_route`].
+    pub(crate) lacks_route: bool,
+}
+
+pub(crate) type SendBatch<Q, A> = Box<dyn FnOnce(Vec<Q>) -> BoxFuture<'static, Answers<A>> + Send>;
+
+/// Returns whether any other batch would get `error` too. That is so if the member has an earlier
+/// release, or if a proxy or the limits of the client's token do not let batches through.
+pub(crate) fn is_about_route(error: &AskError) -> bool {
+    matches!(error, AskError::Malformed(_))
+        || error.has_code("unknown_path")
+        || error.has_code(RATE_LIMITED)
+        || error.is_access_denied()
+        || error.is_proof_withheld()
+}
 
 /// Batches the calls of one kind, which have questions of type `Q` and answers of type `A`.
 pub(crate) struct Batcher<Q, A> {
@@ -72,7 +89,7 @@ struct State<Q, A> {
     /// The calls that have been announced since the last batch opened.
     announced: Crowd,
     was_shared: bool,
-    /// When a batch has last answered nothing, as it does if the members lack its route.
+    /// When a batch has last answered nothing because members lack its route.
     failed_at: Option<Instant>,
 }
 
@@ -174,10 +191,10 @@ impl<Q: Send + 'static, A: Send + 'static> Batcher<Q, A> {
         }
 
         let answers = together(questions).await;
-        if answers.iter().all(Option::is_none) {
+        if answers.lacks_route && answers.each.iter().all(Option::is_none) {
             lock(&self.state).failed_at = Some(Instant::now());
         }
-        for (reply, answer) in replies.into_iter().zip(answers) {
+        for (reply, answer) in replies.into_iter().zip(answers.each) {
             if let Some(answer) = answer {
                 reply.send(Reply::Answer(answer)).ok();
             }
@@ -206,13 +223,17 @@ mod tests {
     use super::*;
 
     const PATIENCE: Duration = Duration::from_millis(50);
+    const NO_ROUTE: usize = 99;
 
     /// Returns the size of the batch that has answered `number`, or 1 if it was asked alone. A
-    /// batch answers only even numbers.
+    /// batch answers only even numbers, and with [`NO_ROUTE`] it meets a member without the route.
     async fn ask(batcher: &Arc<Batcher<usize, usize>>, number: usize) -> usize {
         let together = |numbers: Vec<usize>| {
             let answer = |number: &usize| number.is_multiple_of(2).then_some(numbers.len());
-            let answers = Vec::from_iter(numbers.iter().map(answer));
+            let answers = Answers {
+                each: numbers.iter().map(answer).collect(),
+                lacks_route: numbers.contains(&NO_ROUTE),
+            };
             async { answers }.boxed()
         };
         let alone = async { 1 }.boxed();
@@ -236,13 +257,33 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_that_answers_nothing_is_not_tried_again_for_a_while() {
+    async fn batching_pauses_only_if_the_members_lack_the_route() {
         let batcher = Batcher::new(PATIENCE, Crowd::default());
         assert_eq!(ask_all(&batcher, &[1, 3]).await, [1, 1]);
+        assert_eq!(ask_all(&batcher, &[0, NO_ROUTE]).await, [2, 1]);
+        assert_eq!(ask_all(&batcher, &[0, 2]).await, [2, 2]);
+
+        assert_eq!(ask_all(&batcher, &[1, NO_ROUTE]).await, [1, 1]);
         assert_eq!(ask_all(&batcher, &[0, 2]).await, [1, 1]);
 
         tokio::time::advance(OLD_RELEASE_FOR).await;
         assert_eq!(ask_all(&batcher, &[0, 2]).await, [2, 2]);
+    }
+
+    #[test]
+    fn an_error_that_one_call_can_cause_is_not_about_the_route() {
+        for (status, code, expected) in [
+            (404, "unknown_path", true),
+            (429, RATE_LIMITED, true),
+            (410, "closed", false),
+            (422, "invalid", false),
+            (422, "undeclared", false),
+            (503, "not_ready", false),
+        ] {
+            let error = AskError::Problem(consortium_api::Problem::new(status, code, "", ""));
+            assert_eq!(is_about_route(&error), expected, "{code}");
+        }
+        assert!(!is_about_route(&AskError::Silent));
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,17 +5,18 @@
 //! `GET /v1/queries`. Only a current answer is shared. After any other, each query is read alone.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::Query;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 
 use super::freshness::{Answer, Proved, State};
 use super::prover::{Prover, Request};
-use crate::connect::batcher::{BATCH_MAX, Batcher, Crowd};
+use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, Crowd, is_about_route};
 use crate::connect::challenge::Attested;
 use crate::connect::member_api::PATH_BYTES_MAX;
 use crate::error::malformed;
@@ -83,15 +84,25 @@ async fn read_together(
     members: Members,
     rules: TrustRoot,
     queries: Vec<(Query, Bytes)>,
-) -> Vec<Option<Result<Page, AskError>>> {
+) -> Answers<Result<Page, AskError>> {
     let mut members = members.current();
     members.limit = BATCH_LIMIT.min(members.limit / 4);
 
     let prover = Prover::of(&members.apis, rules.clone());
-    let prove = |request| prover.pages(request, &queries);
-    match members.read(&rules, State::Newest(Height(0)), prove).await {
+    let lacks_route = AtomicBool::new(false);
+    let prove = |request| {
+        prover.pages(request, &queries).inspect_err(|error| {
+            lacks_route.fetch_or(is_about_route(error), Ordering::Relaxed);
+        })
+    };
+
+    let each = match members.read(&rules, State::Newest(Height(0)), prove).await {
         Ok(found) if !found.is_stale => found.pages.into_iter().map(Ok).map(Some).collect(),
         Ok(_) | Err(_) => Vec::new(),
+    };
+    Answers {
+        each,
+        lacks_route: lacks_route.into_inner(),
     }
 }
 

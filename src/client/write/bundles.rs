@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::preparation::forget_answers;
-use crate::connect::batcher::{BATCH_MAX, Batcher};
+use crate::connect::batcher::{Answers, BATCH_MAX, Batcher};
 use crate::{ClientError, Kept, Shared};
 
 /// A write waits this long for the others that are under way. That is enough for a commit between
@@ -51,7 +51,7 @@ impl Shared {
     async fn send_bundle(
         self: Arc<Self>,
         writes: Vec<(Kept, Instant)>,
-    ) -> Vec<Option<Result<Submitted, ClientError>>> {
+    ) -> Answers<Result<Submitted, ClientError>> {
         let starts = writes.iter().map(|(_, start)| *start);
         let start = starts.min().unwrap_or_else(Instant::now);
         let groups = Vec::from_iter(writes.iter().map(|(kept, _)| kept.group.clone()));
@@ -65,6 +65,9 @@ impl Shared {
             Err(ClientError::Refused { .. }) => None,
             result => Some(result.map(|submitted| *submitted)),
         });
-        answers.collect()
+        Answers {
+            each: answers.collect(),
+            lacks_route: false,
+        }
     }
 }

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::Method;
 
-use crate::connect::batcher::{BATCH_MAX, Batcher};
+use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, is_about_route};
 use crate::connect::gather::{Next, Patience, Response, gather};
 use crate::connect::member_api::parse;
 use crate::read::withheld::since;
@@ -45,11 +45,14 @@ impl Shared {
     async fn try_together(
         self: Arc<Self>,
         requests: Vec<DryRunRequest>,
-    ) -> Vec<Option<Result<DryRun, ClientError>>> {
+    ) -> Answers<Result<DryRun, ClientError>> {
         let link = self.link();
         let apis = link.transport.doors();
         if apis.is_empty() {
-            return Vec::new();
+            return Answers {
+                each: Vec::new(),
+                lacks_route: true,
+            };
         }
         let faults = self.rules.faults().max(Sizes::of(apis.len()).f);
         let needed = apis.len().min(faults + 1);
@@ -69,10 +72,15 @@ impl Shared {
         };
 
         let mut tally = Tally::new(requests.len(), needed);
+        let mut lacks_route = false;
         let rule = |response: Response<Vec<DryRun>>| {
             match response.result {
                 Ok(results) => tally.add(results),
-                Err(_) => link.hedge.ask_last(response.member),
+                Err(error) => {
+                    // One operation can be enough to exceed the token's scopes.
+                    lacks_route |= is_about_route(&error) && !error.is_beyond_scopes();
+                    link.hedge.ask_last(response.member);
+                }
             }
             match tally.missing() {
                 0 => Next::Done,
@@ -87,7 +95,10 @@ impl Shared {
         }
 
         let agreed = tally.into_agreed().into_iter();
-        agreed.map(|result| result.map(Ok)).collect()
+        Answers {
+            each: agreed.map(|result| result.map(Ok)).collect(),
+            lacks_route,
+        }
     }
 }
 

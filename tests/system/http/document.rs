@@ -613,7 +613,9 @@ fn dry_runs(door: &mut Door) {
     let results = ask_all(&[&put, &deletion]);
     assert_eq!(results[0]["result"]["code"], 0);
     assert_eq!(results[1]["result"]["code_name"], "absent");
-    assert_eq!(ask_all(&[&put, &json!("ff")])["code"], "invalid");
+    let problem = ask_all(&[&put, &json!("ff")]);
+    assert_eq!(problem["code"], "invalid");
+    assert!(problem["message"].to_string().contains("index 1"));
     assert_eq!(ask_all(&[&put; 33])["code"], "malformed");
 
     for path in [path, "/v1/dry-runs"] {

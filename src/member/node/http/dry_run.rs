@@ -1,7 +1,7 @@
 //! Tries a write on the newest state, as if it were the only operation of the next block.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use consortium_api::{DryRun, DryRunRequest, FailedKey, Outcome, Refusal};
 use consortium_application::Block;
@@ -11,6 +11,10 @@ use consortium_crypto::PublicKey;
 use consortium_membership::register::{LimitRefusal, Register};
 
 use crate::handle::Parts;
+
+/// How long the dry runs of one request keep their thread before other callers get a turn. Changing
+/// threads for each would cost about as much as a typical dry run does.
+const TURN: Duration = Duration::from_millis(2);
 
 /// Returns the result that the operation in `request` would have.
 pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, Refusal> {
@@ -64,6 +68,19 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
         response.failed = index.map(|index| FailedKey::new(index, &key));
     }
     Ok(response)
+}
+
+/// Tries the first of `requests`, and as many of the others as fit into one turn.
+pub(super) fn one_turn(parts: &Parts, requests: &[DryRunRequest]) -> Vec<Result<DryRun, Refusal>> {
+    let start = Instant::now();
+    let mut results = Vec::new();
+    for request in requests {
+        results.push(dry_run(parts, request));
+        if start.elapsed() >= TURN {
+            break;
+        }
+    }
+    results
 }
 
 /// Returns the signer that the key or name in `text` stands for in the block at `height`.

@@ -291,6 +291,25 @@ impl api::Host for Handle {
         })
     }
 
+    fn dry_runs(
+        &self,
+        requests: Vec<api::DryRunRequest>,
+    ) -> Answer<'_, Vec<Result<api::DryRun, Refusal>>> {
+        Box::pin(async move {
+            let requests = Arc::new(requests);
+            let mut results = Vec::new();
+            while results.len() < requests.len() {
+                let all = Arc::clone(&requests);
+                let first = results.len();
+                let turn = self.read_in_turn(&DRY_RUNS, move |parts| {
+                    Ok(super::dry_run::one_turn(parts, &all[first..]))
+                });
+                results.extend(turn.await?);
+            }
+            Ok(results)
+        })
+    }
+
     fn events(&self, from: u64) -> Answer<'_, api::Events> {
         let plain = |step| {
             std::future::ready(Ok(match step {
