@@ -16,7 +16,8 @@ const FULL_SEGMENTS_MAX: u64 = 1 << 20;
 pub struct Usage {
     /// Each resource that the application divides.
     pub resources: Vec<ResourceUse>,
-    /// The number of removals that are being carried out over several blocks.
+    /// The number of removals that are being carried out over several blocks, and of totals that
+    /// are being counted or cleared in the same way.
     pub removals: usize,
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
+use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{self, Answer, Closing, Query, Range, Version};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -220,6 +221,13 @@ impl Request {
     async fn open(&self, page: &mut Page) -> Result<Vec<Entry>, Error> {
         if self.is_unused() {
             page.answer = Answer::default();
+        }
+
+        // No event shows that a total has changed, so a follower must not take it for a record.
+        if !is_total_key(&start_of(&self.asked)) {
+            let answer = &mut page.answer;
+            answer.entries.retain(|item| !is_total_key(&item.key));
+            answer.differences.retain(|item| !is_total_key(&item.key));
         }
 
         let reader = &self.entries.reader;

@@ -4,6 +4,7 @@
 //! schemas, and then the rows.
 
 use consortium_application::records::TABLES;
+use consortium_application::records::unstable::is_total_key;
 
 use super::audience::{INFIX, PRIVATE, split_owner};
 
@@ -70,8 +71,11 @@ fn space_parts(owner: &str) -> [&str; 4] {
 
 /// Splits a key under `_tables/` into its member and the rest.
 pub(super) fn owner_and_name(key: &[u8]) -> Option<(&str, &str)> {
+    // The group in a total's key can have a slash, but the keys of the rulebook have none.
+    if is_total_key(key) {
+        return None;
+    }
     let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
-    // The keys of the rulebook have no further slash.
     key.split_once('/')
 }
 

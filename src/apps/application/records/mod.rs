@@ -106,6 +106,7 @@ use self::features::closer::{self, Closer};
 use self::features::removals::Remover;
 pub use self::features::reserved::Effect;
 use self::features::step::Step;
+use self::features::totals::Counter;
 use self::queries::first_edition::early_writes::{ProposalCache, Proposals};
 #[doc(hidden)]
 pub use self::queries::open_rulebooks::RulebookDeadlines;
@@ -238,7 +239,7 @@ impl Records {
         );
         Usage {
             resources: resources.collect(),
-            removals: self.removals.len(),
+            removals: self.removals.len() + self.spaces.totals.incomplete().len(),
         }
     }
 
@@ -396,6 +397,13 @@ impl Application for Records {
         };
         self.extra_work_us = budget.as_ref().map_or_else(Vec::new, Budget::extra_work_us);
         self.work = remover.run() + budget.map_or(0, |budget| budget.work);
+        let counter = Counter {
+            draft: &mut self.draft,
+            totals: &mut self.spaces.totals,
+            block,
+            work: 0,
+        };
+        self.work += counter.run();
         let closer = Closer::new(&mut self.draft, &mut self.spaces, block, self.limits);
         self.work += closer.run(&self.removals, signers);
 

@@ -3,4 +3,7 @@
 pub use super::encoding::declarations::{Admission, DECLARATIONS};
 pub use super::encoding::erasure_counts::{erasure_count_key, is_erasure_count, stated_erasures};
 pub use super::encoding::rejection::{Cause, Rejection};
-pub use super::encoding::totals::{Measure, TOTALS_MAX, Total, ZERO_TOTAL, is_total_key};
+pub use super::encoding::totals::{
+    INCOMPLETE_TOTALS, Measure, TOTALS, TOTALS_MAX, Total, ZERO_TOTAL, incomplete_key_of,
+    is_total_key,
+};

@@ -9,6 +9,7 @@
 
 use std::mem;
 
+use consortium_application::records::unstable::{TOTALS, is_total_key};
 use consortium_application::records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
 use consortium_tables::{Part, Place, Position, Stamp, owner_of, space_of};
 
@@ -139,12 +140,17 @@ impl Filled {
     }
 }
 
-/// Skips the keys of members that `--except` excludes. If the next page of results would start
-/// among such a member's keys, this moves the start past them.
+/// Skips the totals, and the keys of members that `--except` excludes. If the next page of results
+/// would start among such keys, this moves the start past them.
 fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
     let Some(Next::Key(key)) = next else {
         return;
     };
+
+    // There can be millions of totals, and `-` is the character that follows `,`.
+    if is_total_key(key) {
+        *key = format!("{}-", TOTALS.trim_end_matches(',')).into();
+    }
 
     let mut spaces = plan.excepted.iter().map(|owner| space_of(owner));
     if let Some(space) = spaces.find(|space| key.starts_with(space.as_bytes())) {

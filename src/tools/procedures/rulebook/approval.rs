@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::Wait;
+use consortium_application::kv;
+use consortium_application::records::unstable::INCOMPLETE_TOTALS;
 use consortium_application::records::{
-    MissingApprovals, OpenRulebook, Operation, RulebookAnswer, SpaceTransition, Who,
+    MissingApprovals, OpenRulebook, Operation, Query, Range, RulebookAnswer, SpaceTransition, Who,
 };
 use consortium_client::confidential::{Change, Keyring};
 use consortium_crypto::{Digest, SecretKey};
@@ -54,6 +56,8 @@ pub struct State {
     pub(super) unannounced: BTreeSet<Who>,
     /// The member's spaces with readers that have no grant.
     pub(super) ungranted: Vec<(Bytes, Vec<Who>)>,
+    /// Whether the members have yet to count a new total, or to remove a dropped one.
+    pub(super) has_incomplete_totals: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +66,7 @@ pub enum Step {
     Propose,
     Approve,
     Grant(Bytes, Vec<Who>),
+    CompleteTotals,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,6 +204,7 @@ pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error>
         }
         return Ok(match state.ungranted.first() {
             Some((prefix, readers)) => Next::Step(Step::Grant(prefix.clone(), readers.clone())),
+            None if state.has_incomplete_totals => Next::Step(Step::CompleteTotals),
             None => Next::Done(Outcome::InEffect { number }),
         });
     }
@@ -257,6 +263,7 @@ impl Procedure for Approval<'_> {
                 lacks_reading_key: !unannounced.is_empty(),
                 in_effect: Some(current.number),
                 ungranted: records.ungranted(&plan.book, &self.member).await?,
+                has_incomplete_totals: has_incomplete_totals(&records).await?,
                 ..State::default()
             });
         }
@@ -299,6 +306,9 @@ impl Procedure for Approval<'_> {
             Step::Grant(prefix, readers) => {
                 grant_space(&self.keyring().await?, prefix, readers).await?;
             }
+            Step::CompleteTotals => {
+                complete_totals(&Records::open(self.ledger).await?, &self.identity).await?;
+            }
         }
         Ok(())
     }
@@ -310,7 +320,7 @@ impl Procedure for Approval<'_> {
 
 /// Gives the secrets of the member's spaces to the readers that the `current` rulebook has added.
 /// Returns those readers by the prefix of their space. If the rulebook has private fields, this
-/// also announces the member's reading key.
+/// also announces the member's reading key. It returns once the rulebook's totals are complete.
 pub async fn grant(
     records: &Records<'_>,
     home: &Home,
@@ -330,7 +340,27 @@ pub async fn grant(
         let keyring = home.keyring(records.ledger, identity).await?;
         grant_space(&keyring, prefix, readers).await?;
     }
+    complete_totals(records, identity).await?;
     Ok(ungranted)
+}
+
+async fn has_incomplete_totals(records: &Records<'_>) -> Result<bool, Error> {
+    let query = Query::List(Range::of(INCOMPLETE_TOTALS), None).limited(1);
+    let page = records.scan.first(query).await?;
+    Ok(page.is_some_and(|page| !page.answer.entries.is_empty()))
+}
+
+/// Makes the ledger produce blocks while a total is incomplete, because only blocks advance it.
+async fn complete_totals(records: &Records<'_>, identity: &SecretKey) -> Result<(), Error> {
+    let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
+    let nothing = Bytes::from(nothing.expect("an empty operation must be within the limits"));
+
+    while has_incomplete_totals(records).await? {
+        let client = records.ledger.client(identity.clone()).await?;
+        let submitted = client.submit(nothing.clone(), Wait::Durable).await;
+        submitted.map_err(RequestError::from)?;
+    }
+    Ok(())
 }
 
 async fn grant_space(keyring: &Keyring, prefix: &[u8], readers: &[Who]) -> Result<(), Error> {

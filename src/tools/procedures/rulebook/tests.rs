@@ -41,6 +41,11 @@ fn an_approval_proposes_announces_approves_and_grants_in_that_order() {
         ..adopted.clone()
     };
 
+    let counting = State {
+        has_incomplete_totals: true,
+        ..adopted.clone()
+    };
+
     let step = |step| Ok(Next::Step(step));
     let done = |outcome| Ok(Next::Done(outcome));
     let readers = deferred.unannounced.clone();
@@ -62,6 +67,7 @@ fn an_approval_proposes_announces_approves_and_grants_in_that_order() {
             None,
             step(Step::Grant("a/".into(), vec![who("bob")])),
         ),
+        (&counting, None, step(Step::CompleteTotals)),
         (&adopted, None, done(Outcome::InEffect { number: 2 })),
     ] {
         let history = History::of(Vec::from_iter(taken), Vec::new());

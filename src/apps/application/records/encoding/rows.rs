@@ -11,6 +11,7 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::form::read_flag;
 use super::person;
+use crate::Block;
 use crate::map::{KEY, VALUE};
 use crate::read::{ReadError, check_end, cursor_over, unknown};
 
@@ -100,6 +101,9 @@ pub(crate) const RESUMABLE: &[u8] = b"tr";
 pub(crate) const INTACT: &[u8] = b"ti";
 /// The start of the row with the serial number of a space (u64). The prefix follows.
 pub(crate) const SERIAL: &[u8] = b"ts";
+/// The key of the row with the highest version number (u64) of a total's entry that has been
+/// removed. Every new entry of a total begins above it.
+pub(crate) const TOTAL_NUMBER: &[u8] = b"tn";
 /// The start of the row for a space from before format 4 that has been removed since. The
 /// [end](end_of) of its prefix follows, and the body is the prefix.
 pub(crate) const FORMER_SPACE: &[u8] = b"tx";
@@ -268,6 +272,19 @@ pub struct Version {
 }
 
 impl Version {
+    /// Returns a deletion that the members make in `block`, which has no number yet.
+    pub(crate) fn voted(block: &Block<'_>) -> Self {
+        Self {
+            number: 0,
+            height: block.height,
+            time_us: block.timestamp_us,
+            client: PublicKey(Digest::ZERO),
+            signer: None,
+            value: None,
+            is_forgotten: false,
+        }
+    }
+
     /// Returns the names of the signers. There are several if an agreement made the change, and the
     /// first is then its proposer.
     pub fn signers(&self) -> impl Iterator<Item = &str> {

@@ -20,6 +20,7 @@ use super::rows::Version;
 use super::rulebook_consent::RulebookConsent;
 use super::space::PREFIX;
 use super::space_terms::SpaceTerms;
+use super::totals::Measure;
 use crate::read::{Bound, Cursor, check_end, cursor_over, unknown};
 
 /// The key whose value is the text of the rulebook in effect. All its versions are retained. Every
@@ -152,6 +153,19 @@ impl RulebookProposal {
                 declarations.prefixes().eq(prefixes),
                 "each space must have a declaration",
             )?;
+
+            // Members cannot read such values, so the total would always be zero.
+            for total in declarations.totals() {
+                let source = spaces.iter().find(|space| space.prefix == total.source);
+                let is_hidden =
+                    |space: &SpaceTerms| space.readers.is_some() || space.settings.is_forgettable;
+                let is_readable =
+                    total.measure == Measure::Highest || !source.is_some_and(is_hidden);
+                require(
+                    is_readable,
+                    "a total must be over values that members can read",
+                )?;
+            }
         }
 
         let rule_bytes: usize = spaces.iter().map(|space| space.rule_set.len()).sum();

@@ -4,6 +4,8 @@
 //! Members and readers of private fields use the same functions, so both reach the same figure.
 //! Certified results depend on them, and `docs/reference/rulebook.md` specifies them.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use consortium_crypto::sha256;
 
@@ -14,7 +16,9 @@ use super::space::PREFIX;
 use crate::read::{Cursor, unknown};
 
 /// The start of every key that belongs to a total. No operation can write such a key.
-pub(crate) const TOTALS: &str = "_tables/total,";
+pub const TOTALS: &str = "_tables/total,";
+/// The start of the keys that [`incomplete_key_of`] returns.
+pub const INCOMPLETE_TOTALS: &str = "_tables/total,incomplete,";
 /// What rules see of a total that has no entry.
 pub const ZERO_TOTAL: &[u8] = br#"{"total":0}"#;
 /// The most totals that a rulebook can declare.
@@ -56,7 +60,7 @@ pub enum Measure {
         condition: Option<(String, String)>,
     },
     /// Rises by one with every write, deletion or removal of a record that is or was in the group.
-    /// It never falls.
+    /// It begins at zero when it is declared, and never falls.
     Writes { reference: String },
     /// The highest number that any key has ever ended with. The group is the key after the source,
     /// without those digits. It never falls.
@@ -66,6 +70,51 @@ pub enum Measure {
 /// Returns whether `key` belongs to a total.
 pub fn is_total_key(key: &[u8]) -> bool {
     key.starts_with(TOTALS.as_bytes())
+}
+
+/// What remains to be done for an incomplete total.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// Its entries are being removed, because a rulebook has dropped it.
+    Clearing,
+    /// The records from the key `next` on have not been counted.
+    Counting { next: Bytes },
+}
+
+impl Progress {
+    pub(crate) fn to_value(&self) -> Vec<u8> {
+        match self {
+            Self::Clearing => b"clearing".to_vec(),
+            Self::Counting { next } => [&b"counting "[..], next].concat(),
+        }
+    }
+
+    pub(crate) fn read(value: &[u8]) -> Option<Self> {
+        if value == b"clearing" {
+            return Some(Self::Clearing);
+        }
+        let next = Bytes::copy_from_slice(value.strip_prefix(b"counting ")?);
+        Some(Self::Counting { next })
+    }
+}
+
+/// Returns the key with the [`Progress`] of the total at `prefix`.
+pub(crate) fn progress_key(prefix: &[u8]) -> Bytes {
+    let id = &prefix[TOTALS.len()..TOTAL_PREFIX_BYTES - 1];
+    [INCOMPLETE_TOTALS.as_bytes(), id].concat().into()
+}
+
+/// Reverses [`progress_key`].
+pub(crate) fn total_prefix(progress_key: &[u8]) -> Bytes {
+    let id = &progress_key[INCOMPLETE_TOTALS.len()..];
+    [TOTALS.as_bytes(), id, b","].concat().into()
+}
+
+/// Returns the key that has a value while the total with the entry `key` is incomplete. The entry
+/// means nothing until then. Returns `None` if `key` is no such entry.
+pub fn incomplete_key_of(key: &[u8]) -> Option<Bytes> {
+    let is_entry = is_total_key(key) && !key.starts_with(INCOMPLETE_TOTALS.as_bytes());
+    (is_entry && key.len() >= TOTAL_PREFIX_BYTES).then(|| progress_key(key))
 }
 
 impl Total {
@@ -86,23 +135,22 @@ impl Total {
     /// units. A summed field that is missing or has another type contributes 0. Returns `None` if
     /// the record is in no group or does not meet the condition.
     pub fn contribution(&self, key: &[u8], record: &[u8]) -> Option<(Bytes, i128)> {
-        let mut group = Vec::new();
         let fields = fields_of(record).unwrap_or_default();
-        let units = self.measure_record(key, &fields, &mut group)?;
-        Some((group.into(), units))
+        let (group, units) = self.measure_record(key, &fields)?;
+        Some((group.into_owned().into(), units))
     }
 
-    /// Like [`Total::contribution`] for a record that is parsed, but appends the group to `out`.
-    pub(crate) fn measure_record(
+    /// Like [`Total::contribution`], for a record that has been parsed.
+    pub(crate) fn measure_record<'a>(
         &self,
-        key: &[u8],
-        fields: &[Field<'_>],
-        out: &mut Vec<u8>,
-    ) -> Option<i128> {
+        key: &'a [u8],
+        fields: &[Field<'a>],
+    ) -> Option<(Cow<'a, [u8]>, i128)> {
         let rest = key.strip_prefix(&self.source[..])?;
         let value_of = |name: &str| Some(fields.iter().find(|field| field.name == name)?.value);
-        let mut add_group =
-            |group: &[u8]| (group.len() <= GROUP_BYTES_MAX).then(|| out.extend_from_slice(group));
+        let bounded = |group: Cow<'a, [u8]>, units: i64| {
+            (group.len() <= GROUP_BYTES_MAX).then_some((group, units.into()))
+        };
 
         let (reference, condition) = match &self.measure {
             Measure::Sum {
@@ -118,9 +166,7 @@ impl Total {
             Measure::Highest => {
                 let digits = rest.iter().rev().take_while(|byte| byte.is_ascii_digit());
                 let (group, digits) = rest.split_at(rest.len() - digits.count());
-                let number: i64 = str::from_utf8(digits).ok()?.parse().ok()?;
-                add_group(group)?;
-                return Some(number.into());
+                return bounded(group.into(), str::from_utf8(digits).ok()?.parse().ok()?);
             }
         };
 
@@ -129,18 +175,17 @@ impl Total {
         {
             return None;
         }
-        add_group(string_in(value_of(reference)?)?.as_bytes())?;
+        let group = match string_in(value_of(reference)?)? {
+            Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
+            Cow::Owned(text) => Cow::Owned(text.into_bytes()),
+        };
 
         let Measure::Sum { field, places, .. } = &self.measure else {
-            return Some(1);
+            return bounded(group, 1);
         };
         // With amounts of 64 bits, no number of records can overflow the sum.
-        let units = value_of(field).and_then(|number| units_of(number, *places));
-        Some(
-            units
-                .filter(|units| i64::try_from(*units).is_ok())
-                .unwrap_or(0),
-        )
+        let units = value_of(field).and_then(|number| units_of(number, *places)?.try_into().ok());
+        bounded(group, units.unwrap_or(0))
     }
 
     fn places(&self) -> u8 {

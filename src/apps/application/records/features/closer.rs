@@ -201,7 +201,8 @@ impl<'a> Closer<'a> {
             .ready_us
             .map(|ready_us| now_us.saturating_sub(ready_us) / 1_000_000);
         let has_waited = waited_seconds.is_some_and(|seconds| seconds >= CLOSING_WAIT_SECONDS);
-        if has_waited || (is_ready && consent.missing.is_empty()) {
+        let may_drop = has_waited || (is_ready && consent.missing.is_empty());
+        if may_drop && !self.spaces.totals.is_counting(&closing.prefix) {
             closing.phase = Phase::Dropping;
             self.draft.end_resumable(&closing.prefix);
         }

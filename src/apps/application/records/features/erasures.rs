@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_blocks::Feature;
-use consortium_crypto::{Digest, PublicKey};
 use consortium_rules::Rule;
 
 use super::step::Step;
@@ -142,15 +141,7 @@ impl Step<'_, '_> {
                 ..Rules::default()
             },
         };
-        let next = Version {
-            number: 0,
-            height: self.block.height,
-            time_us: self.block.timestamp_us,
-            client: PublicKey(Digest::ZERO),
-            signer: None,
-            value: None,
-            is_forgotten: false,
-        };
+        let next = Version::voted(self.block);
         self.draft
             .write(count_key, Some(&retention), head, next, None);
     }

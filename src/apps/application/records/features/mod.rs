@@ -23,6 +23,7 @@ mod rulebook_changes;
 mod rules;
 mod spaces;
 pub(super) mod step;
+pub(super) mod totals;
 mod updates;
 mod write_limits;
 mod write_times;

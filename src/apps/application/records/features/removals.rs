@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::Feature;
-use consortium_crypto::{Digest, PublicKey};
 
+use super::totals::removal_work;
 use super::{closer, confidential, rules};
 use crate::records::encoding::paid::{PAID_KINDS, Paid, Stamp};
 use crate::records::encoding::rows::{
@@ -28,6 +28,7 @@ use crate::records::encoding::rows::{
 };
 use crate::records::encoding::rulebook::{RULEBOOK_PARTIES, RulebookParties, is_rulebook_history};
 use crate::records::encoding::space::Space;
+use crate::records::encoding::totals::is_total_key;
 use crate::records::state::draft::Draft;
 use crate::records::state::removals::{Kind, Removals, claim_body, is_evicted, read_claim};
 use crate::records::state::spaces::Spaces;
@@ -317,7 +318,9 @@ impl Remover<'_> {
         let is_theirs = |version: &Version| version.is_by(account);
         if from.first() == Some(&ENTRY) && has_more(self) {
             self.each_head(&[], from, |this, key, head| {
-                if is_theirs(&head.version) && !is_rulebook_history(key) {
+                if is_theirs(&head.version) && is_total_key(key) {
+                    this.release_total(key);
+                } else if is_theirs(&head.version) && !is_rulebook_history(key) {
                     this.remove_newest(key, head, &is_theirs)?;
                 }
                 Ok(has_more(this))
@@ -338,6 +341,17 @@ impl Remover<'_> {
             Ok(has_more(this))
         });
         scanned.map(drop)
+    }
+
+    /// Lets the entry of a total stay at no account's expense.
+    fn release_total(&mut self, key: &[u8]) {
+        self.work += self.draft.row_work(&rows::row(ENTRY, key));
+
+        // The removal of a record may have changed the entry since its batch was read.
+        let head = self.draft.head(key);
+        let value = head.as_ref().and_then(|head| head.version.value.clone());
+        let by = Version::voted(self.block);
+        self.draft.replace_total(key, head, value.as_deref(), &by);
     }
 
     /// Removes the rows that the account pays for, except those that others still depend on.
@@ -459,20 +473,13 @@ impl Remover<'_> {
 
         self.set_head(key, &head);
         if head.version.value.is_some() {
-            let deletion = Version {
-                number: 0,
-                height: self.block.height,
-                time_us: self.block.timestamp_us,
-                client: PublicKey(Digest::ZERO),
-                signer: None,
-                value: None,
-                is_forgotten: false,
-            };
+            let deletion = Version::voted(self.block);
             self.work += self
                 .draft
                 .row_work(&rows::earlier(key, head.version.number));
+            self.work += removal_work(&self.spaces.totals, key, &head.version);
             self.draft
-                .write(key, self.spaces.of(key), Some(head), deletion, None);
+                .change(key, self.spaces, Some(head), deletion, None);
         }
 
         Ok(())
@@ -521,7 +528,9 @@ impl Remover<'_> {
         self.work += self.draft.row_work(&rows::row(ENTRY, key));
         let range = self.draft.retired_row(key);
         self.work += range.map_or(0, |row| self.draft.row_work(&row));
-        self.draft.purge(key, head, self.spaces);
+        self.work += removal_work(&self.spaces.totals, key, &head.version);
+        let by = Version::voted(self.block);
+        self.draft.remove(key, head, self.spaces, &by);
         Ok(())
     }
 

@@ -10,7 +10,6 @@
 //!   earlier block. Enforced by `check_unchanged`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,16 +21,20 @@ use consortium_rules::{
 use super::budget::{BlockChecks, LaterWrites};
 use super::step::Step;
 use crate::records::encoding::code::Code;
+use crate::records::encoding::totals::{ZERO_TOTAL, is_total_key};
+use crate::records::state::totals::Shifts;
 use crate::{Outcome, Signer};
 
 /// A key with its new value, or with `None` if it is deleted.
 type Change<'c> = (&'c [u8], Option<&'c [u8]>);
 
 impl Step<'_, '_> {
-    /// Checks the changes of one operation against the rules of their spaces.
+    /// Checks the changes of one operation against the rules of their spaces. `shifts` are their
+    /// effects on the totals.
     pub(crate) fn check_rules<'c>(
         &mut self,
         changes: impl Iterator<Item = Change<'c>> + Clone,
+        shifts: &Shifts,
     ) -> Result<(), Outcome> {
         let Some(budget) = &self.meter.budget else {
             return Ok(());
@@ -45,7 +48,7 @@ impl Step<'_, '_> {
             return Ok(());
         }
 
-        self.evaluate_rules(changes, None)
+        self.evaluate_rules(changes, shifts, None)
     }
 
     /// Checks the erasure of `key`, which was last written at `written_us`, against the rules about
@@ -60,12 +63,17 @@ impl Step<'_, '_> {
             return Ok(());
         }
 
-        self.evaluate_rules(std::iter::once((key, None)), Some(written_us))
+        self.evaluate_rules(
+            std::iter::once((key, None)),
+            &Shifts::default(),
+            Some(written_us),
+        )
     }
 
     fn evaluate_rules<'c>(
         &mut self,
         mut changes: impl Iterator<Item = Change<'c>> + Clone,
+        shifts: &Shifts,
         forgetting_us: Option<u64>,
     ) -> Result<(), Outcome> {
         self.meter.check_steps_left()?;
@@ -81,6 +89,7 @@ impl Step<'_, '_> {
             step: self,
             changes: changes.clone(),
             by_key: None,
+            shifts,
             forgetting_us,
             passed: BTreeSet::new(),
             is_repeated: false,
@@ -138,10 +147,7 @@ impl Step<'_, '_> {
     /// Returns the value of a key that the operation changes. The check of the signer's rights has
     /// already counted the work of reading it.
     fn value_before(&mut self, key: &[u8]) -> Option<Bytes> {
-        let Ok(head) = self
-            .draft
-            .metered_head(key, &|_, _| false, |_, _| Ok::<_, Infallible>(()));
-        head?.version.value
+        self.draft.cached_head(key)?.version.value
     }
 
     /// Returns what rules see of a `value` of `key`.
@@ -153,6 +159,9 @@ impl Step<'_, '_> {
         };
         match value {
             Some(_) if key.starts_with(PRIVATE.as_bytes()) || is_forgettable() => Stored::Hidden,
+            None if is_total_key(key) && self.spaces.totals.of_entry(key).is_some() => {
+                Stored::Plain(ZERO_TOTAL)
+            }
             value => value.into(),
         }
     }
@@ -164,6 +173,7 @@ struct Write<'s, 'a, 'b, 'c, Changes> {
     changes: Changes,
     /// The changes by key, once a rule has used `after` or `changes`.
     by_key: Option<BTreeMap<&'c [u8], Option<&'c [u8]>>>,
+    shifts: &'s Shifts,
     /// If the operation erases its key, when that was last written.
     forgetting_us: Option<u64>,
     /// The prefixes of the spaces in which a change has met rules of the second revision.
@@ -273,6 +283,14 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
     }
 
     fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
+        if is_total_key(key)
+            && let Some(shift) = self.shifts.0.get(key)
+        {
+            self.get(key)?;
+            self.other = shift.applied_to(self.other.as_deref());
+            return Ok(self.step.visible(key, self.other.as_deref()));
+        }
+
         let all = || self.changes.clone().collect();
         match self.by_key.get_or_insert_with(all).get(key).copied() {
             Some(new) => Ok(self.step.visible(key, new)),

@@ -179,6 +179,7 @@ impl Step<'_, '_> {
         if let Some((declarations, head)) = declarations {
             let value = declarations.to_value(u64::MAX);
             self.write_entry(DECLARATIONS, head, proposer, Some(&value));
+            self.declare_totals(declarations.totals());
             self.spaces.declarations = Some(declarations.clone());
         }
 
@@ -280,6 +281,10 @@ impl Step<'_, '_> {
         let mut transitions = Vec::new();
         for declared in &proposal.spaces {
             transitions.push(self.transition(declared)?);
+        }
+
+        if let Some(declarations) = &proposal.declarations {
+            self.check_totals(declarations.totals())?;
         }
 
         let existing = transitions.iter();

@@ -97,19 +97,28 @@ impl Step<'_, '_> {
         {
             return Err(closed(prefix));
         }
+        let is_frozen = frozen.is_some();
+        self.check_complete(key)?;
 
+        // A closing's marker is not a version, so it must not satisfy a condition on one.
+        let head = self.metered_head(key, is_written)?;
+        Ok(head.filter(|head| !is_frozen || *head != marker()))
+    }
+
+    /// Like [`Step::head`], without asking whether an operation may use the key.
+    pub(super) fn metered_head(
+        &mut self,
+        key: &[u8],
+        is_written: bool,
+    ) -> Result<Option<Head>, Outcome> {
         let drops_oldest =
             |key: &[u8], head: &Head| versions_to_drop(head, self.spaces.of(key)) > 0;
         let meter = &mut self.meter;
         let applications = self.draft.applications;
-        let head = self
-            .draft
+        self.draft
             .metered_head(key, &drops_oldest, |place, buffered| {
                 meter.touch_at(applications, place, buffered, is_written)
-            })?;
-
-        // A closing's marker is not a version, so it must not satisfy a condition on one.
-        Ok(head.filter(|head| frozen.is_none() || *head != marker()))
+            })
     }
 
     /// Takes the room that `growth` needs. This must be the last check of an operation.

@@ -24,9 +24,11 @@ use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::person::{self, person_in};
 use crate::records::encoding::rows::{self, Head, Version};
 use crate::records::encoding::table_keys::is_reserved;
+use crate::records::encoding::totals::is_total_key;
 use crate::records::encoding::transaction::{Condition, Transaction};
 use crate::records::state::counters::is_stand_in;
 use crate::records::state::draft::versions_to_drop;
+use crate::records::state::totals::Shifts;
 use crate::tree::LEAF_BYTES_MAX;
 use crate::{Outcome, Signer};
 
@@ -74,12 +76,15 @@ impl Step<'_, '_> {
             | kv::Operation::Raw { .. } => &[],
         };
 
-        self.check_rules(std::iter::once((key, new)))?;
+        let mut shifts = Shifts::default();
+        self.plan_totals(key, present, new, &mut shifts)?;
+        self.check_rules(std::iter::once((key, new)), &shifts)?;
         if new.is_some() {
             self.check_put_after_erasure(key)?;
         }
         let mut growth = Growth::default();
         growth.add(self.draft, self.signer.account(), key, &head, new);
+        self.charge_totals(&shifts, &mut growth)?;
         self.take_room(growth)?;
 
         self.write(key, head, new, self.recorded_signers(None));
@@ -105,7 +110,10 @@ impl Step<'_, '_> {
             value = Bytes::copy_from_slice(&value);
         }
 
-        self.returned.insert(key.to_vec(), value.clone());
+        // A total changes without a write to its key.
+        if !is_total_key(key) {
+            self.returned.insert(key.to_vec(), value.clone());
+        }
         Ok(Some(value))
     }
 
@@ -134,6 +142,7 @@ impl Step<'_, '_> {
     /// Executes a transaction whose keys have been counted.
     pub(super) fn change_all(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
         let mut growth = Growth::default();
+        let mut shifts = Shifts::default();
         let mut heads = Vec::new();
         let mut heads_left = KEPT_HEADS_MAX;
         for (key, new) in &transaction.changes {
@@ -146,6 +155,7 @@ impl Step<'_, '_> {
             };
             let new = new.as_deref().map(|value| self.as_stored(key, value));
             growth.add(self.draft, self.signer.account(), key, &head, new);
+            self.plan_totals(key, value(&head), new, &mut shifts)?;
 
             let is_short = value(&head).is_none_or(|value| value.len() <= LEAF_BYTES_MAX);
             let is_kept = head.is_none() || is_short && heads_left > 0;
@@ -191,8 +201,12 @@ impl Step<'_, '_> {
         }
 
         let changes = transaction.changes.iter();
-        self.check_rules(changes.map(|(key, new)| (&key[..], new.as_deref())))?;
+        self.check_rules(
+            changes.map(|(key, new)| (&key[..], new.as_deref())),
+            &shifts,
+        )?;
         self.check_erasures(&transaction)?;
+        self.charge_totals(&shifts, &mut growth)?;
         self.take_room(growth)?;
 
         let mut keys = transaction.changes.iter();
@@ -370,8 +384,7 @@ impl Step<'_, '_> {
         };
 
         self.removals.note_write(self.draft, key, &next);
-        self.draft
-            .write(key, self.spaces.of(key), head, next, value);
+        self.draft.change(key, self.spaces, head, next, value);
     }
 }
 

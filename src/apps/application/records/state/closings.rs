@@ -50,6 +50,15 @@ impl Closings {
         around.or(within.map(|(other, _)| other))
     }
 
+    /// Returns whether a closing has begun to drop keys that may lie under `prefix`.
+    pub(crate) fn has_dropped(&self, prefix: &[u8]) -> bool {
+        let above = self.phases.range::<[u8], _>((Included(prefix), Unbounded));
+        let within = above.take_while(|(other, _)| other.starts_with(prefix));
+        let around = self.of(prefix).map(|(_, phase)| phase);
+        let mut phases = within.map(|(_, phase)| *phase).chain(around);
+        phases.any(|phase| phase >= Phase::Dropping)
+    }
+
     /// Returns the end of the frozen rows around `row`, if that is a version of a frozen key.
     pub(crate) fn frozen_until(&self, row: &[u8]) -> Option<Bytes> {
         let (key, key_length) = match row {

@@ -10,6 +10,7 @@
 //!   pages, and the tree's root under the empty key. It contains nothing else. Tested by
 //!   `outside_of_spaces_outcomes_values_and_proofs_are_those_of_kv`.
 
+use std::convert::Infallible;
 use std::io;
 use std::mem;
 use std::ops::Range;
@@ -20,6 +21,7 @@ use consortium_blocks::{Feature, LedgerRules};
 use super::counters::{Counters, Position};
 use super::lookahead::{DropsOldest, Lookahead};
 use super::ranges::{self, Retired};
+use super::spaces::Spaces;
 use super::waiting::{RowBuffer, Waiting};
 use crate::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
 use crate::map::paged::{Builder, DIGEST_BYTES, MapCache, PagedMap};
@@ -211,6 +213,12 @@ impl Draft {
         Ok(body.map(|body| Head::from_body(&body).expect("a stored entry must decode")))
     }
 
+    /// Like [`Draft::metered_head`], for a key whose work is counted elsewhere.
+    pub(crate) fn cached_head(&mut self, key: &[u8]) -> Option<Head> {
+        let Ok(head) = self.metered_head(key, &|_, _| false, |_, _| Ok::<_, Infallible>(()));
+        head
+    }
+
     pub(crate) fn set_head(&mut self, key: &[u8], head: &Head) {
         let body = self.encode_head(head, head.version.value.as_deref());
         let row = self.buffer.concat(&[&[ENTRY], key]);
@@ -223,6 +231,46 @@ impl Draft {
         head.write_metadata(&mut self.scratch);
         let value = value.unwrap_or_default();
         self.buffer.concat(&[&self.scratch, value])
+    }
+
+    /// Like [`Draft::write`], for a key that has its space's retention and counts in its totals.
+    pub(crate) fn change(
+        &mut self,
+        key: &[u8],
+        spaces: &Spaces,
+        head: Option<Head>,
+        next: Version,
+        value: Option<&[u8]>,
+    ) {
+        let old = head.as_ref().and_then(|head| head.version.value.as_deref());
+        self.count_change(&spaces.totals, key, old, value, &next);
+        self.write(key, spaces.of(key), head, next, value);
+    }
+
+    /// Stores `next` with `value` as the only version of `key`, in place of `replaced`.
+    pub(super) fn overwrite(
+        &mut self,
+        key: &[u8],
+        replaced: Option<&Version>,
+        next: Version,
+        value: &[u8],
+    ) {
+        let mut head = Head {
+            oldest: next.number,
+            forgotten: 0,
+            is_due: false,
+            version: next,
+        };
+        let row = self.buffer.concat(&[&[ENTRY], key]);
+        let body = self.encode_head(&head, Some(value));
+        head.version.value = Some(body.slice(body.len() - value.len()..));
+
+        if let Some(replaced) = replaced {
+            self.counters.remove_newest(key, replaced);
+        }
+        self.counters.add_newest(key, &head.version);
+        self.edits.push((row.slice(1..), head.version.value));
+        self.set(row, Some(body));
     }
 
     /// Stores `next` with `value` as the newest version of `key`, and gives it a version number.

@@ -16,5 +16,6 @@ mod serials;
 mod size_classes;
 pub(super) mod spaces;
 pub(super) mod stored;
+pub(super) mod totals;
 mod unused;
 mod waiting;

@@ -28,7 +28,7 @@ use consortium_confidential::PRIVATE;
 use super::draft::Draft;
 use super::ranges::{BOUND_BYTES_MAX, Range, bound};
 use super::spaces::Spaces;
-use crate::records::encoding::rows::{self, Head, RETIRED, end_of};
+use crate::records::encoding::rows::{self, Head, RETIRED, Version, end_of};
 
 /// The number of ranges in one region. They fill about one page at most.
 const RANGES_MAX: usize = 16;
@@ -59,7 +59,14 @@ impl Draft {
         }
     }
 
-    /// Removes a key with all its versions.
+    /// Removes a key with all its versions, and takes its value out of the totals.
+    pub(crate) fn remove(&mut self, key: &[u8], head: Head, spaces: &Spaces, by: &Version) {
+        let old = head.version.value.as_deref();
+        self.count_change(&spaces.totals, key, old, None, by);
+        self.purge(key, head, spaces);
+    }
+
+    /// Removes a key with all its versions. It must have no value that counts in a total.
     pub(crate) fn purge(&mut self, key: &[u8], head: Head, spaces: &Spaces) {
         if self.has(Feature::ExpiringMarkers) {
             self.retire(key, head.version.number, spaces);

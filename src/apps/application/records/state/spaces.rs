@@ -13,6 +13,7 @@ use super::counters::Tally;
 use super::draft::Draft;
 use super::readers::ConfidentialSpaces;
 use super::rule_sets::RuleSets;
+use super::totals::Totals;
 use crate::read::{ReadError, unknown};
 use crate::records::encoding::declarations::{DECLARATIONS, Declarations};
 use crate::records::encoding::form::FormError;
@@ -41,6 +42,7 @@ pub(crate) struct Spaces {
     pub(crate) confidential: ConfidentialSpaces,
     /// The declarations of the rulebook in effect, if it has edition 2.
     pub(crate) declarations: Option<Declarations>,
+    pub(crate) totals: Totals,
 }
 
 impl Spaces {
@@ -144,6 +146,7 @@ impl Spaces {
             .unwrap_or_default();
         let (declarations, _) =
             Declarations::from_value(&value).or(Err(unknown("row", rows::ENTRY)))?;
+        self.totals = Totals::load(declarations.totals(), tree)?;
         self.declarations = Some(declarations);
         Ok(())
     }
