@@ -1,5 +1,7 @@
 //! Helpers for our own crates. They are not part of the public API, and can change in any release.
 
+#[cfg(feature = "confidential")]
+pub use crate::entries::acceptance::Acceptance;
 pub use crate::entries::entry::has_erasable_value;
 #[cfg(feature = "confidential")]
 pub use crate::entries::erasure::groups_of_all_rulebooks;

@@ -29,6 +29,8 @@
 //! `writer` chooses how a value is stored, and `reader` reverses that choice. The other modules
 //! build the calls on these two, and `records` adds private fields above them.
 
+#[cfg(feature = "confidential")]
+pub(crate) mod acceptance;
 mod backlog;
 pub(crate) mod entry;
 pub(crate) mod erasure_counts;

@@ -43,9 +43,6 @@ pub(super) enum Action {
     Transact(Transaction),
     Update(Update),
     Forget(Bytes),
-    /// The encoded acceptance of an agreement whose terms have been checked.
-    #[cfg(feature = "confidential")]
-    Accept(Bytes),
 }
 
 /// A write that has succeeded.
@@ -65,6 +62,17 @@ pub struct Written {
     /// If this is an erasure of private fields, the companies that must repeat it, because some
     /// versions are only theirs. It is complete if there are none.
     pub unerased_by: BTreeSet<String>,
+}
+
+impl Written {
+    fn of(submitted: Option<Submitted>, is_key_unchecked: bool) -> Self {
+        Self {
+            height: submitted.as_ref().map(|submitted| submitted.height),
+            submitted,
+            is_key_unchecked,
+            unerased_by: BTreeSet::new(),
+        }
+    }
 }
 
 impl Entries {
@@ -138,12 +146,12 @@ impl Entries {
         agreement: &consortium_application::records::Agreement,
     ) -> Result<Written, Error> {
         let plain = self.open_agreement(agreement).await?;
-        self.prepare_acceptance(agreement, plain.ordinary_terms())
+        let acceptance = self
+            .check_acceptance(agreement, plain.ordinary_terms())
             .await?;
 
-        let operation = Operation::acceptance_of(agreement).to_bytes();
-        let accept = Action::Accept(operation.map_err(Error::invalid)?.into());
-        Box::pin(self.execute(accept, None)).await
+        let submitted = unless_rejected(acceptance.submit(None).await?)?;
+        Ok(Written::of(Some(submitted), false))
     }
 
     /// Returns the checked operation that forgets `key`, and [`Written::is_key_unchecked`].
@@ -233,12 +241,7 @@ impl Entries {
             Err(error) => return Err(error),
         };
 
-        Ok(Written {
-            height: submitted.as_ref().map(|submitted| submitted.height),
-            submitted,
-            is_key_unchecked,
-            unerased_by: BTreeSet::new(),
-        })
+        Ok(Written::of(submitted, is_key_unchecked))
     }
 
     async fn check_action(&self, action: &Action) -> Result<(Checked, bool), Error> {
@@ -247,14 +250,10 @@ impl Entries {
             Action::Transact(_) | Action::Update(_) | Action::Forget(_) => {
                 self.require_records()?
             }
-            #[cfg(feature = "confidential")]
-            Action::Accept(_) => {}
         }
 
         let operation = match action {
             Action::Forget(key) => return Box::pin(self.check_forget(key)).await,
-            #[cfg(feature = "confidential")]
-            Action::Accept(operation) => operation.clone(),
             Action::Set(key, Some(value)) => put(key, value)?,
             Action::Set(key, None) => {
                 let delete = kv::Operation::Delete { key }.to_bytes();
@@ -331,7 +330,7 @@ impl Action {
             }
             Self::Transact(transaction) => read_ahead_of(entries, transaction, id),
             Self::Update(update) => read_ahead_of(entries, &update.outline(), id),
-            Self::Set(_, None) | Self::Forget(_) | Self::Accept(_) => {}
+            Self::Set(_, None) | Self::Forget(_) => {}
         }
     }
 
@@ -348,8 +347,6 @@ impl Action {
         let transaction = match self {
             Self::Set(key, Some(value)) => return vec![(key, value)],
             Self::Set(_, None) | Self::Forget(_) => return Vec::new(),
-            #[cfg(feature = "confidential")]
-            Self::Accept(_) => return Vec::new(),
             Self::Transact(transaction) => transaction,
             Self::Update(update) => &update.transaction,
         };

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 #[cfg(feature = "confidential")]
-use consortium_application::records::{Agreement, Transaction, Who};
+use consortium_application::records::Who;
 #[cfg(feature = "confidential")]
 use consortium_committee::Height;
 #[cfg(feature = "confidential")]
@@ -144,7 +144,7 @@ impl Writer {
         }
     }
 
-    fn has_spaces(&self) -> bool {
+    pub(super) fn has_spaces(&self) -> bool {
         is_possible(self.client.shared.rules.genesis())
     }
 
@@ -443,29 +443,5 @@ impl Entries {
 
         let sealed = Box::pin(writer.keyring()?.seal_for_dry_run(&operation)).await;
         sealed.map_err(Error::of_confidential)
-    }
-
-    /// Fails if the client remembers another confidential space for one of the keys of `opened`,
-    /// which is the decrypted transaction of `agreement`, or if that breaks a private rule.
-    /// Otherwise makes sure that the members have the agreement's forgettable values.
-    pub async fn prepare_acceptance(
-        &self,
-        agreement: &Agreement,
-        opened: &Transaction,
-    ) -> Result<(), Error> {
-        let writer = self.writer()?;
-        if !writer.has_spaces() {
-            return Ok(());
-        }
-        Box::pin(self.check_proposed_records(agreement, opened)).await?;
-        if !super::operations::has_private_key(agreement.ordinary_terms()) {
-            return Ok(());
-        }
-
-        let keyring = writer.keyring()?;
-        let checked = Box::pin(keyring.check_spaces(opened)).await;
-        checked.map_err(Error::of_confidential)?;
-        let secured = Box::pin(keyring.secure_values(agreement)).await;
-        secured.map_err(Error::of_confidential)
     }
 }

@@ -2,6 +2,7 @@
 
 pub use super::encoding::declarations::{Admission, DECLARATIONS};
 pub use super::encoding::erasure_counts::{erasure_count_key, is_erasure_count, stated_erasures};
+pub use super::encoding::guards::guarded_acceptance;
 pub use super::encoding::rejection::{Cause, Rejection};
 pub use super::encoding::totals::{
     INCOMPLETE_TOTALS, Measure, TOTALS, TOTALS_MAX, Total, ZERO_TOTAL, incomplete_key_of,

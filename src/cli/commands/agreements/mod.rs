@@ -20,7 +20,6 @@ use serde_json::json;
 
 use self::acceptance::DocumentCheck;
 use self::propose::propose;
-use crate::api::Wait;
 use crate::application::records::{Agreement, AgreementState, Operation, Query, Who};
 use crate::cli::shared::agreements::prospects;
 use crate::cli::shared::agreements::{
@@ -275,45 +274,23 @@ async fn accept(
             return Err(failure);
         }
     };
-    let prepared = writer
+    let checked = writer
         .entries
-        .prepare_acceptance(&agreement, plain.ordinary_terms())
+        .check_acceptance(&agreement, plain.ordinary_terms())
         .await;
 
     // An error that shows what is wrong with a record needs no second explanation.
-    let is_unchecked = if let Err(Error::Record { is_unchecked, .. }) = &prepared {
-        Some(*is_unchecked)
-    } else {
-        None
-    };
-    if is_unchecked != Some(false) {
+    if !matches!(
+        checked,
+        Err(Error::Record {
+            is_unchecked: false,
+            ..
+        })
+    ) {
         note_obstacle(&reader, &agreement).await;
     }
-    prepared.map_err(|error| {
-        let mut failure = writer.failure(error);
-        let reject = on_ledger(format!("agreement reject {}", agreement.id));
-        match is_unchecked {
-            Some(true) => {
-                failure.next = next![
-                    "if a value has not arrived yet, try again. If this key does not read for its \
-                     company, its operator can add it with ",
-                    on_member("client readers --add NAME"),
-                    ". Otherwise end the agreement with ",
-                    reject,
-                    " and ask for a new proposal",
-                ];
-            }
-            Some(false) => {
-                failure.next = next![
-                    "end the agreement with ",
-                    reject,
-                    " and ask for a new proposal"
-                ];
-            }
-            None => {}
-        }
-        failure
-    })?;
+    let refusal = |error| refusal_to_accept(&writer, &agreement, error);
+    let acceptance = checked.map_err(refusal)?;
 
     let output = Output::new(common);
     if !output.is_json() {
@@ -332,8 +309,7 @@ async fn accept(
         ));
     }
 
-    let operation = encode(&Operation::acceptance_of(&agreement))?;
-    let submitted = client.submit(operation, Wait::Durable).await?;
+    let submitted = acceptance.submit(None).await.map_err(refusal)?;
     // A rejection names its key as the terms have shown it.
     let shown = Operation::acceptance_of(&plain).to_bytes();
     let result = result_of(&client, &shown.unwrap_or_default(), &submitted).await?;
@@ -356,6 +332,33 @@ async fn accept(
             submitted.height
         ),
     })
+}
+
+/// Explains why `agreement` was not accepted.
+fn refusal_to_accept(writer: &Writer, agreement: &Agreement, error: Error) -> Failure {
+    let Error::Record { is_unchecked, .. } = error else {
+        return writer.failure(error);
+    };
+
+    let mut failure = writer.failure(error);
+    let reject = on_ledger(format!("agreement reject {}", agreement.id));
+    failure.next = if is_unchecked {
+        next![
+            "if a value has not arrived yet, try again. If this key does not read for its \
+             company, its operator can add it with ",
+            on_member("client readers --add NAME"),
+            ". Otherwise end the agreement with ",
+            reject,
+            " and ask for a new proposal",
+        ]
+    } else {
+        next![
+            "end the agreement with ",
+            reject,
+            " and ask for a new proposal"
+        ]
+    };
+    failure
 }
 
 /// Says so if the open `agreement` cannot execute. Names have no proof, so this refuses nothing.

@@ -88,6 +88,16 @@ impl Entries {
         agreement: &Agreement,
         opened: &Transaction,
     ) -> Result<(), Error> {
+        self.acceptance_guards(agreement, opened).await.map(drop)
+    }
+
+    /// Like [`Entries::check_proposed_records`], but returns the keys and versions on which the
+    /// result depends.
+    pub(crate) async fn acceptance_guards(
+        &self,
+        agreement: &Agreement,
+        opened: &Transaction,
+    ) -> Result<Vec<(Bytes, u64)>, Error> {
         let opening = Opening::new(&Self {
             fetching: Fetching::All,
             ..self.clone()
@@ -101,16 +111,17 @@ impl Entries {
             .as_ref()
             .map_or(&[][..], |update| &update.sets);
         if records.is_empty() && sets.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let book = match opening.ledger.rulebook().await {
             Err(Error::Read(error)) if error.is_beyond_scopes() && records.is_empty() => {
-                return Box::pin(self.require_public_spaces(sets)).await;
+                Box::pin(self.require_public_spaces(sets)).await?;
+                return Ok(Vec::new());
             }
             book => book?,
         };
         let Some(book) = book else {
-            return Ok(());
+            return Ok(Vec::new());
         };
 
         let mut writes = opening.effects_of_sets(&book, sets).await?;
@@ -139,7 +150,8 @@ impl Entries {
         signers.extend(agreement.parties.iter().map(|party| party.who.to_string()));
         opening
             .check_pending(&book, writes, changes, &signers)
-            .await
+            .await?;
+        Ok(Vec::new())
     }
 
     /// Fails if `sets` change a record with private fields. It is for a token that cannot read the

@@ -23,6 +23,7 @@ use super::split::is_declared_in;
 use crate::confidential::{
     ConfidentialError, Keyring, is_private_write, join, private_keys, split,
 };
+use crate::entries::acceptance::Acceptance;
 use crate::entries::{Entries, Error};
 
 /// Why a queued write cannot be signed.
@@ -189,16 +190,16 @@ impl QueuedWrite<'_> {
     }
 }
 
-/// Checks the records in the `opened` terms of `agreement`, whose acceptance has been queued.
+/// Like [`Entries::check_acceptance`], for an acceptance that has been queued.
 ///
 /// # Errors
-/// Fails if they break a private rule, or could undo an erasure.
+/// Fails if the `opened` terms break a private rule, or could undo an erasure.
 pub async fn check_queued_acceptance(
     entries: &Entries,
     agreement: &Agreement,
     opened: &Transaction,
-) -> Result<(), QueuedError> {
-    let checked = Box::pin(entries.check_proposed_records(agreement, opened)).await;
+) -> Result<Acceptance, QueuedError> {
+    let checked = Box::pin(entries.check_acceptance(agreement, opened)).await;
     if matches!(checked, Err(Error::Record { .. }))
         && let Ok(Some(book)) = entries.rulebook().await
         && book.edition() >= Edition::Second

@@ -146,7 +146,7 @@ impl Desk {
         if !is_approver {
             return Ok(decided(draft.id, State::Draft, needed));
         }
-        Box::pin(self.approve(author, &case, needed, None, book)).await
+        Box::pin(self.approve(author, &case, needed, None, None, book)).await
     }
 
     /// Returns whether `draft` was approved and signed, so that only its result is missing.

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 
 use consortium_application::records::{Agreement, Operation, Query, Update, Who};
 use consortium_blocks::time;
+use consortium_client::unstable::Acceptance;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_documents::Document;
@@ -159,11 +160,11 @@ impl Desk {
 
         let approval = async {
             self.require_shown(&case, digest, &book).await?;
-            self.check_acceptable(&case).await?;
+            let acceptance = self.check_acceptable(&case).await?;
             if let Ok(opened) = &case.opened {
                 self.check_documents(opened).await?;
             }
-            self.approve(caller, &case, needed, Some(digest), &book)
+            self.approve(caller, &case, needed, Some(digest), acceptance, &book)
                 .await
         };
         match Box::pin(approval).await.map_err(Problem::from) {
@@ -300,7 +301,7 @@ impl Desk {
     }
 
     /// Like [`Desk::check_terms`], but does not blame the proposer for what the desk cannot read.
-    async fn check_acceptable(&self, case: &Case) -> Result<(), Problem> {
+    async fn check_acceptable(&self, case: &Case) -> Result<Option<Acceptance>, Problem> {
         let mut problem = match Box::pin(self.check_terms(case)).await {
             Err(problem) if case.draft.is_none() && !problem.code.is_inconclusive() => problem,
             outcome => return outcome,
@@ -316,23 +317,24 @@ impl Desk {
     }
 
     /// Fails if the terms cannot be decrypted, or break a rule that only their readers can check.
-    async fn check_terms(&self, case: &Case) -> Result<(), Problem> {
+    /// Returns their acceptance, unless they are those of a draft.
+    async fn check_terms(&self, case: &Case) -> Result<Option<Acceptance>, Problem> {
         let opened = case.opened.as_ref();
         let opened = opened.map_err(|reason| Code::Rejected.because(reason))?;
         if case.draft.is_some() {
-            return Ok(());
+            return Ok(None);
         }
 
         let book = self.mirror.book();
         let plain = opened.ordinary_terms();
-        let checked = self.entries.prepare_acceptance(&case.sealed, plain).await;
-        if let Err(error) = checked {
+        let checked = self.entries.check_acceptance(&case.sealed, plain).await;
+        let acceptance = checked.map_err(|error| {
             let mut problem = rejection::of_error(error, &Update::default(), &book);
             if !problem.code.is_inconclusive() {
                 problem.message = format!("{}. {PROPOSE_AGAIN}", problem.message);
             }
-            return Err(problem);
-        }
+            problem
+        })?;
 
         for (key, value) in &plain.changes {
             if let Some(space) = book.space_of(key).filter(|space| !space.is_enforced())
@@ -341,7 +343,7 @@ impl Desk {
                 check_types(space, key, value)?;
             }
         }
-        Ok(())
+        Ok(Some(acceptance))
     }
 
     /// Records the caller's approval of the terms with `digest`, and signs if no other is missing.
@@ -352,6 +354,7 @@ impl Desk {
         case: &Case,
         needed: usize,
         digest: Option<Digest>,
+        acceptance: Option<Acceptance>,
         book: &Book,
     ) -> Result<Decided, Failure> {
         require_known(self.config.two_people_names(), book)?;
@@ -394,9 +397,10 @@ impl Desk {
             }
             None => {
                 let opened = case.opened.as_ref().unwrap_or(&case.sealed);
+                let acceptance = acceptance.expect("only a draft must lack an acceptance");
                 let people = people_of(&approvals.by);
                 let state = self
-                    .sign_acceptance(&case.sealed, opened, &people, book)
+                    .sign_acceptance(acceptance, opened, &people, book)
                     .await?;
                 Ok(decided(id, state, 0))
             }

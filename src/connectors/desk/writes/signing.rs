@@ -8,6 +8,7 @@ use consortium_application::records::{Agreement, Operation, Proposal, Query, RUL
 use consortium_client::ClientError;
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries::Error;
+use consortium_client::unstable::Acceptance;
 use consortium_crypto::Digest;
 use tokio::time::Instant;
 
@@ -150,34 +151,29 @@ impl Desk {
         Ok(result.parse().map_err(Problem::internal)?)
     }
 
-    /// Accepts the `sealed` agreement, and returns its new state. `opened` explains a rejection.
+    /// Accepts an agreement, and returns its new state. `opened` explains a rejection.
     pub(crate) async fn sign_acceptance(
         &self,
-        sealed: &Agreement,
+        acceptance: Acceptance,
         opened: &Agreement,
         people: &str,
         book: &Book,
     ) -> Result<AgreementState, Problem> {
-        let terms = signed_by(terms_of(sealed), people)?;
-        let named = if sealed.update.is_some() {
-            Operation::AcceptUpdate(sealed.id, terms)
-        } else {
-            Operation::Accept(sealed.id, terms.transaction)
-        };
-
         // A signature without its person would defeat an inspection, so it is not sent instead.
-        let operation = encode(&named).map_err(|_| {
-            Code::TooLarge.because(
+        if acceptance.encode(Some(people)).is_err() {
+            return Err(Code::TooLarge.because(
                 "the terms leave no room for the name of the person who accepts, so ask the \
                  proposer to split them",
-            )
-        })?;
-        let submitted = self.client.submit(operation, Wait::Durable).await?;
-        if !result_of(&submitted, &terms_of(opened), book)?.starts_with("executed") {
+            ));
+        }
+
+        let terms = terms_of(opened);
+        let submitted = Box::pin(acceptance.submit(Some(people))).await;
+        let submitted = submitted.map_err(|error| rejection::of_error(error, &terms, book))?;
+        if !result_of(&submitted, &terms, book)?.starts_with("executed") {
             return Ok(AgreementState::Open);
         }
 
-        self.entries.include(submitted.height);
         self.mirror.note_own_write(submitted.height.0);
         Ok(AgreementState::Executed)
     }

@@ -12,6 +12,7 @@ pub(super) mod erasure_counts;
 pub(super) mod fields;
 pub(super) mod forgettable;
 pub(super) mod form;
+pub(super) mod guards;
 pub(super) mod json;
 mod json_answer;
 mod json_terms;

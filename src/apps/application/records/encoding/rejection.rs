@@ -24,6 +24,8 @@ pub struct Rejection {
 pub enum Cause {
     /// The condition at this position does not hold.
     Condition(usize),
+    /// A guard of an acceptance does not hold.
+    Guard,
     /// The rule with this message is not met.
     Rule(String),
     /// Only the code tells programs what has failed.
@@ -79,6 +81,9 @@ fn split_space<'a>(text: &'a [u8], keys: &[Bytes]) -> Option<(&'a [u8], &'a [u8]
 }
 
 fn cause(code: Code, text: &str) -> Option<Cause> {
+    if code == Code::Unmet && text.starts_with("guard ") {
+        return Some(Cause::Guard);
+    }
     if code == Code::Unmet {
         let (index, _) = text.strip_prefix("condition ")?.split_once(' ')?;
         return Some(Cause::Condition(index.parse().ok()?));

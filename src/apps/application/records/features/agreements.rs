@@ -162,6 +162,11 @@ impl Step<'_, '_> {
             ));
         }
 
+        let mut guards = Vec::new();
+        if self.has(Feature::Editions) {
+            guards = terms.transaction.take_guards(agreement.ordinary_terms());
+        }
+
         let mut own_stamp = self.stamp();
         if self.person_of(&terms.transaction).is_some() {
             let agreed = agreement.ordinary_terms();
@@ -192,6 +197,7 @@ impl Step<'_, '_> {
         };
         check_agrees(self.signers, &proposer, &transaction)?;
         self.check_same_spaces(&agreement)?;
+        self.check_guards(&guards)?;
 
         let mut acceptors = Vec::new();
         let mut people = Vec::new();
@@ -244,6 +250,19 @@ impl Step<'_, '_> {
         agreement.closed_by = Some(own_stamp);
         self.draft.close_agreement(paid, &agreement);
         Ok([result.as_bytes(), &values].concat().into())
+    }
+
+    /// Checks that each key in `guards` has the given version.
+    fn check_guards(&mut self, guards: &[(Bytes, u64)]) -> Result<(), Outcome> {
+        for (index, (key, number)) in guards.iter().enumerate() {
+            self.meter.keys(1)?;
+            let head = self.head(key, false)?;
+            if *number != head.map_or(0, |head| head.version.number) {
+                let why = format!("guard {index} does not hold");
+                return Err(refused(Code::Unmet, why));
+            }
+        }
+        Ok(())
     }
 
     /// Executes the `terms` of an agreement with the rights of its `proposer`. Returns the new

@@ -32,11 +32,13 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use consortium_api::{DetailedEvent, Encoding, Event, Wait};
+use consortium_application::records::unstable::Cause;
 use consortium_application::records::{Code, Operation, Records, Update};
 use consortium_application::{Application, kv};
 use consortium_client::blocks::Genesis;
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
+use consortium_client::unstable::rejection_of;
 use consortium_client::{Keystore, Page};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
@@ -52,7 +54,7 @@ use crate::apply::history::Restore;
 use crate::apply::state::has_table;
 use crate::halt::plain;
 
-/// The lowest bits of a sequence number, which count how often the request was encrypted again.
+/// The lowest bits of a sequence number, which count how often the request was prepared again.
 const ATTEMPT_MASK: u64 = 3;
 /// The number of outcomes at which they are committed without waiting for more.
 const OUTCOMES_MAX: usize = 8192;
@@ -364,6 +366,8 @@ impl Outcome {
                 Operation::from_bytes(&operation),
                 Ok(Operation::Accept(..) | Operation::AcceptUpdate(..))
             );
+        let is_stale = code == Code::StaleEpoch as u16 && !is_acceptance;
+        let may_repeat = is_stale || has_lost_race(&event.result);
         let result = event.result.encoding.read(&event.result.value);
         let result = result.unwrap_or_default();
         let text = plain(&String::from_utf8_lossy(Update::without_values(&result)));
@@ -395,10 +399,7 @@ impl Outcome {
                 "executed"
             };
             outcome.message = (is_agreement && !text.is_empty()).then_some(text);
-        } else if code == Code::StaleEpoch as u16
-            && outcome.attempt < ATTEMPT_MASK
-            && !is_acceptance
-        {
+        } else if may_repeat && outcome.attempt < ATTEMPT_MASK {
             outcome.state = "pending";
             outcome.attempt += 1;
         } else {
@@ -416,6 +417,11 @@ impl Outcome {
 
         outcome
     }
+}
+
+/// Returns whether `result` says that another write has changed what an acceptance was checked with.
+fn has_lost_race(result: &consortium_api::Outcome) -> bool {
+    rejection_of(result, &[]).cause == Cause::Guard
 }
 
 async fn settle(

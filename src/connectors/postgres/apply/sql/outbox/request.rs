@@ -269,15 +269,9 @@ impl Request {
         self.sequence | self.attempt
     }
 
-    /// Returns the operation, which has yet to be encrypted. It reads agreements and confidential
-    /// records from a state of at least the height `floor`.
-    pub(super) async fn operation(
-        &self,
-        ledger: &LedgerReader,
-        keyring: &Keyring,
-        entries: &Entries,
-        floor: u64,
-    ) -> Result<Bytes, Unsent> {
+    /// Returns the operation of a request other than an acceptance, which has yet to be encrypted.
+    /// It reads confidential records from a state of at least the height `floor`.
+    pub(super) async fn operation(&self, keyring: &Keyring, floor: u64) -> Result<Bytes, Unsent> {
         let mut arguments = self.arguments()?;
         let key = self.key.as_deref().unwrap_or_default().as_bytes();
         let value = self.value.as_deref().unwrap_or_default();
@@ -321,14 +315,45 @@ impl Request {
                 }
                 whole(Operation::Propose(proposal))
             }
-            "accept" => {
-                let acceptance = accept(ledger, keyring, entries, arguments.agreement()?, floor);
-                whole(Box::pin(acceptance).await?)
-            }
             "reject" => whole(Operation::Reject(arguments.agreement()?)),
             other => Err(invalid(format!("this release cannot send a '{other}'"))),
         };
         bytes.map(Bytes::from)
+    }
+
+    /// Checks the agreement that the request accepts, in a state of at least the height `floor`.
+    /// Returns the operation, and whether it has guards.
+    pub(super) async fn acceptance(
+        &self,
+        ledger: &LedgerReader,
+        keyring: &Keyring,
+        entries: &Entries,
+        floor: u64,
+    ) -> Result<(Bytes, bool), Unsent> {
+        let page = agreements::look_up(ledger, self.arguments()?.agreement()?, floor).await;
+        let mut page = page.map_err(Unsent::Failed)?;
+        let found = page.answer.agreements.pop();
+        let agreement = found.ok_or_else(|| refused("agreement", "no agreement has this id"))?;
+
+        // The parts are opened with their records, because some may be for other companies.
+        let mut sealed = agreement.ordinary_terms().clone();
+        sealed
+            .changes
+            .retain(|(key, _)| record_of_part(key).is_none());
+        let opened = keyring
+            .open_transaction(&sealed, &agreement.proposer.client)
+            .await?;
+        keyring.check_spaces(&opened).await?;
+
+        // The ledger rejects this, and its result says what has become of the agreement.
+        if agreement.closed_by.is_some() {
+            let operation = Operation::acceptance_of(&agreement).to_bytes();
+            return Ok((operation.map_err(invalid)?.into(), false));
+        }
+
+        entries.include(page.height);
+        let acceptance = check_queued_acceptance(entries, &agreement, &opened).await?;
+        Ok((acceptance.encode(None)?, acceptance.has_guards()))
     }
 }
 
@@ -365,37 +390,6 @@ impl Arguments {
         let malformed = |_| invalid("the id of an agreement has 64 hex digits");
         self.agreement.parse().map_err(malformed)
     }
-}
-
-/// Returns the acceptance of an agreement, after the same checks as in `Entries::accept`.
-async fn accept(
-    ledger: &LedgerReader,
-    keyring: &Keyring,
-    entries: &Entries,
-    id: Digest,
-    floor: u64,
-) -> Result<Operation, Unsent> {
-    let page = agreements::look_up(ledger, id, floor).await;
-    let mut page = page.map_err(Unsent::Failed)?;
-    let found = page.answer.agreements.pop();
-    let agreement = found.ok_or_else(|| refused("agreement", "no agreement has this id"))?;
-
-    // The parts are opened with their records, because some may be for other companies.
-    let mut sealed = agreement.ordinary_terms().clone();
-    sealed
-        .changes
-        .retain(|(key, _)| record_of_part(key).is_none());
-    let opened = keyring
-        .open_transaction(&sealed, &agreement.proposer.client)
-        .await?;
-    keyring.check_spaces(&opened).await?;
-    if agreement.closed_by.is_none() {
-        entries.include(page.height);
-        check_queued_acceptance(entries, &agreement, &opened).await?;
-        keyring.secure_values(&agreement).await?;
-    }
-
-    Ok(Operation::acceptance_of(&agreement))
 }
 
 /// Returns the operation that changes nothing. Under a request's sequence number, it takes the

@@ -202,7 +202,7 @@ async fn upload_one(
         }
     }
 
-    let operation = request.operation(ledger, keyring, entries, 0).await?;
+    let operation = request.operation(keyring, 0).await?;
     let write = request.queued(operation, keyring, entries);
     Ok(write.upload(executed, height).await?)
 }

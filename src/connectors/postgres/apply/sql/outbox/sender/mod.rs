@@ -34,7 +34,7 @@ use self::prepare::Prepared;
 use super::holds::Holds;
 use super::request::{COLUMNS, Request, Status, UnsentReason};
 use super::window::Window;
-use super::{ATTEMPT_MASK, entries, genesis, make_block};
+use super::{ATTEMPT_MASK, entries, genesis, has_lost_race, make_block};
 use crate::Halt;
 use crate::apply::Plan;
 use crate::apply::rows::BATCH_BYTES_MAX;
@@ -277,8 +277,10 @@ impl<'a> Sender<'a> {
 
         let mut group = Group::default();
         for request in requests {
-            let operation = match self.prepare(request, is_waiting).await? {
-                Prepared::Send(operation) => operation,
+            let prepared = self.prepare(request, is_waiting).await?;
+            let is_last = matches!(prepared, Prepared::SendLast(_));
+            let operation = match prepared {
+                Prepared::Send(operation) | Prepared::SendLast(operation) => operation,
                 Prepared::Held => continue,
                 Prepared::AfterEarlier => {
                     let next = self.submit(group).await?;
@@ -314,6 +316,9 @@ impl<'a> Sender<'a> {
                 operation,
             });
             is_waiting = true;
+            if is_last {
+                break;
+            }
         }
 
         Ok(self.submit(group).await?.unwrap_or(Next::Nothing))
@@ -351,10 +356,9 @@ impl<'a> Sender<'a> {
         for (name, result) in names.iter().zip(results) {
             let problem = match result {
                 Ok(outcome)
-                    if outcome
-                        .result
-                        .as_ref()
-                        .is_some_and(|result| result.code != Code::StaleEpoch as u16) =>
+                    if outcome.result.as_ref().is_some_and(|result| {
+                        result.code != Code::StaleEpoch as u16 && !has_lost_race(result)
+                    }) =>
                 {
                     self.executed.insert(*name);
                     self.suspects.remove(name);

@@ -17,6 +17,8 @@ use crate::apply::sql::{json, problem_of_read};
 /// What to do with a request now.
 pub(super) enum Prepared {
     Send(Bytes),
+    /// The operation may have to be planned again, so no later request may share its group.
+    SendLast(Bytes),
     /// The operation depends on earlier requests, which are not settled yet.
     AfterEarlier,
     Held,
@@ -47,12 +49,12 @@ impl Sender<'_> {
             }
 
             match self.try_to_prepare(request, is_waiting).await {
-                Ok(None) => return Ok(Prepared::AfterEarlier),
-                Ok(Some(operation)) => {
+                Ok(Prepared::AfterEarlier) => return Ok(Prepared::AfterEarlier),
+                Ok(prepared) => {
                     if request.status == Status::Waiting {
                         self.note(request, None).await?;
                     }
-                    return Ok(Prepared::Send(operation));
+                    return Ok(prepared);
                 }
                 Err(Unsent::Failed(halt)) => return Err(halt),
                 Err(Unsent::Blocked(error)) => return self.on_blocked(request, &error).await,
@@ -118,12 +120,12 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Returns the bytes to sign, or `None` if they depend on requests that are not settled.
+    /// Returns the bytes to sign, unless they depend on requests that are not settled.
     async fn try_to_prepare(
         &self,
         request: &Request,
         is_waiting: bool,
-    ) -> Result<Option<Bytes>, Unsent> {
+    ) -> Result<Prepared, Unsent> {
         // An erasure must not overtake the upload of a value.
         let expected = request.expected_json();
         let reads_records = request.sets_confidential_fields();
@@ -131,32 +133,40 @@ impl Sender<'_> {
             && (expected.is_some() || reads_records || request.is_forget())
             && self.follows_write(request).await.map_err(Unsent::Failed)?
         {
-            return Ok(None);
+            return Ok(Prepared::AfterEarlier);
         }
 
         if request.is_forget()
             && let Some(erasure) = self.forget_parts(request).await?
         {
-            return Ok(Some(self.keyring.prepare(erasure, &request.seed).await?));
+            let prepared = self.keyring.prepare(erasure, &request.seed).await?;
+            return Ok(Prepared::Send(prepared));
         }
 
+        let mut has_guards = false;
         let plain = match expected {
             Some(expected) => {
                 let old = self.stored_text_of(request, expected).await?;
                 Bytes::from(request.cas(Some(old.as_bytes()))?)
             }
-            None => {
+            None if request.is_acceptance() => {
                 let ledger = &self.plan.ledger;
-                let plain = request.operation(ledger, self.keyring, &self.entries, self.floor);
-                plain.await?
+                let checked = request.acceptance(ledger, self.keyring, &self.entries, self.floor);
+                let (operation, is_guarded) = Box::pin(checked).await?;
+                has_guards = is_guarded;
+                operation
             }
+            None => request.operation(self.keyring, self.floor).await?,
         };
+        if is_waiting && has_guards {
+            return Ok(Prepared::AfterEarlier);
+        }
 
         let write = request.queued(plain, self.keyring, &self.entries);
         let depends = write.dependencies().await?;
         if depends.reads_records {
             if is_waiting && self.follows_write(request).await.map_err(Unsent::Failed)? {
-                return Ok(None);
+                return Ok(Prepared::AfterEarlier);
             }
             self.entries.include(Height(self.floor));
         }
@@ -170,7 +180,7 @@ impl Sender<'_> {
             Err(Unsent::Blocked(_) | Unsent::Failed(_)) => depends.compares_values,
         };
         if is_waiting && may_change {
-            return Ok(None);
+            return Ok(Prepared::AfterEarlier);
         }
         let prepared = prepared?;
 
@@ -181,7 +191,10 @@ impl Sender<'_> {
                  use ledger.cas or a put with the whole value",
             ));
         }
-        Ok(Some(prepared))
+        if has_guards {
+            return Ok(Prepared::SendLast(prepared));
+        }
+        Ok(Prepared::Send(prepared))
     }
 
     /// Returns whether an earlier request that may write a key of `request` is on its way.
