@@ -3,12 +3,17 @@
 //! The parser accepts all of this, because a space can come to have it through an earlier format, a
 //! handover or the removal of a member.
 
+use std::collections::BTreeSet;
+
 use consortium_application::records::{Mode, TABLES, Who};
 use consortium_blocks::is_signer_name;
 use consortium_confidential::PRIVATE;
+use consortium_rules::{Rule, outline};
 
+use super::shapes::{Analysis, Write};
 use super::{Finding, Report};
 use crate::book::{Edition, Rulebook};
+use crate::kind::Kind;
 use crate::space::{Space, owners};
 
 pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
@@ -114,6 +119,8 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
         }
     }
 
+    warnings.extend(changes_by_strangers(book, space));
+
     let takes_anything = space.is_enforced() && space.fields.is_empty();
     let has_secrets = book.spaces.iter().any(Space::has_private_fields);
     if takes_anything && has_secrets && book.edition != Edition::First {
@@ -132,6 +139,52 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
         );
     }
     warnings
+}
+
+/// Warns if a record names its companies, but any writer of the space can change it.
+///
+/// A signature that a rule demands is taken to be intended, whether it is that of a party or, for
+/// example, of a bank.
+fn changes_by_strangers(book: &Rulebook, space: &Space) -> Option<String> {
+    if !space.is_enforced() || space.settings.mode != Mode::Change {
+        return None;
+    }
+
+    // The generated rules already reserve private fields for their readers.
+    let public = space.fields.iter().filter(|field| !field.is_private());
+    if public.clone().all(|field| field.is_fixed) {
+        return None;
+    }
+    let parties = public.filter(|field| field.kind == Kind::Member);
+    let parties = Vec::from_iter(parties.map(|field| format!("{:?}", field.name)));
+
+    // If two companies write records with a seller and a buyer, both are usually parties.
+    let companies = BTreeSet::from_iter(space.settings.actual_writers().filter_map(Who::member));
+    let has_strangers =
+        companies.len() > parties.len() || space.settings.writers.contains(&Who::Everybody);
+    if parties.is_empty() || !has_strangers || !space.writer_fields.is_empty() {
+        return None;
+    }
+
+    let terms = outline(&space.whole_rules, &space.prefix);
+    let is_guard = |(rule, term): (&Rule, _)| {
+        let accepts = Analysis::can_be_true(book, space, term, Write::ChangeByStranger);
+        // The analysis does not follow the list of signers.
+        !rule.is_for_forget() && (!accepts || rule.expression().contains("signers"))
+    };
+    if space.whole_rules.rules().iter().zip(&terms).any(is_guard) {
+        return None;
+    }
+
+    let edition = match book.edition {
+        Edition::First => " with edition = 2",
+        Edition::Second => "",
+    };
+    Some(format!(
+        "lets a writer change a record of which it is no party. If only the parties should, use \
+         writers = [{}]{edition}, or add a rule with signed()",
+        parties.join(", ")
+    ))
 }
 
 /// Splits a prefix under `_private/` into the member and the rest.

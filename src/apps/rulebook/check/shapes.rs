@@ -62,6 +62,8 @@ type Shapes<'a> = Vec<Shape<'a>>;
 pub(super) enum Write {
     Creation,
     Change,
+    /// A change for which `signed` is false with every argument.
+    ChangeByStranger,
     Deletion,
     Any,
 }
@@ -150,6 +152,7 @@ impl<'a> Analysis<'a> {
             Term::Or(operands) => self.chain(operands, true),
             Term::Conditional(parts) => self.conditional(parts),
             Term::Loop(parts) => self.each(parts),
+            Term::Signed(_) if self.write == Write::ChangeByStranger => truth(false, true),
             Term::Signed(name) => {
                 let names = self.contents(name);
                 let is_signer = |name: &Shape<'_>| {

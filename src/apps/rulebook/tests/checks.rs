@@ -294,3 +294,47 @@ fn a_rule_that_accepts_a_new_entry_is_never_refused() {
     assert!(accepting_count > 25, "{accepting_count}");
     assert!(refused_count > 25, "{refused_count}");
 }
+
+#[test]
+fn a_writer_that_can_change_the_records_of_others_is_pointed_out() {
+    let warns = |settings: &str, rule: &str| {
+        let fields = "fields = { payer = 'member', payee = 'member', n = 'integer' }";
+        let report = check(&format!("{settings}\n{fields}\nrules.r = '''{rule}'''"));
+        let advice = r#"writers = ["payer", "payee"]"#;
+        let mut warnings = report.warnings.iter();
+        warnings.any(|found| found.message.contains(advice))
+    };
+
+    let three = "writers = ['alice', 'bob', 'carol']";
+    for (settings, rule, is_expected) in [
+        (three, "new.n > 0", true),
+        (three, "old != null || signed(new.payer)", true),
+        (
+            three,
+            "old == null || new.n == old.n || signed('bob')",
+            true,
+        ),
+        ("writers = ['everybody']", "new.n > 0", true),
+        (three, "old == null || signed(old.payer)", false),
+        (three, "old == null || signed('carol')", false),
+        (three, "[new.payer, new.payee].exists(c, signed(c))", false),
+        (three, "new.payer in signers", false),
+        (three, "old == null", false),
+        (&format!("{three}\nmode = 'once'"), "new.n > 0", false),
+        ("writers = ['alice', 'bob', 'bob/shop']", "new.n > 0", false),
+    ] {
+        assert_eq!(warns(settings, rule), is_expected, "{settings}: {rule}");
+    }
+}
+
+#[test]
+fn the_examples_let_no_stranger_change_a_record() {
+    for text in [
+        include_str!("../../../../examples/recall/rulebook.toml"),
+        include_str!("../../../../examples/supply-chain/rulebook.toml"),
+    ] {
+        for warning in parse(text).check().warnings {
+            assert!(!warning.message.contains("no party"), "{warning}");
+        }
+    }
+}
