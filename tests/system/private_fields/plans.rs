@@ -39,6 +39,7 @@ fn the_first_plan_names_readers_enforcers_and_missing_keys(shell: &Shell) {
         "\"the total never rises\", which only the readers' clients check, and not the ledger:",
         "No second signature stands behind the rules for total and terms.",
         "No reading key has been announced by alice, bob or carol.",
+        "a record of which it is no party",
     ];
     assert_contains(&plan(shell, RULEBOOK, 0), &expected);
 
@@ -121,7 +122,14 @@ fn a_change_of_a_private_rule_is_a_change(shell: &Shell) {
     let printed = plan(shell, &RULEBOOK.replace("5000", "9000"), 0);
     let expected = ["Change the space invoices", "It changes the rule", "9000"];
     assert_contains(&printed, &expected);
+    let unchanged = [
+        "can read",
+        "does not enforce",
+        "second signature",
+        "no party",
+    ];
     assert_lacks(&printed, &["No change"]);
+    assert_lacks(&printed, &unchanged);
 
     shell.run("rulebook propose planned --as alice", 0);
     shell.says("member pending bob", 0, &expected);

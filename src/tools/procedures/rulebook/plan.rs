@@ -185,7 +185,7 @@ impl Plan {
     }
 
     /// Checks the text. A problem of a space that stays as it is counts only as a warning, so that
-    /// any ledger can adopt its own export.
+    /// any ledger can adopt its own export. Warnings that the version in effect has too are left out.
     pub fn check(&self) -> Report {
         let is_unchanged = |finding: &mut Finding| {
             let mut all = self.book.spaces().iter().zip(&self.transitions);
@@ -194,6 +194,15 @@ impl Plan {
         };
 
         let mut report = self.book.check();
+        if let Some(old) = &self.replaces
+            && let Ok(previous) = Rulebook::parse(&old.text)
+        {
+            for known in previous.check().warnings {
+                let warnings = &mut report.warnings;
+                warnings.retain(|new| new.space != known.space || new.message != known.message);
+            }
+        }
+
         let excused = report.problems.extract_if(.., is_unchanged);
         report.warnings.extend(excused);
         report

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use consortium_application::records::{Mode, Query, SpaceTransition, Who};
 use consortium_rulebook::{Edition, Field, Group, Rulebook, Space};
 
-use super::Error;
 use super::sentences::{Section, Sentence, Topic, have_private_rules_changed, list, shown};
 use super::signatures::{LoneWrites, lone_writes};
 use super::state::Records;
+use super::{Error, terms_of};
 
 /// The number of keys that one query for reading keys can have.
 const KEYS_PER_QUERY: usize = 32;
@@ -44,14 +44,17 @@ pub(super) fn of_space(
         return section;
     }
 
-    for group in &space.groups {
-        add_group(&mut section, group);
-    }
+    // What the rulebook in effect already says is no change, unless the ledger has departed from it.
+    let in_effect = before.filter(|before| transition.current == Some(terms_of(before)));
+    let known = in_effect.map(standing_sentences).unwrap_or_default();
+    let mut sentences = standing_sentences(space);
+    sentences.retain(|new| known.iter().all(|old| old.text != new.text));
+    let (warnings, others): (Vec<_>, Vec<_>) = sentences
+        .into_iter()
+        .partition(|sentence| sentence.topic == Topic::Warning);
+    section.extend(others);
     add_written_rules(&mut section, space, before);
-    for group in &space.groups {
-        section.extend(lone_writer(space, group));
-    }
-    section.extend(handover_limit(space));
+    section.extend(warnings);
 
     let is_new = |field: &&String| {
         let mut old = before.iter().flat_map(|before| &before.groups);
@@ -132,6 +135,17 @@ pub(super) fn of_moved_name(
         sentences.push(Sentence::new(Topic::Warning, text));
     }
     sentences
+}
+
+/// Says who reads the private fields of `space`, and what limits them.
+fn standing_sentences(space: &Space) -> Vec<Sentence> {
+    let mut section = Section::new("");
+    for group in &space.groups {
+        add_group(&mut section, group);
+        section.extend(lone_writer(space, group));
+    }
+    section.extend(handover_limit(space));
+    section.sentences
 }
 
 fn add_group(section: &mut Section, group: &Group) {
