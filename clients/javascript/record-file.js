@@ -44,13 +44,14 @@ import { momentOf } from "./queries.js";
  */
 /**
  * @typedef {Proved & {kind: "record", record: ShownRecord, previous: ShownRecord | null,
- *   rulebook: Version}} ProvedRecord
+ *   others: ShownRecord[], rulebook: Version}} ProvedRecord
  */
 
 export const RECORD = "consortium record 1";
 export const RULEBOOK = bytes("_tables/rulebook");
 const PARTS_FIELD = "_private";
-const ITEMS_MAX = 64;
+const PARTS_MAX = 512;
+const STATES_MAX = 64;
 const NAME_BYTES_MAX = 64;
 const REFERENCE = /^([^/]+)\/([^/,]+(?:,[^/,]+){0,3})\/([0-9a-f]{32})$/;
 const NOT_A_NAME = /[\p{Cc},#]|^ | $|^everybody$|^[0-9a-f]{64}$/iu;
@@ -83,20 +84,17 @@ export function verifyRecordFile(verifier, file, parseToml) {
   if (!record) throw new ProofError(NO_VERSION);
   const previous = older?.version === version.version - 1 ? evidence.show(older) : null;
 
-  const shown = [...record.parts, ...(previous?.parts ?? [])];
-  const others = parts.filter((part) => !includes(shown, part));
-  if (others.length > 0) {
-    // The part of another record belongs in the file only if a rule reads that record.
-    const readable = evidence.partsAt(version);
-    need(
-      others.every((part) => includes(readable, part)),
-      "the file discloses a value that is not a part of the proved record",
-    );
-    throw new UndecidedError(
-      "it also discloses other records, as the proof of a breach does, so rules must be evaluated",
-    );
-  }
-  return { kind: "record", record, previous, rulebook, certified: state.certified, proof: file };
+  // Only the program can tell whether a rule really reads another record.
+  const isOwn = (/** @type {Version} */ { key }) => same(key, version.key);
+  const others = evidence.recordsAt(version).filter((other) => !isOwn(other.version));
+  const shown = [record, previous, ...others].flatMap((each) => each?.parts ?? []);
+  need(
+    parts.every((part) => includes(shown, part)),
+    "the file discloses a value that is not a part of the proved record",
+  );
+
+  const { certified } = state;
+  return { kind: "record", record, previous, others, rulebook, certified, proof: file };
 }
 
 /** Verifies each proof in a file, and its layout. @param {Verifier} verifier */
@@ -104,7 +102,7 @@ function read(verifier, /** @type {string} */ file) {
   const fields = parseExactly(file);
   need(fields.proof === RECORD, "the proof is not about a record with private fields");
   need(
-    fields.parts.length <= ITEMS_MAX && fields.states.length <= ITEMS_MAX,
+    fields.parts.length <= PARTS_MAX && fields.states.length <= STATES_MAX,
     "the file has too many parts or states",
   );
 
@@ -161,11 +159,26 @@ class Evidence {
     return spaces.find(({ prefix }) => startsWith(key, prefix));
   }
 
-  /** Returns the parts of the records that a rule could have read. @param {Version} write */
-  partsAt(write) {
-    const versions = this.#versionsAt(microsecondsOf(write.time));
-    const earlier = versions.filter(({ time }) => time < write.time);
-    return earlier.flatMap((version) => this.show(version)?.parts ?? []);
+  /**
+   * Returns the records with disclosed parts that a rule could have read.
+   * @param {Version} write @returns {ShownRecord[]}
+   */
+  recordsAt(write) {
+    const listings = this.#states.filter(({ query }) => query.name === "histories");
+    const listed = listings.flatMap(({ entries }) => entries);
+    const versions = [
+      ...this.#versionsAt(microsecondsOf(write.time)),
+      .../** @type {Version[]} */ (listed.filter(({ state }) => state !== "not_kept")),
+    ];
+
+    // A listing has the versions of each key newest first.
+    /** @type {Version[]} */
+    const newest = [];
+    for (const version of versions.filter(({ time }) => time < write.time)) {
+      if (!newest.some(({ key }) => same(key, version.key))) newest.push(version);
+    }
+    const records = newest.flatMap((version) => this.show(version) ?? []);
+    return records.filter(({ parts }) => parts.length > 0);
   }
 
   /**

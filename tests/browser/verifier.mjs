@@ -41,6 +41,12 @@ total = { type = "decimal", readers = ["seller", "buyer"] }
 terms = { type = "text", readers = ["seller", "buyer"] }
 scan = { type = "document", readers = ["seller"], erasable = true }
 
+[spaces.discounts]
+owner = "alice"
+fields.invoice.refers_to = "invoices"
+fields.amount = { type = "decimal", readers = ["alice"] }
+rules.small = 'new.amount < get("invoices/" + new.invoice).total'
+
 [spaces.people]
 owner = "alice"
 forgettable = true
@@ -242,6 +248,13 @@ test("another genesis file ends a verdict, and a breach is not called a clean re
   await assertProof("whole.proof", /proves nothing.*another ledger/, "record-genesis.json");
   await browser.picture("verifier-other-ledger");
   await assertProof("record-2.proof.json", /may be in breach/, "record-genesis.json");
+});
+
+test("a file with the inputs of rules shows the other records, and names the command", async () => {
+  await run("submit --as alice put discounts/1", '{"invoice":"1","amount":5}');
+  await run("disclose discounts/1 --as alice --with-inputs --proof inputs.proof");
+  await choose("genesis", GENESIS);
+  await assertProof("inputs.proof", /consortium verify.*Other records.*invoices\/1.*net 30/s);
 });
 
 test("the client joins a record's parts as the program does", async () => {

@@ -11,7 +11,7 @@ use crate::application::records::is_for_fields;
 use crate::cli::shared::confidential::{advice, keyring_of};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
-use crate::cli::shared::record_proof;
+use crate::cli::shared::record_proof::{self, Disclose};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{for_partner, next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
@@ -40,6 +40,9 @@ pub(crate) enum ConfidentialCommand {
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
         #[arg(value_parser = lists::item::<String>)]
         fields: Vec<String>,
+        /// Also disclose what the private rules read, so that `verify` can check them.
+        #[arg(long, conflicts_with = "fields")]
+        with_inputs: bool,
         /// Read KEY as hexadecimal.
         #[arg(long)]
         hex: bool,
@@ -73,6 +76,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             proof,
             version,
             fields,
+            with_inputs,
             hex,
             reader,
             source,
@@ -84,7 +88,12 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
 
             if !is_private(&key) && source.may_have_private_fields(&key).await {
                 let fields = Vec::from_iter(fields.iter().map(String::as_str));
-                if record_proof::write(&reader, &key, *version, &fields, proof).await? {
+                let what = if *with_inputs {
+                    Disclose::WithInputs
+                } else {
+                    Disclose::Fields(&fields)
+                };
+                if record_proof::write(&reader, &key, *version, what, proof).await? {
                     return Ok(());
                 }
                 return Err(nothing_to_disclose(&key));
@@ -96,8 +105,13 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
                     "add the blocks with `consortium archive URL --dir MEMBER_DIR`",
                 ));
             }
-            if !fields.is_empty() {
-                let what = "--fields needs a record with private fields";
+            if !fields.is_empty() || *with_inputs {
+                let option = if *with_inputs {
+                    "--with-inputs"
+                } else {
+                    "--fields"
+                };
+                let what = format!("{option} needs a record with private fields");
                 let next = "leave it out, because a confidential value is disclosed as a whole";
                 return Err(Failure::usage(ErrorName::NoPrivateFields, what, next));
             }

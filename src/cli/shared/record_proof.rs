@@ -11,16 +11,30 @@ use crate::cli::shell::{packaged, terminal};
 use crate::client::confidential::ProvedRecord;
 use crate::client::entries::Error;
 
-/// Writes the proof of a `version` of the record at `key` to `path`. It discloses `fields`, or all
-/// if that list is empty. Returns false, and writes nothing, if there is nothing to disclose.
+/// What a file discloses.
+#[derive(Clone, Copy)]
+pub(crate) enum Disclose<'a> {
+    /// These private fields, or all if the list is empty.
+    Fields(&'a [&'a str]),
+    /// All private fields, and what the private rules read.
+    WithInputs,
+}
+
+/// Writes the proof of a `version` of the record at `key` to `path`. Returns false, and writes
+/// nothing, if there is nothing to disclose.
 pub(crate) async fn write(
     reader: &EntryReader<'_>,
     key: &[u8],
     version: Option<u64>,
-    fields: &[&str],
+    what: Disclose<'_>,
     path: &Path,
 ) -> Result<bool, Failure> {
-    let proof = match Box::pin(reader.entries.prove_record(key, version, fields)).await {
+    let entries = &reader.entries;
+    let proof = match what {
+        Disclose::Fields(fields) => Box::pin(entries.prove_record(key, version, fields)).await,
+        Disclose::WithInputs => Box::pin(entries.prove_record_with_inputs(key, version)).await,
+    };
+    let proof = match proof {
         Ok(Some(proof)) => proof,
         Ok(None) => return Ok(false),
         Err(error @ Error::Invalid { .. }) => {
@@ -35,14 +49,14 @@ pub(crate) async fn write(
     };
 
     packaged::write_secret_file(path, &proof.file)?;
-    for note in notes(&proof.shown, fields, path) {
+    for note in notes(&proof.shown, what, path) {
         say(terminal::line(&note));
     }
     Ok(true)
 }
 
-/// Names everything that the file at `path` discloses, and warns of what was not `asked` for.
-fn notes(shown: &ProvedRecord, asked: &[&str], path: &Path) -> Vec<String> {
+/// Names everything that the file at `path` discloses, and warns of what was not asked for.
+fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
     let record = &shown.record;
     let fields = record.parts.iter().flat_map(|part| &part.fields);
     let mut fields = Vec::from_iter(fields.map(String::as_str));
@@ -63,25 +77,42 @@ fn notes(shown: &ProvedRecord, asked: &[&str], path: &Path) -> Vec<String> {
         ));
     }
 
-    fields.retain(|field| !asked.contains(field));
-    if !asked.is_empty() && !fields.is_empty() {
-        notes.push(format!(
-            "warning: the file also discloses {}, because fields with the same readers are \
-             encrypted together",
-            fields.join(", ")
-        ));
+    if let Disclose::Fields(asked @ [_, ..]) = what {
+        fields.retain(|field| !asked.contains(field));
+        if !fields.is_empty() {
+            notes.push(format!(
+                "warning: the file also discloses {}, because fields with the same readers are \
+                 encrypted together",
+                fields.join(", ")
+            ));
+        }
     }
 
     for message in shown.breaches() {
         notes.push(format!("note: the file proves a breach of \"{message}\""));
     }
+    let purpose = match what {
+        Disclose::Fields(_) => "to prove that",
+        Disclose::WithInputs => "for the rules",
+    };
     for (other, part) in shown.further_parts() {
         notes.push(format!(
-            "warning: to prove that, the file also discloses {} in version {} of {}",
+            "warning: {purpose}, the file also discloses {} in version {} of {}",
             part.fields.join(", "),
             other.version.number,
             terminal::bytes(&other.key),
         ));
+    }
+
+    let unchecked = shown.rules.iter().filter(|rule| rule.is_met.is_none());
+    if matches!(what, Disclose::WithInputs) {
+        for rule in unchecked {
+            notes.push(format!(
+                "warning: \"{}\" cannot be checked from the file, because this key cannot read or \
+                 prove all that the rule uses",
+                rule.message
+            ));
+        }
     }
     notes
 }

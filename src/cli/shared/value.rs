@@ -21,7 +21,7 @@ use crate::cli::shared::private_fields::{NOT_OPENED, Remarks};
 use crate::cli::shared::reads::agreed::agreed;
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
-use crate::cli::shared::record_proof;
+use crate::cli::shared::record_proof::{self, Disclose};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
@@ -281,7 +281,7 @@ async fn complete_record(
     if let Some(path) = &args.proof
         && args.reader.name().is_some()
     {
-        record_proof::write(&reader, key, entry.version, &[], path).await?;
+        record_proof::write(&reader, key, entry.version, Disclose::Fields(&[]), path).await?;
     }
     Ok(())
 }
@@ -437,7 +437,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
             && !is_private(&key)
             && source.may_have_private_fields(&key).await
         {
-            record_proof::write(&reader, &key, *version, &[], path).await?;
+            record_proof::write(&reader, &key, *version, Disclose::Fields(&[]), path).await?;
         }
     }
 

@@ -1,7 +1,7 @@
 //! Collects the file that proves a record with its private fields.
 //!
 //! It first gathers everything that the verifier asks for and the reader can get. It then drops
-//! whatever is needed neither for the requested fields nor for the proof of a breach.
+//! whatever is needed neither for the requested fields nor for the results of rules.
 
 use bytes::Bytes;
 use consortium_application::records::Query;
@@ -10,7 +10,7 @@ use consortium_blocks::proof::PROOF_BYTES_MAX;
 use super::reader::content_of;
 use super::{Entries, Error};
 use crate::Page;
-use crate::confidential::record_proof::{Evidence, ITEMS_MAX, Lack};
+use crate::confidential::record_proof::{Evidence, Lack, PARTS_MAX, STATES_MAX};
 use crate::confidential::{
     ConfidentialError, DisclosureFile, ProvedRecord, RecordFile, is_private,
 };
@@ -23,7 +23,7 @@ pub struct RecordProof {
     /// disclosed fields, and [`Entries::forget`] cannot erase them there.
     pub file: String,
     /// The file's verified content. That can be more than was asked for: fields that were
-    /// encrypted together, and for a breach the [further parts](ProvedRecord::further_parts).
+    /// encrypted together, and for rules the [further parts](ProvedRecord::further_parts).
     pub shown: ProvedRecord,
 }
 
@@ -31,6 +31,15 @@ pub struct RecordProof {
 struct Collection {
     evidence: Evidence,
     files: Vec<DisclosureFile>,
+}
+
+/// What a file is to show.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope<'a> {
+    /// These fields, or all fields and any breach if the list is empty.
+    Fields(&'a [&'a str]),
+    /// All fields, and the result of every rule.
+    Rules,
 }
 
 impl Entries {
@@ -50,7 +59,32 @@ impl Entries {
         version: Option<u64>,
         fields: &[&str],
     ) -> Result<Option<RecordProof>, Error> {
-        let key = Bytes::copy_from_slice(key.as_ref());
+        self.prove_scope(key.as_ref(), version, Scope::Fields(fields))
+            .await
+    }
+
+    /// Like [`Entries::prove_record`] for all fields, but the file also has what the private rules
+    /// read, so that a verifier can confirm that they are met. **That discloses private fields of
+    /// other records and of the previous version**, which [`ProvedRecord::further_parts`] lists.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::prove_record`].
+    pub async fn prove_record_with_inputs(
+        &self,
+        key: impl AsRef<[u8]>,
+        version: Option<u64>,
+    ) -> Result<Option<RecordProof>, Error> {
+        self.prove_scope(key.as_ref(), version, Scope::Rules).await
+    }
+
+    async fn prove_scope(
+        &self,
+        key: &[u8],
+        version: Option<u64>,
+        scope: Scope<'_>,
+    ) -> Result<Option<RecordProof>, Error> {
+        let key = Bytes::copy_from_slice(key);
         self.require_records()?;
         if is_private(&key) {
             return Ok(None);
@@ -60,7 +94,7 @@ impl Entries {
         let Ok(all) = collection.evidence.weigh(&mut Vec::new()) else {
             return Ok(None);
         };
-        if !fields.is_empty() {
+        if let Scope::Fields(fields @ [_, ..]) = scope {
             collection.keep_only(&all, fields)?;
 
             // Only the rulebooks since a part was written show that no dropped part replaces it.
@@ -68,8 +102,8 @@ impl Entries {
             Box::pin(self.supply_all(&mut collection, is_state)).await?;
         }
 
-        let shown = collection.trim();
-        if shown.record.parts.is_empty() && shown.breaches().next().is_none() {
+        let shown = collection.trim(scope);
+        if collection.files.is_empty() && shown.breaches().next().is_none() {
             return Ok(None);
         }
 
@@ -108,10 +142,10 @@ impl Entries {
     ) -> Result<(), Error> {
         // One thing at a time, because a rulebook's proof often serves for several versions.
         let mut tried = Vec::new();
-        while tried.len() < ITEMS_MAX {
+        while tried.len() < PARTS_MAX + STATES_MAX {
             let mut lacks = Vec::new();
             collection.evidence.weigh(&mut lacks).ok();
-            lacks.retain(is_wanted);
+            lacks.retain(|lack| is_wanted(lack) && collection.has_room_for(lack));
             let Some(lack) = lacks.into_iter().find(|lack| !tried.contains(lack)) else {
                 break;
             };
@@ -181,6 +215,13 @@ fn is_unobtainable(error: &Error) -> bool {
 }
 
 impl Collection {
+    fn has_room_for(&self, lack: &Lack) -> bool {
+        match lack {
+            Lack::Part(_) => self.files.len() < PARTS_MAX,
+            Lack::State(_) => self.evidence.states.len() < STATES_MAX,
+        }
+    }
+
     /// Drops the parts that have none of `fields`. `all` is what the whole collection shows.
     fn keep_only(&mut self, all: &ProvedRecord, fields: &[&str]) -> Result<(), Error> {
         let mut kept = Vec::new();
@@ -205,16 +246,23 @@ impl Collection {
         Ok(())
     }
 
-    /// Drops each part and state without which the record and its breaches are still shown.
-    fn trim(&mut self) -> ProvedRecord {
+    /// Drops each part and state without which all of `scope` is still shown.
+    fn trim(&mut self, scope: Scope<'_>) -> ProvedRecord {
         let weigh = |evidence: &Evidence| evidence.weigh(&mut Vec::new());
         let mut shown = weigh(&self.evidence).expect("the version and its rulebook are known");
-        let mut is_enough = |rest: &Evidence| match weigh(rest) {
-            Ok(less) if less.record == shown.record && less.breaches().eq(shown.breaches()) => {
-                shown = less;
-                true
+        let mut is_enough = |rest: &Evidence| {
+            let Ok(less) = weigh(rest) else {
+                return false;
+            };
+            let has_results = match scope {
+                Scope::Fields(_) => less.breaches().eq(shown.breaches()),
+                Scope::Rules => less.rules == shown.rules,
+            };
+            if !has_results || less.record != shown.record {
+                return false;
             }
-            Ok(_) | Err(_) => false,
+            shown = less;
+            true
         };
 
         for index in (0..self.files.len()).rev() {

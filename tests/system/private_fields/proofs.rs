@@ -21,6 +21,7 @@ fn a_reader_proves_fields_and_breaches_but_nothing_false() {
     shell.run("submit --as alice set invoices/1 total:=1111.25", 0);
 
     a_file_discloses_what_was_asked_for(&shell);
+    the_previous_version_is_disclosed_on_request(&shell);
     an_outsider_proves_only_the_public_record(&shell);
     a_breach_is_proved_with_the_previous_version(&shell);
     an_altered_file_proves_less_or_nothing(&shell);
@@ -84,6 +85,13 @@ fn a_file_discloses_what_was_asked_for(shell: &Shell) {
         "absent",
     );
     assert!(!shell.place.path("none").exists());
+}
+
+fn the_previous_version_is_disclosed_on_request(shell: &Shell) {
+    let line = "disclose invoices/1 --as alice --with-inputs --proof inputs";
+    shell.says(line, 0, &["also discloses total, terms in version 1"]);
+    let expected = ["meets the private rules", "1234.50"];
+    shell.says("verify --proof inputs", 0, &expected);
 }
 
 fn an_outsider_proves_only_the_public_record(shell: &Shell) {

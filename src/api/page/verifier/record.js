@@ -14,7 +14,7 @@ import { folded, wholeValue } from "../values.js";
 /** @import { Statement } from "../statements.js" */
 
 /** @param {ProvedRecord} proved @returns {Statement} */
-export function statementOfRecord({ record, previous, rulebook }) {
+export function statementOfRecord({ record, previous, others, rulebook }) {
   const disclosed = record.parts.map(({ disclosure }) => disclosure);
   const hasFurtherParts = previous?.parts.some(({ disclosure }) => !disclosed.includes(disclosure));
   const { value: rulebookText } = rulebook;
@@ -38,6 +38,8 @@ export function statementOfRecord({ record, previous, rulebook }) {
           ...details(previous),
         ]
       : []),
+    others.length > 0 && el("h2", {}, "Other records that the file discloses"),
+    ...others.flatMap((other) => [el("p", {}, wrote(other.version), "."), ...details(other)]),
     rulebookText &&
       folded(`Version ${rulebook.version} of the rulebook, which governed this write`, () =>
         show.whole(rulebookText, "card"),

@@ -1,8 +1,9 @@
-//! `verify --proof` with a second proof or with an archive, which looks for a fork between the two.
+//! `verify --proof` with further proofs or with an archive, which looks for a fork between them.
+//! The proofs of records also add to the evidence for the first one's private rules.
 //!
 //! Invariants:
-//! - The report is `ok`, and says what a proof shows, only if both sides have the same history.
-//!   Enforced by `conclude`.
+//! - The report is `ok`, and says what a proof shows, only if both sides have the same history,
+//!   or if they are combined as evidence and show no fork. Enforced by `conclude` and `with_proofs`.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -16,7 +17,7 @@ use crate::blocks::Genesis;
 use crate::cli::shared::verification::comparison::{ComparisonReport, ForkReport, Outcome};
 use crate::cli::shared::verification::proof::{DISTRUST, of_opened_proof};
 use crate::cli::shared::verification::stored::archive_failure;
-use crate::cli::shared::verification::{Found, Report};
+use crate::cli::shared::verification::{Found, Report, record};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
@@ -29,35 +30,62 @@ const AFTER_FORK: &str = "signatures cannot show which side is the true one, and
 const CHECK_ARCHIVE: &str = "the proof is not confirmed. Check the archive with `consortium \
     verify --genesis FILE --archive URL`, or compare the proof with another archive";
 
-/// Verifies two proofs, and compares their histories.
-pub(super) fn with_proof(
-    first: &Path,
-    second: &Path,
-    genesis: &Genesis,
-) -> Result<Report, Failure> {
-    let (report, history) = verified(first, genesis)?;
-    let Some(history) = history else {
-        return Ok(report);
-    };
-    let (other_report, other_history) = verified(second, genesis)?;
-    let Some(other_history) = other_history else {
-        return Ok(other_report);
-    };
+/// A valid proof file.
+struct Valid<'a> {
+    path: &'a Path,
+    bytes: Vec<u8>,
+    history: History<'a>,
+}
 
-    let comparison = forks::compare(&history, &other_history);
-    let mut report = conclude(report, first, second.display().to_string(), comparison);
+/// Verifies two or more proofs, and compares their histories. The report is about the first.
+pub(super) fn with_proofs(paths: &[PathBuf], genesis: &Genesis) -> Result<Report, Failure> {
+    let mut reports = Vec::new();
+    let mut files = Vec::new();
+    for path in paths {
+        let (report, file) = verified(path, genesis)?;
+        let Some(file) = file else {
+            return Ok(report);
+        };
+        reports.push(report);
+        files.push(file);
+    }
+    let mut report = reports.remove(0);
+
+    // The worst result of any pair counts.
+    let mut pair = (&files[0], &files[1]);
+    let mut comparison = Comparison::SameHistory;
+    for (index, one) in files.iter().enumerate() {
+        for other in &files[index + 1..] {
+            let found = forks::compare(&one.history, &other.history);
+            if found != Comparison::SameHistory && !matches!(comparison, Comparison::Fork(_)) {
+                pair = (one, other);
+                comparison = found;
+            }
+        }
+    }
+
+    let others = Vec::from_iter(files[1..].iter().map(|file| &file.bytes[..]));
+    let is_combined = record::combine(&mut report, &files[0].bytes, &others, genesis)?;
+
+    // The states within one file are not linked either.
+    if is_combined && matches!(comparison, Comparison::Unknown(_)) {
+        return Ok(report);
+    }
+
+    let other = pair.1.path.display().to_string();
+    let mut report = conclude(report, pair.0.path, other, comparison);
     if let Some(comparison) = &mut report.comparison
         && report.ok
     {
-        comparison.statement = other_report.statement;
+        comparison.statement = reports.remove(0).statement;
     }
     Ok(report)
 }
 
 /// Verifies a proof, and compares its header with the one in the archive at `url`.
 pub(super) fn with_archive(path: &Path, url: &str, genesis: &Genesis) -> Result<Report, Failure> {
-    let (report, history) = verified(path, genesis)?;
-    let Some(history) = history else {
+    let (report, file) = verified(path, genesis)?;
+    let Some(Valid { history, .. }) = file else {
         return Ok(report);
     };
 
@@ -79,11 +107,11 @@ pub(super) fn with_archive(path: &Path, url: &str, genesis: &Genesis) -> Result<
     Ok(conclude(report, path, without_secrets(url), comparison))
 }
 
-/// Verifies the proof at `path`, and returns its history if it is valid.
+/// Verifies the proof at `path`, and returns the file too if it is valid.
 fn verified<'a>(
-    path: &Path,
+    path: &'a Path,
     genesis: &'a Genesis,
-) -> Result<(Report, Option<History<'a>>), Failure> {
+) -> Result<(Report, Option<Valid<'a>>), Failure> {
     let mut file = Recorder {
         file: File::open(path).map_err(|error| Failure::file(path, &error))?,
         bytes: Vec::new(),
@@ -100,7 +128,15 @@ fn verified<'a>(
             DISTRUST,
         )
     })?;
-    Ok((report, Some(history)))
+    let bytes = file.bytes;
+    Ok((
+        report,
+        Some(Valid {
+            path,
+            bytes,
+            history,
+        }),
+    ))
 }
 
 /// Keeps the bytes that are read from a file, because a pipe cannot be read again.

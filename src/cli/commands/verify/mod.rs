@@ -55,14 +55,14 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
         // The directory may come from the environment, so it yields to the other options.
         ([proof], _, None) => of_proof(proof, &genesis)?,
         ([proof], _, Some(url)) => compare::with_archive(proof, url, &genesis)?,
-        ([first, second], _, None) if args.file.is_none() => {
-            compare::with_proof(first, second, &genesis)?
+        ([_, _, ..], _, None) if args.file.is_none() => {
+            compare::with_proofs(&args.proof, &genesis)?
         }
         ([_, _, ..], ..) => {
             return Err(Failure::usage(
                 ErrorName::ConflictingOptions,
-                "'verify' compares a proof with only one other proof or archive",
-                "give --proof twice without --archive and --file, or give it once",
+                "--archive and --file need exactly one proof",
+                "leave them out, or give --proof once",
             ));
         }
         ([], Some(dir), None) => StoredLedger::Member(dir).verify(common, &genesis)?,
@@ -261,7 +261,7 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Verify this proof file. Give it twice, or with --archive, to check for a fork.
+    /// Verify this proof file. Repeat it to add records that rules read, or to check for a fork.
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Vec<PathBuf>,
     /// Also check that this file is a document that the proof shows.

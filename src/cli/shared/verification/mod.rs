@@ -6,7 +6,7 @@ mod disclosure;
 mod document;
 mod pages;
 pub(crate) mod proof;
-mod record;
+pub(crate) mod record;
 pub(crate) mod stamps;
 mod statement;
 pub(crate) mod stored;

@@ -10,7 +10,7 @@ use crate::blocks::{Genesis, time};
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
 use crate::cli::shared::verification::{Found, Report, statement};
-use crate::cli::shell::output::table;
+use crate::cli::shell::output::{say, table};
 use crate::cli::shell::terminal;
 use crate::client::confidential::{ProvedRecord, RecordFile, ShownRecord};
 use crate::client::{ClientError, ProofFile, TrustRoot};
@@ -101,7 +101,40 @@ fn fill(
     let proof = &proved.page.proof;
     report.members = Some(proof.members_count(genesis));
     report.fill(file, proof, rules.check_proof(proof)?, genesis);
+    describe(report, &proved);
+    Ok(())
+}
 
+/// Lets the private rules of the record in the valid file `first` read what the valid `others`
+/// show, and puts the result into its `report`. Returns false if they add nothing.
+pub(crate) fn combine(
+    report: &mut Report,
+    first: &[u8],
+    others: &[&[u8]],
+    genesis: &Genesis,
+) -> Result<bool, ClientError> {
+    let parse = |bytes: &[u8]| RecordFile::from_json(str::from_utf8(bytes).ok()?).ok();
+    let Some(first) = parse(first) else {
+        return Ok(false);
+    };
+    let others = Vec::from_iter(others.iter().copied().filter_map(parse));
+
+    let rules = TrustRoot::of(genesis)?;
+    let proved = first.verify_with(&others, &rules)?;
+    if proved == first.verify(&rules)? {
+        if proved.rules.iter().any(|rule| rule.is_met.is_none()) {
+            say(
+                "note: the further files show nothing that the rules of the first one read, as \
+                 it was when that record was written",
+            );
+        }
+        return Ok(false);
+    }
+    describe(report, &proved);
+    Ok(true)
+}
+
+fn describe(report: &mut Report, proved: &ProvedRecord) {
     let ShownRecord {
         key,
         version,
@@ -111,9 +144,8 @@ fn fill(
     let whole = value.as_ref();
     let whole = whole.map(|value| ProvedValue::new(key, value, Some(version.number)));
     report.values = Vec::from_iter(whole);
-    report.statement = Some(sentences(&proved).join(" "));
-    report.proof = Some(ProofReport::Record(Box::new(RecordReport::of(&proved))));
-    Ok(())
+    report.statement = Some(sentences(proved).join(" "));
+    report.proof = Some(ProofReport::Record(Box::new(RecordReport::of(proved))));
 }
 
 fn sentences(proved: &ProvedRecord) -> Vec<String> {
@@ -163,7 +195,7 @@ fn sentences(proved: &ProvedRecord) -> Vec<String> {
         ([], 0) => format!("This version meets the private rules of rulebook {number}."),
         ([], count) => format!(
             "No breach of rulebook {number} is shown, but the file lacks what is needed to check \
-             {count} of its private rules."
+             {count} of its private rules. A reader can add that with `disclose --with-inputs`."
         ),
         _ => format!(
             "This version is in BREACH of rulebook {number}, because it breaks {}.",

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Moment, PARTS_FIELD, Query, RULEBOOK, Version, digest_in, raw_fields, references_in,
+    Entry, Moment, PARTS_FIELD, Query, RULEBOOK, Version, digest_in, raw_fields, references_in,
     without_epoch,
 };
 use consortium_rulebook::{PrivateRule, PrivateWrite, Rulebook, Space, Verdict, View};
@@ -75,15 +75,40 @@ impl State {
     ///
     /// It never shows that a key had no version, because a vote may have removed one since.
     fn version_at(&self, key: &[u8], time_us: u64) -> Option<&Version> {
-        let Query::Get(asked, Some(Moment::Time(until_us))) = &self.page.query else {
+        let query = &self.page.query;
+        let (asked, until_us) = if let Query::Get(asked, Some(Moment::Time(until_us))) = query {
+            (asked, *until_us)
+        } else if let Query::History {
+            key, from: None, ..
+        } = query
+        {
+            (key, u64::MAX)
+        } else {
             return None;
         };
-        let version = self.page.answer.entries.first()?.version.as_ref()?;
 
         // A state knows nothing about the time after its own.
-        let known = version.time_us..=self.page.time_us.min(*until_us);
-        (asked == key && known.contains(&time_us)).then_some(version)
+        if asked != key || time_us > self.page.time_us.min(until_us) {
+            return None;
+        }
+        newest_at(&self.page.answer.entries, time_us)
     }
+}
+
+/// Returns the version that held at `time_us`, from a key's versions, which are newest first.
+fn newest_at(entries: &[Entry], time_us: u64) -> Option<&Version> {
+    let mut later: Option<&Version> = None;
+    for entry in entries {
+        let version = entry.version.as_ref()?;
+        if later.is_some_and(|later| later.number != version.number + 1) {
+            return None;
+        }
+        if version.time_us <= time_us {
+            return Some(version);
+        }
+        later = Some(version);
+    }
+    None
 }
 
 impl Evidence {
@@ -103,6 +128,13 @@ impl Evidence {
 
         let book = book.map(Arc::new);
         self.states.push(State { page, book });
+    }
+
+    /// Adds what another file shows.
+    pub(crate) fn absorb(&mut self, other: Self) {
+        self.parts.extend(other.parts);
+        self.states.extend(other.states);
+        self.add_state(other.record);
     }
 
     /// Returns what the evidence shows, and adds what it has looked for in vain to `lacks`.

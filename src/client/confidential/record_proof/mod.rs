@@ -22,8 +22,10 @@ use crate::verify::file_kind::is_of_kind;
 use crate::{ClientError, Page, TrustRoot};
 
 const KIND: &str = "consortium record 1";
-/// The most parts of a file, and the most further states. Each state can be a rulebook to compile.
-pub(crate) const ITEMS_MAX: usize = 64;
+/// The most further states of a file. Each can be a rulebook to compile.
+pub(crate) const STATES_MAX: usize = 64;
+/// The most parts of a file. A private total can have 256 records.
+pub(crate) const PARTS_MAX: usize = 512;
 
 /// A claim about one version of a record with private fields. Trust it only after
 /// [`RecordFile::verify`].
@@ -151,7 +153,7 @@ impl RecordFile {
         }
 
         let fields: Fields = serde_json::from_str(text).map_err(unproved)?;
-        if fields.parts.len().max(fields.states.len()) > ITEMS_MAX {
+        if fields.parts.len() > PARTS_MAX || fields.states.len() > STATES_MAX {
             return Err(unproved("the file has too many parts or states"));
         }
 
@@ -189,6 +191,28 @@ impl RecordFile {
     /// Returns [`ClientError::Unproved`] if a proof is invalid, if the rulebook is missing, or if
     /// no proved record refers to one of the parts.
     pub fn verify(&self, rules: &TrustRoot) -> Result<ProvedRecord, ClientError> {
+        Ok(self.evidence(rules)?.1)
+    }
+
+    /// Like [`RecordFile::verify`], but rules can also read what `others` show, such as the order
+    /// that an invoice refers to.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClientError::Unproved`] unless each file is valid by itself.
+    pub fn verify_with(
+        &self,
+        others: &[Self],
+        rules: &TrustRoot,
+    ) -> Result<ProvedRecord, ClientError> {
+        let (mut evidence, _) = self.evidence(rules)?;
+        for other in others {
+            evidence.absorb(other.evidence(rules)?.0);
+        }
+        evidence.weigh(&mut Vec::new()).map_err(unproved)
+    }
+
+    fn evidence(&self, rules: &TrustRoot) -> Result<(Evidence, ProvedRecord), ClientError> {
         if !rules.is_checked() {
             return Err(unproved("verifying a proof needs the genesis file"));
         }
@@ -212,6 +236,6 @@ impl RecordFile {
                 ));
             }
         }
-        Ok(proved)
+        Ok((evidence, proved))
     }
 }
