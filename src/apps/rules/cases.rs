@@ -186,6 +186,7 @@ fn case(entry: Spanned<Entry>, shared: &Example) -> Result<Case, Problem> {
             height: entry.height.unwrap_or(shared.height),
             space: shared.space.clone(),
             forgetting: entry.forget_written.map(seconds).transpose()?,
+            written: BTreeMap::new(),
             state,
             changes: puts.chain(deletes).collect(),
         },

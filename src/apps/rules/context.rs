@@ -72,6 +72,16 @@ pub trait Context {
     /// Returns [`Stopped`] to end the check.
     fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped>;
 
+    /// Returns when the value that [`Context::get`] gives for `key` was written, in seconds since
+    /// the Unix epoch, or `None` if there is no value.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Stopped`] to end the check, which is what a context without times does.
+    fn written(&mut self, _key: &[u8]) -> Result<Option<i64>, Stopped> {
+        Err(Stopped)
+    }
+
     /// Returns the names of the signers, in any order.
     fn signers(&self) -> Vec<String> {
         Vec::new()

@@ -13,6 +13,7 @@ use crate::pattern::Pattern;
 use crate::rejection::{Failure, Reason};
 use crate::revision::Revision;
 use crate::steps::{CONVERSION, LOOKUP, MAP_ENTRY, REPEATED_LOOKUP, Steps};
+use crate::time::Timestamp;
 use crate::tree::{Binary, Input, Logic, Macro, Node, Unary};
 use crate::value::{Heap, Span, Value};
 use crate::{extensions, functions, inputs};
@@ -107,6 +108,13 @@ impl<'a> Evaluator<'a> {
             Node::Has(map, name) => Ok(Value::Bool(self.field(map, *name)?.is_some())),
             Node::Matches(text, pattern) => self.matches(text, *pattern),
             Node::Substring(operands) => self.substring(operands),
+            Node::Round(operands) => {
+                let dividend = self.evaluate(&operands[0])?;
+                let divisor = self.evaluate(&operands[1])?;
+                let places = self.evaluate(&operands[2])?;
+                extensions::round([dividend, divisor, places], self.heap, self.steps)
+                    .inspect_err(|_| self.blamed = Operands::Unknown)
+            }
             Node::Unary(function, operand) => {
                 let value = self.evaluate(operand)?;
                 self.unary(*function, value)
@@ -175,6 +183,7 @@ impl<'a> Evaluator<'a> {
                 Ok(Value::Bool(self.context.signed(self.heap.str(name))))
             }
             (Unary::Get | Unary::After, Value::String(key)) => self.look_up(function, key),
+            (Unary::Written, Value::String(key)) => self.written(key),
             _ => functions::unary(function, operand, self.heap, self.steps),
         }
     }
@@ -221,6 +230,19 @@ impl<'a> Evaluator<'a> {
             known.insert(self.heap.bytes(key).to_vec(), value);
         }
         value
+    }
+
+    fn written(&mut self, key: Span) -> Evaluated {
+        self.steps.spend(LOOKUP)?;
+        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+            return Ok(Value::Null);
+        }
+
+        match self.context.written(self.heap.bytes(key)) {
+            Ok(Some(seconds)) => Timestamp::at(seconds).map(Value::Timestamp),
+            Ok(None) => Ok(Value::Null),
+            Err(Stopped) => Err(Failure::Stopped),
+        }
     }
 
     /// A pattern is compiled for each check, because its program can be far larger than the memory

@@ -36,6 +36,9 @@ pub struct Example {
     /// If the key is erased instead of written, when it was last written, in seconds since the Unix
     /// epoch.
     pub forgetting: Option<i64>,
+    /// When the values from before the transaction were written, in seconds since the Unix epoch.
+    /// The default is `now`.
+    pub written: BTreeMap<String, i64>,
 }
 
 impl Example {
@@ -103,6 +106,14 @@ impl Context for Example {
             None => self.state.get(key),
         };
         Ok(plain(value))
+    }
+
+    fn written(&mut self, key: &[u8]) -> Result<Option<i64>, Stopped> {
+        if self.get(key)? == Stored::Absent {
+            return Ok(None);
+        }
+        let time = self.written.get(&*String::from_utf8_lossy(key));
+        Ok(Some(time.copied().unwrap_or(self.now)))
     }
 
     fn signers(&self) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! The operators and functions of the second revision that depend only on their arguments.
+//! The operators and functions of the later revisions that depend only on their arguments.
 //!
 //! Each function returns `None` for operands that it does not take, which `functions` then handles
 //! as in the first revision.
@@ -8,9 +8,10 @@ use std::cmp::Ordering;
 use crate::number::{self, Decimal};
 use crate::rejection::Failure;
 use crate::steps::{CONVERSION, Steps};
-use crate::time::{HOUR_NS, Timestamp, duration_text, read_duration};
+use crate::time::{DAY_SECONDS, HOUR_NS, Timestamp, duration_text, read_duration};
 use crate::tree::{Binary, Unary};
 use crate::value::{Heap, Span, Value, order_keys};
+use crate::zone::Zone;
 
 /// The cost of converting between a time and its text or its date.
 const CALENDAR: u64 = 8;
@@ -122,8 +123,59 @@ pub(crate) fn binary(
         (Binary::Split, Value::String(text), Value::String(separator)) => {
             split(text, separator, heap, steps)?
         }
+        (Binary::Date, Value::Int(seconds), Value::String(zone)) => {
+            local_date(Timestamp::at(seconds)?, zone, heap, steps)?
+        }
+        (Binary::Date, Value::Timestamp(time), Value::String(zone)) => {
+            local_date(time, zone, heap, steps)?
+        }
+        (Binary::AddDays, Value::String(date), Value::Int(days)) => {
+            add_days(date, days, heap, steps)?
+        }
         _ => return Ok(None),
     }))
+}
+
+fn local_date(
+    time: Timestamp,
+    zone: Span,
+    heap: &mut Heap,
+    steps: &mut Steps,
+) -> Result<Value, Failure> {
+    steps.spend(3 * CALENDAR + zone.len() as u64)?;
+    let zone = Zone::read(heap.bytes(zone)).expect("the parser must have read the time zone");
+
+    let local = Timestamp::at(time.seconds() + zone.offset_at(time))?;
+    heap.add_text(local.date_text().as_bytes(), steps).map(Value::String)
+}
+
+fn add_days(date: Span, days: i64, heap: &mut Heap, steps: &mut Steps) -> Result<Value, Failure> {
+    steps.spend(2 * CALENDAR)?;
+    let start = Timestamp::read(heap.bytes(date));
+    let (Some(start), true) = (start, date.len() == "2027-01-31".len()) else {
+        return Err(Failure::Invalid(&"date"));
+    };
+
+    let seconds = days.saturating_mul(DAY_SECONDS).saturating_add(start.seconds());
+    let moved = Timestamp::at(seconds)?;
+    heap.add_text(moved.date_text().as_bytes(), steps).map(Value::String)
+}
+
+/// Returns `dividend / divisor` with this number of decimal `places`.
+pub(crate) fn round(
+    [dividend, divisor, places]: [Value; 3],
+    heap: &mut Heap,
+    steps: &mut Steps,
+) -> Result<Value, Failure> {
+    steps.spend(CONVERSION)?;
+    let Value::Int(places @ 0..=18) = places else {
+        return Err(Failure::Stated(&"round() takes 0 to 18 decimal places"));
+    };
+
+    let dividend = Decimal::of(dividend, &"round()", heap, steps)?;
+    let divisor = Decimal::of(divisor, &"round()", heap, steps)?;
+    let quotient = dividend.rounded_quotient(divisor, places as u32)?;
+    quotient.to_value(heap, steps)
 }
 
 /// Returns the order of two times, or of two numbers that are not both integers.

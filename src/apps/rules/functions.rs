@@ -213,6 +213,8 @@ fn mismatch(function: Binary, a: Value, b: Value) -> Failure {
         Binary::Contains => (&"contains()", is_string),
         Binary::Decimal => (&"decimal()", true),
         Binary::Split => (&"split()", is_string),
+        Binary::Date => (&"date()", is_integer || matches!(a, Value::Timestamp(_))),
+        Binary::AddDays => (&"addDays()", is_string),
     };
     Failure::unfit(name, if is_left_fit { b } else { a })
 }
@@ -228,6 +230,7 @@ fn unary_name(function: Unary) -> &'static &'static str {
         Unary::Signed => &"signed()",
         Unary::Get => &"get()",
         Unary::After => &"after()",
+        Unary::Written => &"written()",
         Unary::Timestamp => &"timestamp()",
         Unary::Duration => &"duration()",
         Unary::Year => &"getFullYear()",

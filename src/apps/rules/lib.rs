@@ -25,6 +25,7 @@ mod extensions;
 mod field_uses;
 #[cfg(feature = "files")]
 mod file;
+mod free_names;
 mod functions;
 mod inputs;
 mod json;
@@ -39,6 +40,7 @@ mod reads;
 mod rejection;
 mod revealed;
 mod revision;
+mod scalar;
 mod set;
 mod source;
 mod steps;
@@ -48,6 +50,14 @@ mod time;
 mod tree;
 mod value;
 pub mod warnings;
+mod zone;
+
+/// Helpers for the rulebook, which can change in any release.
+pub mod unstable {
+    pub use crate::free_names::{FreeName, free_names};
+    pub use crate::scalar::{Scalar, evaluate_first};
+    pub use crate::zone::is_time_zone;
+}
 
 #[cfg(feature = "files")]
 pub use self::cases::{Case, read_cases, read_cases_at, timestamp_seconds};

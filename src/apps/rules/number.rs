@@ -2,7 +2,7 @@
 //!
 //! A number that is not a 64-bit integer stays text. Numbers of any length can be compared, so a
 //! value always equals itself. Arithmetic converts its operands to 38 digits, and fails instead of
-//! rounding.
+//! rounding. Only `round` rounds.
 //!
 //! Invariants:
 //! - In the second revision, a whole number that fits into 64 bits is a [`Value::Int`]. A result
@@ -179,6 +179,28 @@ impl Decimal {
     pub(crate) fn times(self, other: Self) -> Result<Self, Failure> {
         let units = self.units.checked_mul(other.units);
         Self::checked(units, self.places + other.places)
+    }
+
+    /// Returns the quotient with this number of `places`. A half is rounded away from zero.
+    pub(crate) fn rounded_quotient(self, divisor: Self, places: u32) -> Result<Self, Failure> {
+        if divisor.units == 0 {
+            return Err(Failure::DivisionByZero);
+        }
+
+        // Only one side is scaled, so that no more digits are needed than necessary.
+        let wanted = divisor.places + places;
+        let scaled = |units: i128, zeros: u32| {
+            let scaled = 10_i128.checked_pow(zeros).and_then(|scale| units.checked_mul(scale));
+            Self::checked(scaled, 0).map(|number| number.units)
+        };
+        let dividend = scaled(self.units, wanted.saturating_sub(self.places))?;
+        let divisor = scaled(divisor.units, self.places.saturating_sub(wanted))?;
+
+        let mut units = dividend / divisor;
+        if 2 * (dividend % divisor).unsigned_abs() >= divisor.unsigned_abs() {
+            units += dividend.signum() * divisor.signum();
+        }
+        Self::checked(Some(units), places)
     }
 
     /// Returns the number without its fraction.

@@ -83,6 +83,7 @@ fn path(node: &Node, heap: &Heap) -> Option<String> {
         | Node::Has(..)
         | Node::Matches(..)
         | Node::Substring(_)
+        | Node::Round(_)
         | Node::Unary(..)
         | Node::Binary(..)
         | Node::Chain(..)

@@ -135,6 +135,7 @@ impl<'a> Outliner<'a> {
             | Node::Map(_)
             | Node::Matches(..)
             | Node::Substring(_)
+            | Node::Round(_)
             | Node::Unary(..) => Term::Other(self.terms(node.children())),
         }
     }
@@ -173,7 +174,7 @@ fn is_constant(node: &Node) -> bool {
         node,
         Node::Input(_)
             | Node::Variable(..)
-            | Node::Unary(Unary::Signed | Unary::Get | Unary::After, _)
+            | Node::Unary(Unary::Signed | Unary::Get | Unary::After | Unary::Written, _)
     );
     !varies && node.children().iter().all(is_constant)
 }

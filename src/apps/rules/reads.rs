@@ -6,7 +6,7 @@
 use crate::tree::{Binary, Input, Node, Unary};
 use crate::value::Value;
 
-/// Keys that a call of `get` or `after` can read.
+/// Keys that a call of `get`, `after` or `written` can read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Read {
@@ -32,6 +32,9 @@ impl Analysis<'_> {
     pub(crate) fn collect(&self, node: &Node, uses_contents: bool, reads: &mut Vec<Read>) {
         if let Node::Unary(Unary::Get | Unary::After, key) = node {
             self.collect_key(key, uses_contents, reads);
+        }
+        if let Node::Unary(Unary::Written, key) = node {
+            self.collect_key(key, false, reads);
         }
         for child in node.children() {
             self.collect(child, !node.is_null_test(), reads);

@@ -13,9 +13,12 @@ pub enum Revision {
     First,
     /// The language of format 4, with decimals, times, patterns and rules about erasure.
     Second,
+    /// The language of format 6, with `round`, `date`, `addDays` and `written`. It only lets more
+    /// rules compile, so the ledger need not record whether a set has this revision or the second.
+    Third,
 }
 
 impl Revision {
     /// The revision that new ledgers use.
-    pub const NEWEST: Self = Self::Second;
+    pub const NEWEST: Self = Self::Third;
 }

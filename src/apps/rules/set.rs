@@ -353,6 +353,7 @@ impl RuleSet {
         Self::from_bytes(bytes)
             .or_else(|| Self::from_bytes_in(bytes, Revision::Second))
             .or_else(|| Self::from_large_bytes_in(bytes, Revision::Second))
+            .or_else(|| Self::from_large_bytes_in(bytes, Revision::Third))
     }
 
     /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.

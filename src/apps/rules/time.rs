@@ -1,13 +1,13 @@
 //! Timestamps and durations, in nanoseconds.
 //!
 //! A timestamp is in UTC, in the years 1 to 9999 of the Gregorian calendar, and has no leap
-//! seconds. There are no time zones, because their tables change.
+//! seconds. `zone` converts one to a local date.
 
 use crate::rejection::Failure;
 
 const SECOND_NS: i64 = 1_000_000_000;
-const HOUR_SECONDS: i64 = 3600;
-const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
+pub(crate) const HOUR_SECONDS: i64 = 3600;
+pub(crate) const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
 pub(crate) const HOUR_NS: i64 = HOUR_SECONDS * SECOND_NS;
 /// The days from 0001-01-01 to 1970-01-01.
 const EPOCH_DAYS: i64 = 719_162;
@@ -57,8 +57,7 @@ impl Timestamp {
             return None;
         }
 
-        let earlier_days: i64 = (1..month).map(|earlier| month_days(year, earlier)).sum();
-        let mut seconds = (days_before(year) + earlier_days + day - 1 - EPOCH_DAYS) * DAY_SECONDS;
+        let mut seconds = Self::start_of_month(year, month).seconds + (day - 1) * DAY_SECONDS;
         let mut nanos = 0;
         if !text.is_empty() {
             seconds += clock(text, "T")? + field(text, ":", 2, 60)?;
@@ -76,6 +75,14 @@ impl Timestamp {
 
         let whole = Self::at(seconds).ok()?;
         Some(Self { nanos, ..whole })
+    }
+
+    pub(crate) fn start_of_month(year: i64, month: i64) -> Self {
+        let earlier_days: i64 = (1..month).map(|earlier| month_days(year, earlier)).sum();
+        Self {
+            seconds: (days_before(year) + earlier_days - EPOCH_DAYS) * DAY_SECONDS,
+            nanos: 0,
+        }
     }
 
     pub(crate) fn seconds(self) -> i64 {
@@ -124,14 +131,19 @@ impl Timestamp {
         self.seconds.rem_euclid(DAY_SECONDS) / HOUR_SECONDS
     }
 
-    pub(crate) fn to_text(self) -> String {
+    pub(crate) fn date_text(self) -> String {
         let Date { year, month, day } = self.date();
+        format!("{year:04}-{month:02}-{day:02}")
+    }
+
+    pub(crate) fn to_text(self) -> String {
+        let date = self.date_text();
         let hour = self.hour();
         let in_hour = self.seconds.rem_euclid(HOUR_SECONDS);
         let minute = in_hour / 60;
         let second = in_hour % 60;
         let fraction = fraction_text(self.nanos.into());
-        format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
+        format!("{date}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
     }
 }
 
@@ -185,7 +197,7 @@ fn days_before(year: i64) -> i64 {
     365 * years + years / 4 - years / 100 + years / 400
 }
 
-fn month_days(year: i64, month: i64) -> i64 {
+pub(crate) fn month_days(year: i64, month: i64) -> i64 {
     match month {
         2 => 28 + i64::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)),
         4 | 6 | 9 | 11 => 30,
@@ -194,7 +206,7 @@ fn month_days(year: i64, month: i64) -> i64 {
 }
 
 /// Reads 1 to `count_max` digits. Returns their value and their number.
-fn digits(text: &mut &[u8], count_max: usize) -> Option<(i64, usize)> {
+pub(crate) fn digits(text: &mut &[u8], count_max: usize) -> Option<(i64, usize)> {
     let candidates = text.iter().take(count_max);
     let count = candidates.take_while(|byte| byte.is_ascii_digit()).count();
     if count == 0 {

@@ -20,6 +20,8 @@ pub(crate) enum Node {
     Matches(Box<Node>, Span),
     /// A text, a start and optionally an end.
     Substring(Vec<Node>),
+    /// A dividend, a divisor, and the number of decimal places.
+    Round(Box<[Node; 3]>),
     Unary(Unary, Box<Node>),
     Binary(Binary, Box<[Node; 2]>),
     /// A chain of `&&` or of `||`.
@@ -93,6 +95,7 @@ pub(crate) enum Unary {
     Signed,
     Get,
     After,
+    Written,
     Timestamp,
     Duration,
     Year,
@@ -126,6 +129,8 @@ pub(crate) enum Binary {
     Contains,
     Decimal,
     Split,
+    Date,
+    AddDays,
 }
 
 impl Node {
@@ -141,7 +146,7 @@ impl Node {
             | Self::Matches(node, _)
             | Self::Unary(_, node) => std::slice::from_ref(node),
             Self::Binary(_, nodes) | Self::Loop(_, nodes) => &nodes[..],
-            Self::Conditional(nodes) => &nodes[..],
+            Self::Conditional(nodes) | Self::Round(nodes) => &nodes[..],
         }
     }
 
@@ -168,6 +173,12 @@ impl Node {
         self.children()
             .iter()
             .any(|child| !is_only_tested(child) && child.uses_contents(inputs))
+    }
+
+    /// Returns whether the expression has `/` or `%`.
+    pub(crate) fn divides(&self) -> bool {
+        matches!(self, Self::Binary(Binary::Divide | Binary::Remainder, _))
+            || self.children().iter().any(Self::divides)
     }
 
     /// Returns whether the expression mentions one of `inputs`.

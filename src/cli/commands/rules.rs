@@ -38,8 +38,8 @@ pub(crate) enum RulesCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct Language {
-    /// The revision of the language. Rules that are set on a ledger of format 3 have revision 1.
-    #[arg(long, value_name = "N", default_value = "2", value_parser = revision_number)]
+    /// The revision of the language: 1 for a ledger of format 3, and 2 for formats 4 and 5.
+    #[arg(long, value_name = "N", default_value = "3", value_parser = revision_number)]
     revision: Revision,
 }
 
@@ -47,7 +47,8 @@ fn revision_number(text: &str) -> Result<Revision, &'static str> {
     match text {
         "1" => Ok(Revision::First),
         "2" => Ok(Revision::Second),
-        _ => Err("the revisions are 1 and 2"),
+        "3" => Ok(Revision::Third),
+        _ => Err("the revisions are 1, 2 and 3"),
     }
 }
 

@@ -49,7 +49,9 @@ pub(crate) fn parse(source: &str, revision: Revision, literals: &mut String) -> 
         variables: Vec::new(),
         nesting: 0,
         is_second: revision >= Revision::Second,
+        is_third: revision >= Revision::Third,
         is_for_forget: false,
+        is_rounded: false,
     };
 
     let node = parser.rule()?;
@@ -67,7 +69,10 @@ struct Parser<'a> {
     nesting: usize,
     /// Whether the additions of the second revision are allowed.
     is_second: bool,
+    is_third: bool,
     is_for_forget: bool,
+    /// Whether this is the first argument of `round`, in which a division is exact.
+    is_rounded: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -173,7 +178,7 @@ impl<'a> Parser<'a> {
 
             // `7.0 / 2.0` would be 3, because whole numbers are integers.
             let divides = matches!(operator, Binary::Divide | Binary::Remainder);
-            if divides && operands.iter().any(is_fraction) {
+            if divides && !self.is_rounded && operands.iter().any(is_fraction) {
                 let message = "only integers can be divided: multiply instead, as in x * 0.5";
                 return Err(Unsupported.at(offset, message));
             }

@@ -8,6 +8,7 @@ use crate::source::SourceErrorKind::{Syntax, UnknownName, Unsupported};
 use crate::time::{Timestamp, read_duration};
 use crate::tree::{Binary, Input, Macro, Node, Unary};
 use crate::value::Value;
+use crate::zone::Zone;
 
 /// The words that CEL does not allow as the name of a variable.
 const RESERVED: [&str; 17] = [
@@ -113,8 +114,19 @@ impl Parser<'_> {
             "timestamp" if self.is_second => return self.time(Unary::Timestamp),
             "duration" if self.is_second => return self.time(Unary::Duration),
             "onForget" if self.is_second => return Err(Syntax.at(offset, WHOLE_RULE)),
+            "written" if self.is_third => Unary::Written,
+            "round" if self.is_third => return self.round(),
+            "date" if self.is_third => return self.date(),
+            "addDays" if self.is_third => {
+                let date = self.expression()?;
+                self.expect(",")?;
+                return self.second_argument(Binary::AddDays, date);
+            }
             _ => {
-                let known = if self.is_second {
+                let known = if self.is_third {
+                    "use addDays, after, date, decimal, duration, get, has, int, round, signed, \
+                     size, string, timestamp or written"
+                } else if self.is_second {
                     "use after, decimal, duration, get, has, int, signed, size, string or timestamp"
                 } else {
                     "use after, decimal, get, has, int, signed, size or string"
@@ -187,6 +199,44 @@ impl Parser<'_> {
         }
 
         Ok(Node::Unary(function, Box::new(argument)))
+    }
+
+    fn round(&mut self) -> Parsed {
+        let offset = self.offset();
+        let was_rounded = std::mem::replace(&mut self.is_rounded, true);
+        let number = self.expression()?;
+        self.is_rounded = was_rounded;
+
+        let [dividend, divisor] = if let Node::Binary(Binary::Divide, operands) = number {
+            *operands
+        } else {
+            [number, Node::Literal(Value::Int(1))]
+        };
+
+        // Any other division would drop its remainder before the result is rounded.
+        if dividend.divides() || divisor.divides() {
+            let message = "in round(), divide once and last, as in round(a * b / 100, 2)";
+            return Err(Unsupported.at(offset, message));
+        }
+
+        self.expect(",")?;
+        let places = self.last_argument()?;
+        Ok(Node::Round(Box::new([dividend, divisor, places])))
+    }
+
+    fn date(&mut self) -> Parsed {
+        let time = self.expression()?;
+        self.expect(",")?;
+
+        let offset = self.offset();
+        let zone = self.last_argument()?;
+        let is_zone = matches!(zone, Node::Literal(Value::String(text))
+            if Zone::read(self.literals[text.range()].as_bytes()).is_some());
+        if !is_zone {
+            let message = "write a time zone such as \"UTC0\" or \"GMT0BST,M3.5.0/1,M10.5.0\"";
+            return Err(Unsupported.at(offset, message));
+        }
+        Ok(Node::Binary(Binary::Date, Box::new([time, zone])))
     }
 
     fn matches(&mut self, text: Node) -> Parsed {
