@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use consortium_application::records::unstable::DERIVED_MARK;
 use consortium_application::records::{Declarations, DeclaredFields, PARTS_FIELD};
 
 use crate::error::Error;
@@ -35,6 +36,7 @@ pub enum Edition {
 pub struct Rulebook {
     pub(crate) edition: Edition,
     pub(crate) title: Option<String>,
+    pub(crate) time_zone: Option<String>,
     pub(crate) members: BTreeSet<String>,
     pub(crate) spaces: Vec<Space>,
     /// The entries that exist in all test cases.
@@ -66,6 +68,9 @@ impl Rulebook {
         let mut declared = Vec::new();
         for space in &self.spaces {
             let mut fields = public_fields(&space.fields);
+            if space.has_derived_fields() {
+                fields.add(DERIVED_MARK, DeclaredFields::default());
+            }
             if space.has_private_fields() {
                 fields.add(PARTS_FIELD, DeclaredFields::default());
             }
@@ -75,12 +80,19 @@ impl Rulebook {
                 declared.push((prefix.into(), DeclaredFields::default()));
             }
         }
-        Some(Declarations::new(declared))
+
+        let totals = self.spaces.iter().flat_map(|space| &space.kept_totals);
+        Some(Declarations::new(declared).with_totals(totals.cloned().collect()))
     }
 
     /// Returns the title, which is one line of text.
     pub fn title(&self) -> Option<&str> {
         self.title.as_deref()
+    }
+
+    /// Returns the time zone of the dates, as the file names it. The default is UTC.
+    pub fn time_zone(&self) -> Option<&str> {
+        self.time_zone.as_deref()
     }
 
     /// Returns the companies that the file names as an owner, writer or reader, or in `members`.
@@ -92,6 +104,12 @@ impl Rulebook {
     /// Returns the spaces in the order of the file.
     pub fn spaces(&self) -> &[Space] {
         &self.spaces
+    }
+
+    /// Returns the space with a `name` that the reader has checked.
+    pub(crate) fn space(&self, name: &str) -> &Space {
+        let found = self.spaces.iter().find(|space| space.name == name);
+        found.expect("the name must be that of a space")
     }
 
     /// Returns the space whose prefix `key` begins with.

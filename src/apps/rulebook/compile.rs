@@ -31,6 +31,8 @@ pub(crate) enum RuleKind {
     Change,
     /// The right companies have signed, and private fields are encrypted for them.
     Access,
+    /// A field has its computed value, or a total stays within a limit.
+    Derived,
 }
 
 /// A generated rule.
@@ -48,6 +50,8 @@ pub(crate) struct Compiler<'a> {
     pub(crate) spaces: &'a [Space],
     pub(crate) members: &'a BTreeSet<String>,
     pub(crate) edition: Edition,
+    /// The time zone, as `date` takes it.
+    pub(crate) zone: &'a str,
 }
 
 /// Returns the rule of a space whose entries cannot be deleted.

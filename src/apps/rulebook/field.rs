@@ -21,9 +21,47 @@ pub struct Field {
     pub readers: Vec<String>,
     /// Whether a party can erase the values of this private field.
     pub is_erasable: bool,
+    /// How the field gets a value that its writer leaves out.
+    pub derivation: Option<Derivation>,
+    /// Whether the rulebook states who reads it, so that this does not follow from its inputs.
+    pub(crate) states_readers: bool,
+}
+
+/// The source of a value that a writer need not state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Derivation {
+    /// The field must have the value of this formula, which is as the author wrote it.
+    Computed(String),
+    /// The default is this JSON.
+    Constant(String),
+    /// The default is the date in the rulebook's time zone.
+    Today,
+    /// The default is one more than the highest number in any key that differs only in this field.
+    Next,
 }
 
 impl Field {
+    /// Returns a required public field.
+    pub(crate) fn new(name: &str, kind: Kind) -> Self {
+        Self {
+            name: name.into(),
+            kind,
+            is_optional: false,
+            is_fixed: false,
+            description: None,
+            readers: Vec::new(),
+            is_erasable: false,
+            derivation: None,
+            states_readers: false,
+        }
+    }
+
+    /// Returns whether the field has a formula, so that a writer cannot choose its value.
+    pub fn is_computed(&self) -> bool {
+        matches!(self.derivation, Some(Derivation::Computed(_)))
+    }
+
     /// Returns whether only the field's readers can see its values.
     pub fn is_private(&self) -> bool {
         !self.readers.is_empty()

@@ -15,6 +15,7 @@
 mod book;
 mod check;
 mod compile;
+mod derive;
 mod documents;
 mod error;
 mod export;
@@ -29,9 +30,12 @@ mod tests;
 
 pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 pub use self::check::{Finding, Report};
+pub use self::derive::{
+    Completed, Incomplete, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal,
+};
 pub use self::error::Error;
 pub use self::export::{ExistingSpace, ExportError, export};
-pub use self::field::Field;
+pub use self::field::{Derivation, Field};
 pub use self::key::KeyTemplate;
 pub use self::kind::{Form, Kind, has_kind};
 pub use self::private::compile::is_generated_for_private_fields;

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_application::records::{Rules, Who};
+use consortium_application::records::unstable::Total;
+use consortium_application::records::{Rules, Who, raw_fields};
 use consortium_confidential::PRIVATE;
 use consortium_rules::Record;
 use consortium_rules::{Context, Reason, RuleSet, Scratch, Steps, Stopped, Stored};
 
 use crate::compile::{Generated, RuleKind};
+use crate::derive::{Formula, SpaceTotal};
+use crate::error::suggestion;
 use crate::field::Field;
 use crate::key::KeyTemplate;
 use crate::private::{Group, PrivateRule};
@@ -39,7 +42,9 @@ pub struct Space {
     pub key: Option<KeyTemplate>,
     /// The fields of a record. If there are none, a value can be anything.
     pub fields: Vec<Field>,
-    /// The message and the expression of each rule that the author wrote.
+    /// The sums and counts of the records that refer to one of this space.
+    pub totals: Vec<SpaceTotal>,
+    /// The message and the expression of each rule that the author wrote, without short names.
     pub written_rules: Vec<(String, String)>,
     /// The rules on the ledger: the generated ones, followed by the written ones. It has none that
     /// needs a private field.
@@ -54,6 +59,11 @@ pub struct Space {
     pub(crate) type_rules: RuleSet,
     /// The generated rules, beginning with those of `type_rules`.
     pub(crate) generated: Vec<Generated>,
+    /// How the derived fields get their values, in the order in which they depend on each other.
+    pub(crate) formulas: Vec<Formula>,
+    /// The totals that the members keep on behalf of this space.
+    pub(crate) kept_totals: Vec<Total>,
+    pub(crate) is_deletable: bool,
     pub(crate) cases: Vec<TestCase>,
     pub(crate) line: usize,
     /// The line of each written rule.
@@ -88,6 +98,102 @@ impl Space {
     /// Returns whether the records have fields that only their parties can read.
     pub fn has_private_fields(&self) -> bool {
         !self.groups.is_empty()
+    }
+
+    /// Returns whether writers fill in any field, because it is computed or has a default.
+    pub fn has_derived_fields(&self) -> bool {
+        self.fields.iter().any(|field| field.derivation.is_some())
+    }
+
+    /// Returns whether setting the field `name` needs a computed field to be checked or replaced.
+    pub fn affects_computed(&self, name: &str) -> bool {
+        self.formulas.iter().any(|formula| {
+            self.field(&formula.field).is_some_and(Field::is_computed)
+                && (formula.field == name || formula.own_inputs().contains(&name))
+        })
+    }
+
+    /// Returns the expressions of all rules whose logic the author has chosen.
+    pub fn authored_expressions(&self) -> impl Iterator<Item = &str> {
+        let derived = self
+            .generated
+            .iter()
+            .filter(|rule| rule.kind == RuleKind::Derived);
+        let written = self.written_rules.iter().map(|(_, expression)| expression);
+        derived
+            .map(|rule| &rule.expression)
+            .chain(written)
+            .map(String::as_str)
+    }
+
+    /// Returns the field with this name.
+    pub fn field(&self, name: &str) -> Option<&Field> {
+        self.fields.iter().find(|field| field.name == name)
+    }
+
+    /// Returns the total with this name.
+    pub fn total(&self, name: &str) -> Option<&SpaceTotal> {
+        self.totals.iter().find(|total| total.name == name)
+    }
+
+    /// Returns the message for a `name` that is neither a field nor a total.
+    pub(crate) fn no_such_field(&self, name: &str) -> String {
+        let fields = self.fields.iter().map(|field| &*field.name);
+        let advice = suggestion(
+            name,
+            fields.chain(self.totals.iter().map(|total| &*total.name)),
+        );
+        format!("unknown name '{name}' in {}: {advice}", self.name)
+    }
+
+    /// Like [`Space::check_value`], for a record whose derived fields have yet to be filled in. Its
+    /// key can be only the space's prefix.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first [`Mismatch`].
+    pub fn check_input(&self, key: &[u8], value: &[u8]) -> Result<(), Mismatch> {
+        if !self.has_derived_fields() {
+            return self.check_value(key, value);
+        }
+        self.check_partly(key, value, &|field| field.derivation.is_some())
+    }
+
+    /// Like [`Space::check_input`], but the fields that it `may_lack` are the ones to be filled in.
+    pub(crate) fn check_partly(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        may_lack: &dyn Fn(&Field) -> bool,
+    ) -> Result<(), Mismatch> {
+        let Some(present) = raw_fields(value) else {
+            return self.check_value(key, value);
+        };
+        let is_lacking = |name: &str| {
+            let is_filled = present
+                .iter()
+                .any(|(own, json)| own == name && json != "null");
+            !is_filled && self.field(name).is_some_and(may_lack)
+        };
+
+        let steps = Steps::for_operation(key.len() + value.len());
+        let trial = self
+            .type_rules
+            .try_in(&mut FirstWrite { key, value }, steps);
+        for (rule, result) in self.generated.iter().zip(trial.results) {
+            let is_excused = match (&rule.field, rule.kind) {
+                (Some(name), _) => is_lacking(name),
+                (None, RuleKind::Key) => {
+                    let mut parts = self.key.iter().flat_map(KeyTemplate::fields);
+                    key == self.prefix || parts.any(is_lacking)
+                }
+                (None, _) => present.iter().all(|(name, _)| self.field(name).is_some()),
+            };
+            if result.is_err() && !is_excused {
+                return Err(Mismatch::new(rule.field.clone(), rule.message.clone()));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that `value` has the declared fields, and that the whole `key` follows the template.

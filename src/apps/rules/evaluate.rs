@@ -49,7 +49,9 @@ impl<'a> Evaluator<'a> {
         heap.reset(literals, revision);
         match revision {
             Revision::First => steps.allow_write(context.old_value().bytes()),
-            Revision::Second => steps.allow_second_write(context.old_value().bytes()),
+            Revision::Second | Revision::Third => {
+                steps.allow_second_write(context.old_value().bytes())
+            }
         }
 
         Self {

@@ -146,7 +146,8 @@ fn local_date(
     let zone = Zone::read(heap.bytes(zone)).expect("the parser must have read the time zone");
 
     let local = Timestamp::at(time.seconds() + zone.offset_at(time))?;
-    heap.add_text(local.date_text().as_bytes(), steps).map(Value::String)
+    heap.add_text(local.date_text().as_bytes(), steps)
+        .map(Value::String)
 }
 
 fn add_days(date: Span, days: i64, heap: &mut Heap, steps: &mut Steps) -> Result<Value, Failure> {
@@ -156,9 +157,12 @@ fn add_days(date: Span, days: i64, heap: &mut Heap, steps: &mut Steps) -> Result
         return Err(Failure::Invalid(&"date"));
     };
 
-    let seconds = days.saturating_mul(DAY_SECONDS).saturating_add(start.seconds());
+    let seconds = days
+        .saturating_mul(DAY_SECONDS)
+        .saturating_add(start.seconds());
     let moved = Timestamp::at(seconds)?;
-    heap.add_text(moved.date_text().as_bytes(), steps).map(Value::String)
+    heap.add_text(moved.date_text().as_bytes(), steps)
+        .map(Value::String)
 }
 
 /// Returns `dividend / divisor` with this number of decimal `places`.

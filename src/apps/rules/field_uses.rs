@@ -63,7 +63,10 @@ fn uses_context(node: &Node) -> bool {
     let is_context = matches!(node, Node::Input(input) if !matches!(input, Input::Key | Input::New))
         || matches!(
             node,
-            Node::Unary(Unary::Signed | Unary::Get | Unary::After | Unary::Written, _)
+            Node::Unary(
+                Unary::Signed | Unary::Get | Unary::After | Unary::Written,
+                _
+            )
         );
     is_context || node.children().iter().any(uses_context)
 }

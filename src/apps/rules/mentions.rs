@@ -9,7 +9,8 @@ use crate::value::Value;
 /// Returns whether the expression does more with `key` than pass it to `get` or `after`.
 pub(crate) fn uses_key_name(node: &Node) -> bool {
     let is_key = |node: &Node| matches!(node, Node::Input(Input::Key));
-    let is_lookup = matches!(node, Node::Unary(Unary::Get | Unary::After | Unary::Written, key) if is_key(key));
+    let is_lookup =
+        matches!(node, Node::Unary(Unary::Get | Unary::After | Unary::Written, key) if is_key(key));
     is_key(node) || !is_lookup && node.children().iter().any(uses_key_name)
 }
 

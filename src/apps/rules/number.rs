@@ -190,7 +190,9 @@ impl Decimal {
         // Only one side is scaled, so that no more digits are needed than necessary.
         let wanted = divisor.places + places;
         let scaled = |units: i128, zeros: u32| {
-            let scaled = 10_i128.checked_pow(zeros).and_then(|scale| units.checked_mul(scale));
+            let scaled = 10_i128
+                .checked_pow(zeros)
+                .and_then(|scale| units.checked_mul(scale));
             Self::checked(scaled, 0).map(|number| number.units)
         };
         let dividend = scaled(self.units, wanted.saturating_sub(self.places))?;

@@ -174,7 +174,10 @@ fn is_constant(node: &Node) -> bool {
         node,
         Node::Input(_)
             | Node::Variable(..)
-            | Node::Unary(Unary::Signed | Unary::Get | Unary::After | Unary::Written, _)
+            | Node::Unary(
+                Unary::Signed | Unary::Get | Unary::After | Unary::Written,
+                _
+            )
     );
     !varies && node.children().iter().all(is_constant)
 }

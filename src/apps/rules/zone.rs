@@ -152,7 +152,11 @@ fn signed_time(text: &mut &[u8]) -> Option<i64> {
     Some(if is_negative { -seconds } else { seconds })
 }
 
-fn number_after(text: &mut &[u8], start: &str, range: std::ops::RangeInclusive<i64>) -> Option<i64> {
+fn number_after(
+    text: &mut &[u8],
+    start: &str,
+    range: std::ops::RangeInclusive<i64>,
+) -> Option<i64> {
     if !skip(text, start) {
         return None;
     }

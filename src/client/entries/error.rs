@@ -115,6 +115,24 @@ pub enum Error {
         #[doc(hidden)]
         is_unchecked: bool,
     },
+    /// A computed field has been given another value than the rulebook's, so nothing was sent. The
+    /// text has the right value only if the field is public, because errors end up in logs.
+    #[error(
+        "the record '{}' was refused, so nothing was sent: {field} must be {}",
+        key.escape_ascii(),
+        if *is_private { "left out, or have its computed value".into() } else { printable(expected) }
+    )]
+    #[non_exhaustive]
+    WrongValue {
+        /// The record's key.
+        key: Bytes,
+        /// The computed field.
+        field: String,
+        /// Its right value as JSON.
+        expected: String,
+        /// Whether only the field's readers may see that value.
+        is_private: bool,
+    },
     /// The [`TrustRoot`](crate::TrustRoot) has no genesis file. Reads need one, and so do writes
     /// under `_private/`.
     #[error("this call needs the genesis file; create the client with TrustRoot::of")]

@@ -28,6 +28,7 @@ use crate::ClientError;
 /// - [`Error::Client`] if it would publish a secret (see `docs/use/safeguards.md`), or if its
 ///   outcome is unknown. In that case, only a write with an id is safe to repeat.
 /// - [`Error::Record`] if a record breaks a rule or a field's type that the ledger cannot check.
+/// - [`Error::WrongValue`] if it states another value than the rulebook computes.
 /// - [`Error::Erased`] if it could bring back a private field that has been erased.
 /// - [`Error::Confidential`] if a key under `_private/` is in no space that the client may read.
 #[must_use = "a write does nothing until it is awaited"]
@@ -62,6 +63,9 @@ pub struct Written {
     /// If this is an erasure of private fields, the companies that must repeat it, because some
     /// versions are only theirs. It is complete if there are none.
     pub unerased_by: BTreeSet<String>,
+    /// The keys that it has changed. If a key was only a space's prefix, this has the one that the
+    /// record got. It is empty if `height` is `None`.
+    pub keys: Vec<Bytes>,
 }
 
 impl Written {
@@ -71,12 +75,15 @@ impl Written {
             submitted,
             is_key_unchecked,
             unerased_by: BTreeSet::new(),
+            keys: Vec::new(),
         }
     }
 }
 
 impl Entries {
-    /// Sets `key` to `value`.
+    /// Sets `key` to `value`, and fills in the rulebook's computed fields and defaults. If the space
+    /// has those, `key` can be only its prefix. That creates a record, whose key follows from its
+    /// fields and is in [`Written::keys`].
     pub fn write(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PendingWrite {
         self.pending(Ok(Action::Set(copy(key), Some(copy(value)))))
     }
@@ -229,19 +236,22 @@ impl Entries {
         let keystore = id.map(|_| writer.keystore()).transpose()?;
         let (checked, is_key_unchecked) = self.check_action(&action).await?;
 
-        let submitted = self.submit(&checked, keystore.as_ref().zip(id), Wait::Durable);
-        let submitted = match Box::pin(submitted).await {
-            Ok(submitted) => Some(unless_rejected(submitted)?),
+        let submitted = self.submit_naming_keys(&checked, keystore.as_ref().zip(id), Wait::Durable);
+        let (submitted, keys) = match Box::pin(submitted).await {
+            Ok((submitted, keys)) => (Some(unless_rejected(submitted)?), keys),
             Err(Error::Client(ClientError::Refused { problem }))
                 if id.is_some() && problem.code == "already_executed" =>
             {
                 Box::pin(self.require_delivery(&checked, &action)).await?;
-                None
+                (None, Vec::new())
             }
             Err(error) => return Err(error),
         };
 
-        Ok(Written::of(submitted, is_key_unchecked))
+        Ok(Written {
+ keys,
+ ..Written::of(submitted, is_key_unchecked)
+ })
     }
 
     async fn check_action(&self, action: &Action) -> Result<(Checked, bool), Error> {

@@ -26,7 +26,7 @@ use super::source::Origin;
 use super::{Entries, Error};
 #[cfg(feature = "confidential")]
 use crate::confidential::{ConfidentialError, Keyring, Storage, is_private_write};
-use crate::confidential::{is_possible, private_keys};
+use crate::confidential::{is_possible, private_keys, split};
 use crate::write::first_attempt::id_in_use;
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
@@ -39,6 +39,7 @@ pub struct Checked {
     private_keys: Vec<Bytes>,
     /// The prefixes of the spaces whose records must be split first.
     pub(super) with_private_fields: BTreeSet<Bytes>,
+    has_derived_fields: bool,
     #[cfg(feature = "confidential")]
     has_repeatable_salts: bool,
     /// A secret record that does not fit its fields. Only a retry may still be submitted with it.
@@ -55,6 +56,7 @@ impl Checked {
             operation,
             spaces: inspected.forgettable,
             with_private_fields: inspected.with_private_fields,
+            has_derived_fields: inspected.has_derived_fields,
             #[cfg(feature = "confidential")]
             has_repeatable_salts: false,
             #[cfg(feature = "confidential")]
@@ -69,6 +71,7 @@ impl Checked {
             private_keys: private_keys(&operation),
             operation,
             with_private_fields: BTreeSet::new(),
+            has_derived_fields: false,
             ..self.clone()
         }
     }
@@ -77,6 +80,12 @@ impl Checked {
     /// through [`Entries::submit`], and never be signed or shown to a member as it is.
     pub fn has_private_fields(&self) -> bool {
         !self.with_private_fields.is_empty()
+    }
+
+    /// Returns whether it has records with private or derived fields. [`Entries::submit`] then
+    /// reads before it signs, and waits until the write is durable.
+    pub fn needs_plan(&self) -> bool {
+        self.has_private_fields() || self.has_derived_fields
     }
 
     /// Returns the operation.
@@ -102,6 +111,20 @@ impl Checked {
         self.has_repeatable_salts = true;
         self
     }
+}
+
+/// Returns the keys that `operation` puts, sets or deletes.
+fn changed_keys(operation: &[u8]) -> Vec<Bytes> {
+    let Some((form, transaction)) = split(operation) else {
+        return Vec::new();
+    };
+    let set = form.sets().iter().flat_map(|set| &set.keys).cloned();
+    transaction
+        .changes
+        .into_iter()
+        .map(|(key, _)| key)
+        .chain(set)
+        .collect()
 }
 
 /// A client, with a keyring for the operations that need one.
@@ -356,6 +379,18 @@ impl Entries {
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Submitted, Error> {
+        let (submitted, _) = self.submit_naming_keys(checked, id, wait).await?;
+        Ok(submitted)
+    }
+
+    /// Like [`Entries::submit`], but also returns the keys that the operation changes, including
+    /// those that a template has given.
+    pub async fn submit_naming_keys(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<(Submitted, Vec<Bytes>), Error> {
         match Box::pin(self.submit_checked(checked, id, wait)).await {
             // A retry states a higher count after another erasure, which a new id would undo.
             Err(Error::Client(ClientError::Conflict)) if self.rewrites_erased => {
@@ -370,7 +405,7 @@ impl Entries {
         checked: &Checked,
         id: Option<(&Keystore, &str)>,
         wait: Wait,
-    ) -> Result<Submitted, Error> {
+    ) -> Result<(Submitted, Vec<Bytes>), Error> {
         #[cfg(feature = "confidential")]
         if let Some((key, mismatch)) = &checked.mistyped {
             // The first attempt may have executed under an earlier rulebook.
@@ -385,7 +420,7 @@ impl Entries {
         }
 
         #[cfg(feature = "confidential")]
-        if checked.has_private_fields() {
+        if checked.needs_plan() {
             return Box::pin(self.submit_records(checked, id)).await;
         }
         let submitted = self.writer()?.submit(checked, id, wait).await?;
@@ -394,7 +429,7 @@ impl Entries {
         if submitted.result.is_some() {
             self.include(submitted.height);
         }
-        Ok(submitted)
+        Ok((submitted, changed_keys(&checked.operation)))
     }
 
     pub(super) fn writer(&self) -> Result<&Writer, Error> {
@@ -419,7 +454,7 @@ impl Entries {
     /// [`Client::dry_run`], which checks it and salts its other values.
     pub async fn seal_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Error> {
         let checked = Box::pin(self.check_for_trial(operation)).await?;
-        if checked.has_private_fields() {
+        if checked.needs_plan() {
             return Box::pin(self.split_for_dry_run(&checked)).await;
         }
         self.seal_values_for_dry_run(checked.operation).await

@@ -1,6 +1,6 @@
 //! Helpers for this project's own crates. They can change or disappear in any release.
 
-pub use super::encoding::declarations::{Admission, DECLARATIONS};
+pub use super::encoding::declarations::{Admission, DECLARATIONS, DERIVED_MARK};
 pub use super::encoding::erasure_counts::{erasure_count_key, is_erasure_count, stated_erasures};
 pub use super::encoding::guards::guarded_acceptance;
 pub use super::encoding::rejection::{Cause, Rejection};

@@ -1,5 +1,6 @@
 //! Finds the rules of a space that no write could meet, and those that deserve a warning.
 
+use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{Keep, Who};
 use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, Rule, Term, outline};
@@ -20,8 +21,19 @@ const PRIVATE_ERASURE_RULE: &str =
 
 pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     let set = &space.whole_rules;
-    let reads = set.reads(&space.prefix);
+    let mut reads = set.reads(&space.prefix);
+    reads.retain(|read| !is_total_key(&read.prefix));
     let terms = outline(set, &space.prefix);
+
+    for formula in &space.formulas {
+        if let Some(input) = &formula.discloses {
+            let field = &formula.field;
+            let warning = format!("{field} is computed from {input}, but has further readers");
+            report
+                .warnings
+                .push(Finding::new(space, space.line, &warning));
+        }
+    }
 
     for (index, ((rule, signers), term)) in set.signers().zip(&terms).enumerate() {
         let reads = Vec::from_iter(reads.iter().filter(|read| read.rule == index));

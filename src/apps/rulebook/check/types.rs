@@ -64,7 +64,7 @@ pub(super) fn simplify(space: &Space, rule: &Rule) -> Option<Simplified> {
     let term = if text == source {
         None
     } else {
-        let mut set = RuleSet::large(Revision::Second);
+        let mut set = RuleSet::large(Revision::NEWEST);
         set.add(rule.message(), &text).ok()?;
         outline(&set, &space.prefix).pop()
     };

@@ -99,15 +99,15 @@ impl<'a> Draft<'a> {
         }
 
         let table = self.space(&space.name);
-        for setting in ["key", "deletable", "fields"] {
+        for setting in ["key", "deletable", "fields", "totals"] {
             table.remove(setting);
         }
         write_rules(table, existing.rule_set.rules());
 
         // The cases can no longer derive their keys.
         for (table, test) in cases(table).into_iter().zip(&space.cases) {
-            let example = &test.case.example;
-            if space.key.is_some() && !table.contains_key("key") {
+            let example = &test.steps[0].case.example;
+            if space.key.is_some() && !test.has_steps && !table.contains_key("key") {
                 let name = &example.key[example.space.len()..];
                 set(table, "key", Some(values::string(name)));
             }

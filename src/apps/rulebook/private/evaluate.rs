@@ -13,6 +13,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_rules::unstable::{Scalar, evaluate_first};
 use consortium_rules::{Context, Reason, Record, Scratch, Steps, Stopped, Stored, names_signer};
 
 use super::PrivateRule;
@@ -73,6 +74,8 @@ pub struct PrivateWrite {
     pub height: i64,
     /// Other keys that rules read, with their values before and after the transaction.
     pub others: BTreeMap<Bytes, (View, View)>,
+    /// When the values from before the transaction were written, in seconds since the Unix epoch.
+    pub written: BTreeMap<Bytes, i64>,
     /// Checks only the rules [about changes](PrivateRule::is_about_changes), as is enough for a
     /// version that has been replaced.
     pub is_replaced: bool,
@@ -111,12 +114,7 @@ impl PrivateRule {
     /// Checks this rule. Returns `None` unless the result is certain to be the same for
     /// every reader who sees more than `write` has.
     pub fn decide(&self, write: &PrivateWrite) -> Option<Verdict> {
-        let mut evaluation = Evaluation {
-            write,
-            rule: self,
-            missing: None,
-            lacks_signer: Cell::new(false),
-        };
+        let mut evaluation = Evaluation::new(self, write);
         if evaluation.lacks_own_field() || !self.needs.are_met_by(write) {
             return None;
         }
@@ -140,6 +138,18 @@ impl PrivateRule {
             })),
         }
     }
+
+    /// Returns the result of a formula, unless it needs something that `write` lacks.
+    pub(crate) fn value(&self, write: &PrivateWrite) -> Result<Result<Scalar, Reason>, Missing> {
+        let mut evaluation = Evaluation::new(self, write);
+        if evaluation.lacks_own_field() {
+            return Err(Missing::Field);
+        }
+
+        let mut steps = Steps::for_operation(write.bytes());
+        let result = evaluate_first(&self.compiled, &mut evaluation, &mut steps);
+        evaluation.missing.map_or(Ok(result), Err)
+    }
 }
 
 impl PrivateWrite {
@@ -157,7 +167,7 @@ pub(crate) fn is_key(name: &str) -> bool {
 }
 
 /// Why an evaluation was stopped.
-enum Missing {
+pub(crate) enum Missing {
     Key(Bytes),
     Field,
 }
@@ -171,6 +181,15 @@ struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
+    fn new(rule: &'a PrivateRule, write: &'a PrivateWrite) -> Self {
+        Self {
+            write,
+            rule,
+            missing: None,
+            lacks_signer: Cell::new(false),
+        }
+    }
+
     fn lacks_own_field(&self) -> bool {
         self.rule.uses.iter().any(|(record, field)| match record {
             Record::Old => self.write.old.hides(field),
@@ -239,6 +258,18 @@ impl Context for Evaluation<'_> {
 
     fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
         self.other(key, true)
+    }
+
+    fn written(&mut self, key: &[u8]) -> Result<Option<i64>, Stopped> {
+        if self.other(key, false)? == Stored::Absent {
+            return Ok(None);
+        }
+
+        let Some(time) = self.write.written.get(key) else {
+            self.missing = Some(Missing::Field);
+            return Err(Stopped);
+        };
+        Ok(Some(*time))
     }
 
     fn signers(&self) -> Vec<String> {

@@ -10,11 +10,13 @@ mod needs;
 use std::collections::BTreeSet;
 
 use consortium_application::records::raw_fields;
-use consortium_rules::{FieldUses, Record, RuleSet, names_signer};
+use consortium_application::records::unstable::is_total_key;
+use consortium_rules::{FieldUses, Record, Revision, RuleSet, names_signer};
 
-pub(crate) use self::evaluate::is_key;
+pub(crate) use self::evaluate::{Missing, is_key};
 pub use self::evaluate::{PrivateWrite, Verdict, View};
 pub(crate) use self::needs::Needs;
+use crate::space::Space;
 
 /// The private fields of a space that have the same readers. They are encrypted together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +80,9 @@ pub struct PrivateRule {
     pub expression: String,
     /// Whether the author wrote it, as opposed to its being generated from a field.
     pub is_written: bool,
-    /// The private field that it is about, or else the first one that it uses.
+    /// Whether it checks a computed field, or repeats a written rule about a total.
+    pub is_derived: bool,
+    /// The field that it is about, if there is exactly one.
     pub field: Option<String>,
     /// The set with only this rule.
     pub(crate) compiled: RuleSet,
@@ -87,6 +91,35 @@ pub struct PrivateRule {
 }
 
 impl PrivateRule {
+    /// Compiles the formula of `field`, which is evaluated like a rule but has any value.
+    pub(crate) fn of_formula(space: &Space, field: &str, expression: &str) -> Result<Self, String> {
+        let mut compiled = RuleSet::large(Revision::Third);
+        let added = compiled.add(field, expression);
+        added.map_err(|error| error.message)?;
+
+        Ok(Self {
+            message: field.into(),
+            expression: expression.into(),
+            is_written: false,
+            is_derived: true,
+            field: Some(field.into()),
+            uses: compiled.field_uses(&space.prefix).swap_remove(0),
+            needs: Needs::of(&compiled),
+            compiled,
+        })
+    }
+
+    /// Returns whether the author has chosen its logic, as opposed to its being about a type.
+    pub fn is_by_author(&self) -> bool {
+        self.is_written || self.is_derived
+    }
+
+    /// Returns whether the rule may read a total.
+    pub fn reads_total(&self) -> bool {
+        let mut uses = self.uses.iter();
+        uses.any(|(record, _)| matches!(record, Record::Other(prefix) if is_total_key(prefix)))
+    }
+
     /// Returns the names of the fields that the rule may use in any record.
     pub fn used_fields(&self) -> impl Iterator<Item = &str> {
         self.uses.iter().map(|(_, field)| field.as_str())
@@ -101,7 +134,7 @@ impl PrivateRule {
     /// Returns whether a write can break the rule without changing any field that it uses, because
     /// it depends on the signers, the time, the old value or other keys.
     pub fn depends_on_context(&self) -> bool {
-        self.is_written && self.compiled.depends_on_context()
+        self.is_by_author() && self.compiled.depends_on_context()
     }
 
     /// Returns whether the rule uses the field with this name in the record that is written.

@@ -9,22 +9,21 @@ use super::item::{Item, Table};
 use crate::error::{Error, suggestion};
 use crate::space::Space;
 
-const SETTINGS: [&str; 15] = [
-    "name",
+/// The settings that describe one write.
+const WRITE: [&str; 13] = [
     "key",
-    "old",
     "new",
     "set",
     "signed",
     "now",
     "height",
     "forget_written",
-    "state",
     "puts",
     "deletes",
     "accepted",
     "rejected",
     "error",
+    "expect",
 ];
 
 /// The name of a case's entry if neither the case nor the template gives one.
@@ -33,89 +32,153 @@ const DEFAULT_NAME: &str = "example";
 /// Values as they would be stored, by their whole keys.
 pub(crate) type Values = BTreeMap<String, String>;
 
-/// A test case with the line on which it begins.
+/// A test case, which is one write or several in a row.
 #[derive(Clone, Debug)]
 pub(crate) struct TestCase {
-    pub(crate) case: Case,
+    pub(crate) name: String,
     pub(crate) line: usize,
+    /// The entries before the first step, and the time at which they were written.
+    pub(crate) state: Values,
+    pub(crate) now: i64,
+    pub(crate) steps: Vec<Step>,
+    /// Whether the file lists `steps`, as opposed to describing one write.
+    pub(crate) has_steps: bool,
+}
+
+/// One write of a test case.
+#[derive(Clone, Debug)]
+pub(crate) struct Step {
+    /// The name of the space that it writes.
+    pub(crate) space: String,
+    pub(crate) case: Case,
+    /// Whether its old value is the one that earlier steps have left, instead of a stated one.
+    pub(crate) uses_state: bool,
+    /// The fields that it changes, if it does not state the whole record.
+    pub(crate) set: Option<String>,
+    /// Some fields and totals of some records, as they must be afterwards.
+    pub(crate) expected: Values,
 }
 
 /// Reads a case of `space`. `spaces` are all those of the file.
 pub(super) fn case(item: Item<'_>, space: &Space, spaces: &[Space]) -> Result<TestCase, Error> {
-    let table = item.table()?.only(&SETTINGS)?;
+    let listed = item.table()?.read("steps", Item::list)?;
+    let table = match listed {
+        Some(_) => item.table()?.only(&["name", "state", "now", "steps"])?,
+        None => item
+            .table()?
+            .only(&[&["name", "old", "state", "steps"][..], &WRITE].concat())?,
+    };
     let Some(name) = table.read("name", Item::prose)? else {
         return Err(item.error("this case needs a name"));
     };
 
-    let mut example = write(item, &table, space)?;
+    let state = table.read("state", |item| values(item, spaces))?;
+    let mut test = TestCase {
+        name,
+        line: item.line(),
+        state: state.unwrap_or_default(),
+        now: table.read("now", seconds)?.unwrap_or(0),
+        steps: Vec::new(),
+        has_steps: listed.is_some(),
+    };
+
+    for entry in listed.unwrap_or_else(|| vec![item]) {
+        test.steps.push(step(entry, &test, space, spaces)?);
+    }
+    if test.steps.is_empty() {
+        return Err(item.error("this case needs at least one step"));
+    }
+    Ok(test)
+}
+
+/// Reads the next write of `test`, which is a case of the space `own`.
+fn step(item: Item<'_>, test: &TestCase, own: &Space, spaces: &[Space]) -> Result<Step, Error> {
+    let mut table = item.table()?;
+    if test.has_steps {
+        table = table.only(&[&["space"][..], &WRITE].concat())?;
+    }
+    let space = match table.get("space") {
+        Some(name) => named_space(name, name.string()?, spaces)?,
+        None => own,
+    };
+
+    let mut example = write(item, &table, space, test.has_steps)?;
     for signer in table.read("signed", Item::list)?.unwrap_or_default() {
         example.signers.push(signer.printable()?.into());
     }
-    example.now = table.read("now", seconds)?.unwrap_or(0);
+    let previous = test.steps.last().map(|step| step.case.example.now);
+    example.now = table.read("now", seconds)?.or(previous).unwrap_or(test.now);
     let height = table.read("height", |item| item.integer(0, i64::MAX))?;
     example.height = height.unwrap_or(1);
 
-    let state = table.read("state", |item| values(item, spaces))?;
-    example.state = state.unwrap_or_default();
     let puts = table.read("puts", |item| values(item, spaces))?;
     for (key, value) in puts.unwrap_or_default() {
         example.changes.insert(key, Some(value));
     }
     for entry in table.entries("deletes")? {
-        let space = named_space(entry, spaces)?;
+        let space = named_space(entry, entry.name(), spaces)?;
         for name in entry.list()? {
             let key = whole_key(space, name.string()?);
             example.changes.insert(key, None);
         }
     }
 
-    let mut case = Case::new(&name, example);
+    // Most steps only prepare a later one, so they need not say that they are accepted.
+    let mut case = Case::new(&test.name, example);
     case.rejected = table.read("rejected", Item::printable)?.map(str::to_owned);
     case.is_error = table.flag("error")?;
-    let is_accepted = table.flag("accepted")?;
+    let stated = table.read("accepted", Item::boolean)?;
+    let is_accepted = stated.unwrap_or(test.has_steps && case.rejected.is_none());
     if is_accepted == case.rejected.is_some() || is_accepted && case.is_error {
         let message = "this case needs either accepted = true or rejected = \"the rule's message\"";
         return Err(item.error(message));
     }
 
-    let line = item.line();
-    Ok(TestCase { case, line })
+    let expected = table.read("expect", |item| values(item, spaces))?;
+    Ok(Step {
+        space: space.name.clone(),
+        case,
+        uses_state: test.has_steps,
+        set: table.read("set", |set| object(&set.table()?.0))?,
+        expected: expected.unwrap_or_default(),
+    })
 }
 
-/// Reads the change that a case makes to its own key.
-fn write(item: Item<'_>, table: &Table<'_>, space: &Space) -> Result<Example, Error> {
+/// Reads the change that a case or a step makes to its own key.
+fn write(
+    item: Item<'_>,
+    table: &Table<'_>,
+    space: &Space,
+    is_step: bool,
+) -> Result<Example, Error> {
     let mut example = Example::default();
     example.space = whole_key(space, "");
     example.is_hidden = !space.is_enforced();
     example.forgetting = table.read("forget_written", seconds)?;
     example.old = table.read("old", stored)?;
+    example.new = table.read("new", stored)?;
 
-    example.new = match (table.get("old"), table.get("new"), table.get("set")) {
-        (Some(old), None, Some(set)) => {
-            let mut fields = old.table()?.0;
-            let changed = set.table()?;
-            fields.retain(|field| changed.get(field.name()).is_none());
-            fields.extend(changed.0);
-            Some(object(&fields)?)
-        }
-        (_, _, Some(set)) => {
-            return Err(
-                set.key_error("set changes some fields of old: give old, and leave out new")
-            );
-        }
-        (None, None, None) if example.forgetting.is_none() => {
-            return Err(item.error("this case needs new, old or both"));
-        }
-        (_, new, None) => new.map(stored).transpose()?,
-    };
+    let has_old = example.old.is_some() || is_step && table.get("key").is_some();
+    if let Some(set) = table.get("set")
+        && (!has_old || example.new.is_some())
+    {
+        let needed = if is_step { "key" } else { "old" };
+        return Err(set.key_error(&format!(
+            "set changes some fields of old: give {needed}, and leave out new"
+        )));
+    }
+    if !has_old && example.new.is_none() && example.forgetting.is_none() {
+        return Err(item.error("this case needs new, old or both"));
+    }
 
-    example.key = match table.read("key", Item::string)? {
-        Some(name) => whole_key(space, name),
-        None => {
-            let record = table.get("old").or(table.get("new"));
-            let derived = record.and_then(|record| derived_key(record, space));
-            derived.unwrap_or_else(|| whole_key(space, DEFAULT_NAME))
-        }
+    let record = table.get("old").or(table.get("new"));
+    let derived = record.and_then(|record| derived_key(record, space));
+    let is_completed = space.key.is_some() && space.has_derived_fields() && !has_old;
+    example.key = match (table.read("key", Item::string)?, derived) {
+        (Some(name), _) => whole_key(space, name),
+        (None, Some(derived)) => derived,
+        (None, None) if is_completed => whole_key(space, ""),
+        (None, None) => whole_key(space, DEFAULT_NAME),
     };
     Ok(example)
 }
@@ -136,7 +199,7 @@ fn derived_key(record: Item<'_>, space: &Space) -> Option<String> {
 pub(super) fn values(item: Item<'_>, spaces: &[Space]) -> Result<Values, Error> {
     let mut values = Values::new();
     for entries in item.table()?.0 {
-        let space = named_space(entries, spaces)?;
+        let space = named_space(entries, entries.name(), spaces)?;
         for entry in entries.table()?.0 {
             // A rule can tell only that a hidden value exists, even if it is not JSON.
             let value = stored(entry)?;
@@ -147,8 +210,11 @@ pub(super) fn values(item: Item<'_>, spaces: &[Space]) -> Result<Values, Error> 
     Ok(values)
 }
 
-fn named_space<'a>(item: Item<'_>, spaces: &'a [Space]) -> Result<&'a Space, Error> {
-    let name = item.name();
+pub(super) fn named_space<'a>(
+    item: Item<'_>,
+    name: &str,
+    spaces: &'a [Space],
+) -> Result<&'a Space, Error> {
     let found = spaces.iter().find(|space| space.name == name);
     found.ok_or_else(|| {
         let advice = suggestion(name, spaces.iter().map(|space| &*space.name));
@@ -175,7 +241,7 @@ fn stored(item: Item<'_>) -> Result<String, Error> {
 }
 
 /// Converts a value to JSON. Numbers keep their digits, and dates become strings.
-fn json(item: Item<'_>) -> Result<String, Error> {
+pub(super) fn json(item: Item<'_>) -> Result<String, Error> {
     match item.value() {
         DeValue::String(text) => Ok(quoted(text)),
         DeValue::Datetime(time) => Ok(quoted(&time.to_string())),

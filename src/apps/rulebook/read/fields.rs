@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use consortium_application::records::FIELD_PARTIES_MAX;
 
+use super::derived;
 use super::item::{Item, Table};
 use super::settings::NAME_BYTES_MAX;
 use crate::error::{Error, suggestion};
@@ -74,35 +75,16 @@ impl Reader<'_> {
     }
 
     fn field(self, item: Item<'_>) -> Result<Field, Error> {
-        let name = item.name();
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-        let is_valid = name.starts_with(|first: char| first.is_ascii_alphabetic())
-            && name.bytes().all(is_allowed)
-            && name.len() <= NAME_BYTES_MAX
-            && !KEYWORDS.contains(&name);
-        if !is_valid {
-            return Err(item.key_error(&format!(
-                "'{name}' cannot name a field: use up to 48 ASCII letters, digits and _, beginning \
-                 with a letter, and none of the words in, true, false and null"
-            )));
-        }
-
+        let name = name(item)?;
         if item.value().is_str() {
-            return Ok(Field {
-                name: name.into(),
-                kind: named_type(item)?,
-                is_optional: false,
-                is_fixed: false,
-                description: None,
-                readers: Vec::new(),
-                is_erasable: false,
-            });
+            return Ok(Field::new(name, named_type(item)?));
         }
         if !item.value().is_table() {
             return Err(item.must_be("a type such as \"text\", or a table such as { one_of = [] }"));
         }
 
-        let table = item.table()?.only(&[&KINDS[..], &OPTIONS].concat())?;
+        let settings = [&KINDS[..], &OPTIONS, &derived::SETTINGS].concat();
+        let table = item.table()?.only(&settings)?;
         let is_fixed = table.flag("fixed")?;
         if is_fixed && self.is_in_lines {
             return Err(item.error("a field of a line cannot be fixed: fix the whole list"));
@@ -117,11 +99,19 @@ impl Reader<'_> {
             return Err(item.error("only a private field can be erasable: add readers"));
         }
 
+        let kind = self.kind(item, &table)?;
+        let derivation = derived::derivation(&table, &kind)?;
+        if derivation.is_some() && self.is_in_lines {
+            return Err(item.error("a field of a line cannot be computed or have a default"));
+        }
+
         Ok(Field {
+            states_readers: !readers.is_empty() || table.flag("public")?,
             readers,
             is_erasable,
+            derivation,
             name: name.into(),
-            kind: self.kind(item, &table)?,
+            kind,
             is_optional: table.flag("optional")?,
             is_fixed,
             description: table.read("description", Item::prose)?,
@@ -172,6 +162,26 @@ impl Reader<'_> {
         }
         Ok(Kind::Reference { space: name.into() })
     }
+}
+
+/// Reads the name of a field or a total.
+pub(super) fn name(item: Item<'_>) -> Result<&str, Error> {
+    let name = item.name();
+    if !is_name(name) {
+        return Err(item.key_error(&format!(
+            "'{name}' cannot name a field: use up to 48 ASCII letters, digits and _, beginning \
+             with a letter, and none of the words in, true, false and null"
+        )));
+    }
+    Ok(name)
+}
+
+fn is_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name.bytes().all(is_allowed)
+        && name.len() <= NAME_BYTES_MAX
+        && !KEYWORDS.contains(&name)
 }
 
 fn named_type(item: Item<'_>) -> Result<Kind, Error> {

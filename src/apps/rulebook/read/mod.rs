@@ -4,21 +4,25 @@
 //! reads the test cases, which can depend on spaces that come later in the file.
 
 mod cases;
+mod derived;
 mod fields;
 mod item;
 mod private;
 mod rules;
 mod settings;
+mod time_zone;
+mod totals;
 mod writers;
 
 use std::collections::BTreeSet;
 
 use consortium_application::records::Who;
+use consortium_application::records::unstable::TOTALS_MAX;
 use consortium_blocks::is_signer_name;
 use consortium_rules::is_deceptive;
 use toml::de::DeTable;
 
-pub(crate) use self::cases::{TestCase, Values};
+pub(crate) use self::cases::{Step, TestCase, Values};
 use self::item::{Item, Table};
 pub(crate) use self::settings::{MODES, NAME_BYTES_MAX, UNITS, default_prefix};
 use crate::book::Edition;
@@ -27,7 +31,7 @@ use crate::compile::Compiler;
 use crate::error::Error;
 use crate::space::{Space, owners};
 
-/// The most test cases of a file. Each can take as many steps as an operation.
+/// The most writes in the test cases of a file. Each can cost as much as an operation.
 const CASES_MAX: usize = 256;
 
 pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
@@ -51,7 +55,14 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         Error::at(text, offset, error.message())
     })?;
     let top = Table::new(text, document.get_ref());
-    let top = top.only(&["edition", "title", "members", "spaces", "case_state"])?;
+    let top = top.only(&[
+        "edition",
+        "title",
+        "time_zone",
+        "members",
+        "spaces",
+        "case_state",
+    ])?;
 
     let edition = top.read("edition", edition)?.unwrap_or_default();
     let items = top.entries("spaces")?;
@@ -59,19 +70,24 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
     if let Some((index, reason)) = crate::documents::find_obstacle(&spaces) {
         return Err(items[index].key_error(&reason));
     }
-    if edition >= Edition::Second {
-        for (item, space) in items.iter().zip(&mut spaces) {
-            writers::take_fields(space).map_err(|flaw| item.key_error(&flaw))?;
+
+    let zone = match top.get("time_zone") {
+        Some(item) if edition == Edition::First => {
+            return Err(item.key_error("a time zone needs edition = 2"));
         }
-    }
+        Some(item) => time_zone::rule(item)?,
+        None => time_zone::UTC.into(),
+    };
+    derived::link(&items, &mut spaces, edition, &zone)?;
 
     let members = members(&top, &spaces)?;
-    compile(&items, &mut spaces, &members, edition)?;
+    compile(&items, &mut spaces, &members, edition, &zone)?;
 
     let case_state = top.read("case_state", |item| cases::values(item, &spaces))?;
     Ok(Rulebook {
         edition,
         title: top.read("title", Item::prose)?,
+        time_zone: top.read("time_zone", Item::prose)?,
         case_state: case_state.unwrap_or_default(),
         members,
         spaces,
@@ -112,6 +128,7 @@ fn declared_spaces(items: &[Item<'_>]) -> Result<Vec<Space>, Error> {
     for item in items {
         let mut space = settings::space(*item)?;
         fields::add_fields(&mut space, &item.table()?, items)?;
+        space.is_deletable = rules::is_deletable(&space, &item.table()?)?;
 
         let overlaps = |other: &&Space| {
             other.prefix.starts_with(&space.prefix) || space.prefix.starts_with(&other.prefix)
@@ -154,19 +171,28 @@ fn compile(
     spaces: &mut [Space],
     members: &BTreeSet<String>,
     edition: Edition,
+    zone: &str,
 ) -> Result<(), Error> {
     let declared = spaces.to_vec();
     let compiler = Compiler {
         spaces: &declared,
         edition,
         members,
+        zone,
     };
+    let limits = rules::limits(items, &compiler)?;
 
     let mut compiled_bytes = 0;
-    let mut case_count = 0;
+    let mut kept_totals = BTreeSet::new();
+    let mut step_count = 0;
     for (item, space) in items.iter().zip(spaces) {
         let table = item.table()?;
-        rules::add_rules(space, *item, &compiler)?;
+        rules::add_rules(space, *item, &compiler, &limits)?;
+        kept_totals.extend(space.kept_totals.iter().cloned());
+        if kept_totals.len() > TOTALS_MAX {
+            return Err(item.key_error("with this space, the members would keep over 64 totals"));
+        }
+
         compiled_bytes += space.rule_set.to_bytes().len();
         if compiled_bytes > COMPILED_BYTES_MAX {
             return Err(item.key_error(
@@ -176,11 +202,12 @@ fn compile(
         }
 
         for case in table.read("cases", Item::list)?.unwrap_or_default() {
-            case_count += 1;
-            if case_count > CASES_MAX {
-                return Err(case.error("a rulebook can have at most 256 test cases"));
+            let test = cases::case(case, space, &declared)?;
+            step_count += test.steps.len();
+            if step_count > CASES_MAX {
+                return Err(case.error("a rulebook can have at most 256 test cases or steps"));
             }
-            space.cases.push(cases::case(case, space, &declared)?);
+            space.cases.push(test);
         }
     }
     Ok(())

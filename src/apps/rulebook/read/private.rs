@@ -1,11 +1,13 @@
 //! Groups the private fields of a space, and divides its rules between the ledger and the readers.
 
+use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{Keep, Mode, PRIVATE_FIELDS_MARK, WRITERS_MAX, Who};
 use consortium_rules::{FieldUses, Record, Revision, RuleSet};
 
 use super::item::Item;
 use crate::book::Edition;
 use crate::compile::{Compiler, Generated, RuleKind};
+use crate::derive::SpaceTotal;
 use crate::error::{Error, suggestion};
 use crate::field::{Field, Kind};
 use crate::private::{Group, Needs, PrivateRule, compile};
@@ -32,6 +34,12 @@ pub(super) fn separate(
     let generated_count = space.generated_count();
     for (uses, entry) in uses[generated_count..].iter().zip(&written) {
         check_rule(space, uses, compiler).map_err(|flaw| entry.key_error(&flaw))?;
+    }
+    for (uses, rule) in uses[..generated_count].iter().zip(&space.generated) {
+        if rule.kind == RuleKind::Derived {
+            let locate = |flaw| item.key_error(&format!("\"{}\": {flaw}", rule.message));
+            check_rule(space, uses, compiler).map_err(locate)?;
+        }
     }
     if !space.has_private_fields() {
         return Ok(());
@@ -169,7 +177,16 @@ fn private_use<'a>(
         Record::Other(prefix) => compiler.spaces.iter().any(|other| {
             let overlaps = other.prefix.starts_with(prefix) || prefix.starts_with(&other.prefix);
             overlaps && is_private_in(other, name)
+                || total_at(other, prefix).is_some_and(|total| total.is_private)
         }),
+    })
+}
+
+/// Returns the total of `space` whose keys include all that begin with `prefix`.
+fn total_at<'a>(space: &'a Space, prefix: &[u8]) -> Option<&'a SpaceTotal> {
+    let mut totals = space.totals.iter();
+    totals.find(|declared| {
+        is_total_key(prefix) && prefix.starts_with(declared.total.key_prefix().as_bytes())
     })
 }
 
@@ -185,6 +202,21 @@ fn check_rule(space: &Space, uses: &FieldUses, compiler: &Compiler<'_>) -> Resul
              check such rules only in a space that has private fields"
         ));
     }
+    for (record, _) in uses {
+        if let Record::Other(prefix) = record
+            && let Some(total) = compiler
+                .spaces
+                .iter()
+                .find_map(|other| total_at(other, prefix))
+            && !total.is_private
+        {
+            return Err(format!(
+                "this rule uses private values, so it cannot use the public total {}, whose past \
+                 its readers cannot see",
+                total.name
+            ));
+        }
+    }
     if uses.iter().any(|(record, _)| *record == Record::Changed) {
         return Err(format!(
             "this rule uses the private field {field}, so it cannot use changes: readers check one \
@@ -199,6 +231,7 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
     let mut first = vec![compile::public_fields(space)];
     first.extend(compile::members(space, compiler.members));
 
+    let revision = space.whole_rules.revision();
     let mut public = Vec::new();
     let mut written = Vec::new();
     let mut private = Vec::new();
@@ -211,14 +244,18 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
         }
 
         match private_use(space, &uses, compiler).cloned() {
-            Some((record, used)) => {
-                let is_own = matches!(record, Record::Old | Record::New);
-                let alone = compiled([(rule.message(), rule.expression())])?;
+            Some(_) => {
+                let alone = compiled([(rule.message(), rule.expression())], revision)?;
+                let field = match generated {
+                    Some(generated) => generated.field.clone(),
+                    None => only_private_field(space, &uses),
+                };
                 private.push(PrivateRule {
                     message: rule.message().to_owned(),
                     expression: rule.expression().to_owned(),
                     is_written,
-                    field: is_own.then_some(used),
+                    is_derived: generated.is_some_and(|rule| rule.kind == RuleKind::Derived),
+                    field,
                     needs: Needs::of(&alone),
                     compiled: alone,
                     uses,
@@ -240,9 +277,22 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
 
     let all = first.iter().map(texts).chain(public);
     let all = all.chain(of_groups.iter().map(texts)).chain(written);
-    space.rule_set = compiled(all)?;
+    space.rule_set = compiled(all, revision)?;
     space.private_rules = private;
     Ok(())
+}
+
+/// Returns the private field of its own record that a rule uses, unless it relates several.
+fn only_private_field(space: &Space, uses: &FieldUses) -> Option<String> {
+    let is_used = |field: &&Field| {
+        let uses_in = |record| uses.contains(&(record, field.name.clone()));
+        field.is_private() && (uses_in(Record::New) || uses_in(Record::Old))
+    };
+    let mut used = space.fields.iter().filter(is_used);
+    match (used.next(), used.next()) {
+        (Some(only), None) => Some(only.name.clone()),
+        _ => None,
+    }
 }
 
 /// Returns whether the first rules of a space with private fields stand for `rule`.
@@ -258,8 +308,11 @@ fn texts(rule: &Generated) -> (&str, &str) {
 }
 
 /// Compiles rules from their messages and expressions.
-fn compiled<'a>(rules: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<RuleSet, String> {
-    let mut set = RuleSet::large(Revision::Second);
+fn compiled<'a>(
+    rules: impl IntoIterator<Item = (&'a str, &'a str)>,
+    revision: Revision,
+) -> Result<RuleSet, String> {
+    let mut set = RuleSet::large(revision);
     for (message, expression) in rules {
         let added = set.add(message, expression);
         added.map_err(|error| error.message.to_string())?;

@@ -1,20 +1,60 @@
 //! Builds the rule set of a space from its generated and its written rules.
 
-use consortium_rules::{LARGE_RULES_MAX, RuleSet};
+use consortium_application::records::Mode;
+use consortium_rules::{LARGE_RULES_MAX, Revision, RuleSet};
 
 use super::item::{Item, Table};
 use super::private;
 use super::writers;
+use crate::book::Edition;
 use crate::compile::{Compiler, Generated, is_in_key, no_deletion};
+use crate::derive::Names;
+use crate::derive::rules::Limit;
 use crate::error::Error;
-use crate::field::{Field, Kind};
+use crate::field::{Derivation, Field, Kind};
 use crate::space::Space;
 
+impl<'a> Compiler<'a> {
+    fn names(&self) -> Names<'a> {
+        Names {
+            spaces: self.spaces,
+            zone: self.zone,
+        }
+    }
+}
+
+/// Returns the written rules that are about the totals of their own record.
+pub(super) fn limits<'a>(
+    items: &[Item<'a>],
+    compiler: &Compiler<'a>,
+) -> Result<Vec<Limit<'a>>, Error> {
+    let mut limits = Vec::new();
+    for (item, space) in items.iter().zip(compiler.spaces) {
+        if space.totals.is_empty() {
+            continue;
+        }
+
+        for entry in item.table()?.entries("rules")? {
+            let source = entry.string()?;
+            let expanded = compiler.names().written_rule(source, space);
+            let (_, totals) = expanded.map_err(|flaw| entry.error(&flaw))?;
+            limits.push(Limit {
+                space,
+                message: entry.name(),
+                source,
+                totals,
+            });
+        }
+    }
+    Ok(limits)
+}
+
 /// Compiles the rules of `space`, which `item` declares.
-pub(super) fn add_rules(
+pub(super) fn add_rules<'a>(
     space: &mut Space,
     item: Item<'_>,
-    compiler: &Compiler<'_>,
+    compiler: &Compiler<'a>,
+    limits: &[Limit<'a>],
 ) -> Result<(), Error> {
     let table = item.table()?;
     for (field, entry) in space.fields.iter().zip(table.entries("fields")?) {
@@ -47,10 +87,19 @@ pub(super) fn add_rules(
         space.rule_set = space.type_rules.clone();
         further = compiler.change_rules(space);
     }
-    if !is_deletable(space, &table)? {
+    if is_protected(space, &table)? {
         further.push(no_deletion());
     }
     further.extend(writers::widen(space, compiler.members));
+
+    let names = compiler.names();
+    let declared = names.space(&space.name);
+    if compiler.edition >= Edition::Second {
+        space.rule_set.raise_to(Revision::Third);
+        space.kept_totals = names.kept_totals(declared);
+        let derived = names.derived_rules(declared, limits);
+        further.extend(derived.map_err(|flaw| item.key_error(&flaw))?);
+    }
     for rule in further {
         add(&mut space.rule_set, &rule)?;
         space.generated.push(rule);
@@ -58,7 +107,7 @@ pub(super) fn add_rules(
 
     let generated_count = space.rule_set.rules().len();
     for entry in table.entries("rules")? {
-        entry.add_rule_to(&mut space.rule_set)?;
+        add_written_rule(&mut space.rule_set, entry, declared, compiler)?;
         space.rule_lines.push(entry.line());
     }
     for rule in &space.rule_set.rules()[generated_count..] {
@@ -66,8 +115,41 @@ pub(super) fn add_rules(
         space.written_rules.push(written);
     }
 
+    check_defaults(space, &table)?;
     space.whole_rules = space.rule_set.clone();
     private::separate(space, item, compiler)
+}
+
+fn add_written_rule<'a>(
+    set: &mut RuleSet,
+    entry: Item<'_>,
+    space: &'a Space,
+    compiler: &Compiler<'a>,
+) -> Result<(), Error> {
+    let (Some(source), Edition::Second) = (entry.value().as_str(), compiler.edition) else {
+        return entry.add_rule_to(set);
+    };
+
+    let expanded = compiler.names().written_rule(source, space);
+    let (text, _) = expanded.map_err(|flaw| entry.error(&flaw))?;
+
+    // Without short names, an error can point to its column.
+    if text == source {
+        return entry.add_rule_to(set);
+    }
+    let added = set.add(entry.name(), &text);
+    added.map_err(|error| entry.error(&error.message))
+}
+
+fn check_defaults(space: &Space, table: &Table<'_>) -> Result<(), Error> {
+    for (field, entry) in space.fields.iter().zip(table.entries("fields")?) {
+        if let Some(Derivation::Constant(json)) = &field.derivation {
+            let record = format!("{{\"{}\":{json}}}", field.name);
+            let checked = space.check_partly(&space.prefix, record.as_bytes(), &|_| true);
+            checked.map_err(|mismatch| entry.error(&format!("the default of {mismatch}")))?;
+        }
+    }
+    Ok(())
 }
 
 /// Counts the fields, including those of their lines.
@@ -81,13 +163,23 @@ fn field_count(fields: &[Field]) -> usize {
     count
 }
 
-/// By default, a record with a fixed field outside its key cannot be deleted, because a writer
-/// could then create it again with another value.
-fn is_deletable(space: &Space, table: &Table<'_>) -> Result<bool, Error> {
+pub(super) fn is_deletable(space: &Space, table: &Table<'_>) -> Result<bool, Error> {
+    Ok(!is_protected(space, table)? && space.settings.mode != Mode::Once)
+}
+
+/// Returns whether a rule rejects deletions. That is the default for a record with a fixed field
+/// outside its key, because a writer could create it again with another value.
+fn is_protected(space: &Space, table: &Table<'_>) -> Result<bool, Error> {
+    let has_totals = table.get("totals").is_some();
+    if let Some(stated) = table.get("deletable") {
+        if has_totals && stated.boolean()? {
+            return Err(stated.error("a record with totals cannot be deleted, because they remain"));
+        }
+        return Ok(!stated.boolean()?);
+    }
+
     let needs_protection = |field: &Field| field.is_fixed && !is_in_key(space, field);
-    let is_protected = space.is_enforced() && space.fields.iter().any(needs_protection);
-    let stated = table.read("deletable", Item::boolean)?;
-    Ok(stated.unwrap_or(!is_protected))
+    Ok(has_totals || space.is_enforced() && space.fields.iter().any(needs_protection))
 }
 
 /// Checks that a rule can build the keys that `field` refers to.

@@ -17,7 +17,7 @@ const PREFIX_BYTES_MAX: usize = 1024;
 /// The prefix of a confidential space leaves room for the hash of a hidden name.
 const CONFIDENTIAL_PREFIX_BYTES_MAX: usize = 960;
 
-const SETTINGS: [&str; 16] = [
+const SETTINGS: [&str; 17] = [
     "description",
     "owner",
     "writers",
@@ -32,6 +32,7 @@ const SETTINGS: [&str; 16] = [
     "keep_for",
     "key",
     "fields",
+    "totals",
     "rules",
     "cases",
 ];
@@ -97,6 +98,10 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         type_rules: RuleSet::large(Revision::Second),
         generated: Vec::new(),
         writer_fields: Vec::new(),
+        totals: Vec::new(),
+        kept_totals: Vec::new(),
+        formulas: Vec::new(),
+        is_deletable: true,
         cases: Vec::new(),
         line: item.key_error("").line,
         rule_lines: Vec::new(),

@@ -248,7 +248,13 @@ fn the_schema_accepts_what_the_parser_does_and_finds_malformed_settings() {
         result.map_err(|error| format!("{error:#}"))
     };
 
-    for text in ["", PACKS, EVERYTHING, manual_example()] {
+    for text in [
+        "",
+        PACKS,
+        EVERYTHING,
+        super::derived::CONSTRUCTION,
+        manual_example(),
+    ] {
         assert_eq!(validate(text), Ok(()));
     }
     for (rest, ..) in MALFORMED {

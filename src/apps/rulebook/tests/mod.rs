@@ -1,6 +1,7 @@
 //! Tests of reading, compiling and checking rulebooks.
 
 mod checks;
+mod derived;
 mod editions;
 mod files;
 mod large_sets;

@@ -11,6 +11,7 @@ mod manual;
 mod properties;
 mod second;
 mod sets;
+mod third;
 
 const INVOICES: [(&str, &str); 3] = [
     (

@@ -11,9 +11,9 @@ use consortium_crypto::PublicKey;
 use consortium_rulebook::Mismatch;
 
 use super::may_have_parts;
-use super::open::{Opening, Record};
+use super::open::{Opening, Record, read_boxed};
 use super::rulebooks::FUTURE;
-use super::rules::Seen;
+use super::rules::Pending;
 use crate::entries::reader::{Fetching, Stored};
 use crate::entries::{Entries, Error, Hidden, HiddenField};
 
@@ -137,21 +137,18 @@ impl Entries {
             writes.push((key.clone(), current.seen(), record.seen()));
         }
 
-        let mut changes = BTreeMap::new();
-        for (key, value) in &opened.changes {
-            changes.insert(
-                key.clone(),
-                value.as_ref().map_or(Seen::Absent, Seen::plain),
-            );
-        }
-
         let mut signers = Vec::from_iter(agreement.proposer.signer.clone());
         signers.push(self.writer()?.own_name().await?.to_string());
         signers.extend(agreement.parties.iter().map(|party| party.who.to_string()));
+
+        let mut pending = Pending::new(&book);
         opening
-            .check_pending(&book, writes, changes, &signers)
+            .check_pending(&mut pending, writes, opened, &signers)
             .await?;
-        Ok(Vec::new())
+        for (key, record) in &records {
+            opening.guard_unseen_totals(key, record, agreement, &pending).await?;
+        }
+        Ok(pending.guards())
     }
 
     /// Fails if `sets` change a record with private fields. It is for a token that cannot read the
@@ -174,6 +171,40 @@ impl Entries {
 }
 
 impl Opening {
+    /// Keeps a party that cannot read a private total from executing terms whose limits were checked
+    /// against an earlier one. That party can see only whether the total's counter has moved.
+    async fn guard_unseen_totals(
+        &self,
+        key: &Bytes,
+        record: &Record,
+        agreement: &Agreement,
+        pending: &Pending<'_>,
+    ) -> Result<(), Error> {
+        let totals = pending.book.spaces().iter().flat_map(|space| &space.totals);
+        for declared in totals {
+            let counter = declared.counter();
+            let is_unseen = declared.inputs.iter().any(|name| record.hidden.contains_key(name));
+            let group = counter.contribution(key, &record.fields.to_json());
+            let (Some((group, _)), true) = (group, is_unseen) else {
+                continue;
+            };
+
+            let counter_key = Bytes::from([counter.key_prefix().as_bytes(), &group].concat());
+            let entry = read_boxed(&self.ledger, counter_key.clone()).await?;
+            pending.rely_on(entry.version.map(|version| (counter_key, version)));
+
+            if entry.time_us >= Some(last_check_us(record, agreement)) {
+                let message = format!(
+                    "the total {} has changed since a reader has signed, and this key cannot check \
+                     it. Have the terms proposed again, and let a reader accept last",
+                    declared.name
+                );
+                return Err(Error::record(key, Mismatch::new(None, message)));
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a rulebook has moved or removed a private field of `key` since the `proposal`. Its
     /// parts would be read with the new groups, which lack some of their values.
     async fn require_same_groups(&self, key: &Bytes, proposal: &Stamp) -> Result<(), Error> {
@@ -239,6 +270,24 @@ impl Opening {
         }
         Ok(records)
     }
+}
+
+/// Returns when a reader of `record` has last signed `agreement`. It is the end of time if one
+/// has yet to sign.
+fn last_check_us(record: &Record, agreement: &Agreement) -> u64 {
+    let is_reader = |company: &str| {
+        let mut references = record.references.values();
+        references.all(|reference| reference.space.parties.contains(company))
+    };
+
+    let mut last_us = agreement.proposer.time_us;
+    for party in &agreement.parties {
+        if party.who.member().is_some_and(is_reader) {
+            let accepted = party.acceptance.as_ref();
+            last_us = last_us.max(accepted.map_or(u64::MAX, |stamp| stamp.time_us));
+        }
+    }
+    last_us
 }
 
 /// Fails if `new` has a field for the reader's company that it cannot read. A field that was

@@ -55,7 +55,7 @@ impl Version {
 
     fn seen(&self) -> Seen {
         match &self.record {
-            Some(record) => record.seen(),
+            Some(record) => record.seen().written_at(self.entry.time_us),
             None if stored_value(&self.entry).is_some() => Seen::Unknown,
             None => Seen::of(&self.entry),
         }
@@ -170,10 +170,10 @@ impl Opening {
     ) -> Result<Option<Breach>, Error> {
         let entry = &version.entry;
         let (time_us, height) = block_of(entry).unwrap_or(FUTURE);
-        let book = self.governing(&entry.key, (time_us, height)).await?;
-        let Some(space) = book.as_ref().and_then(|book| book.space_of(&entry.key)) else {
+        let Some(book) = &self.governing(&entry.key, (time_us, height)).await? else {
             return Ok(None);
         };
+        let space = book.space_of(&entry.key).expect("it governs the key");
 
         let mut hidden = version.record.iter().flat_map(|record| &record.hidden);
         if let Some((name, _)) = hidden.find(|(_, reason)| **reason == Hidden::Unreadable) {
@@ -183,6 +183,7 @@ impl Opening {
 
         let new = version.seen();
         let write = Write {
+            book,
             key: &entry.key,
             old: &old,
             new: &new,

@@ -11,6 +11,7 @@ use consortium_rulebook::{Edition, Group};
 use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::derived::Completed;
 use super::open::Opening;
 use super::pending::Current;
 use super::request::{Request, Terms};
@@ -27,6 +28,8 @@ pub(super) struct Facts<'a> {
     pub(super) records: BTreeMap<Bytes, Current>,
     /// The past of their spaces, by prefix.
     pub(super) pasts: BTreeMap<Bytes, Past>,
+    /// The records that have derived fields, by the keys in the request.
+    pub(super) completed: BTreeMap<Bytes, Completed>,
 }
 
 /// What earlier rulebooks have said about a space.
@@ -63,6 +66,7 @@ impl Opening {
             writer,
             records: BTreeMap::new(),
             pasts,
+            completed: BTreeMap::new(),
         };
         let mut reads = Vec::new();
         for key in request.records(terms) {
@@ -83,8 +87,7 @@ impl Opening {
     ) -> Result<(Bytes, Current), Error> {
         let space = facts.terms.space_of(&key)?;
 
-        // If the caller requires that a key was never written, the ledger checks that for us.
-        if request.requires(&key, 0) {
+        if request.creates(&key, space) {
             return Ok((key, Current::default()));
         }
 
@@ -99,7 +102,9 @@ impl Opening {
                     Some(_) | None => return Err(id_in_use().into()),
                 }
             }
-            None if facts.past_of(&key).erasable_fields.is_empty() => {
+            None if !space.has_private_fields()
+                || facts.past_of(&key).erasable_fields.is_empty() =>
+            {
                 self.current(&key, None).await?
             }
             None => Box::pin(self.current_with_erasures(&key)).await?,

@@ -1,12 +1,13 @@
-//! Records with private fields, as `docs/reference/private-fields.md` specifies them.
+//! Records with private or derived fields. `docs/reference/private-fields.md` specifies the former.
 //!
 //! A caller writes and reads whole records. The ledger has a public record, and an encrypted *part*
-//! for each group of private fields. A write gathers its `facts`, makes a `plan` of them without
-//! any I/O, and then only executes that plan (`write`). `open` joins the record and its parts
+//! for each group of private fields. A write gathers its `facts`, fills in what is `derived`, makes
+//! a `plan` without any I/O, and then only executes that plan (`write`). `open` joins the record and its parts
 //! again. `rules` checks the rules that the ledger cannot, for writers, parties and readers alike.
 
 mod agreements;
 mod breach;
+mod derived;
 pub(crate) mod erasure;
 mod facts;
 mod first_edition;
@@ -21,6 +22,7 @@ mod request;
 mod rulebooks;
 mod rules;
 mod split;
+mod totals;
 mod types;
 mod write;
 

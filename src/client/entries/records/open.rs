@@ -26,6 +26,7 @@ use super::object::Object;
 use super::rulebooks::{Block, FUTURE};
 use super::rules::Seen;
 use super::split::is_private_in;
+use super::totals::Groups;
 use crate::confidential::ConfidentialError;
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::reader::Fetching;
@@ -74,6 +75,7 @@ impl Record {
         Seen::Value {
             json: self.fields.to_json(),
             hidden: self.hidden.clone(),
+            time_us: None,
         }
     }
 
@@ -143,6 +145,7 @@ pub(super) struct Opening {
     known: Mutex<BTreeMap<Bytes, Entry>>,
     /// The parts that verified transactions have written, as the ledger stores them.
     pub(super) carried: BTreeMap<Bytes, Entry>,
+    pub(super) groups: Groups,
     finds_erasures: bool,
 }
 
@@ -159,6 +162,7 @@ impl Opening {
             ledger,
             known: Mutex::default(),
             carried: BTreeMap::new(),
+            groups: Groups::default(),
             finds_erasures: false,
         }
     }

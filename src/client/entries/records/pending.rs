@@ -1,11 +1,11 @@
 //! Reads the records that a transaction is about to change, and checks their private rules. Both
 //! the writer and a party that accepts do this before they sign.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use consortium_application::records::FieldSet;
+use consortium_application::records::{FieldSet, Transaction};
 use consortium_machine::business_mutants::Bug;
 use consortium_rulebook::{Mismatch, Rulebook, Space};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -13,7 +13,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::object::Object;
 use super::open::{Opening, Record, block_of, read_boxed, stored_value};
 use super::rulebooks::{Block, FUTURE};
-use super::rules::{Finding, Seen, State, Write};
+use super::rules::{Finding, Pending, Seen, State, Write};
 use super::split::{is_deletion, is_private_in, undeletable};
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::{Error, Hidden};
@@ -67,18 +67,17 @@ impl Current {
     pub(super) fn check_unread_former_fields(
         &self,
         space: &Space,
-        stated: &[u8],
+        stated: &Object,
         new: &Record,
     ) -> Result<(), Mismatch> {
         if self.unread_former_fields.is_empty() || Bug::FormerFieldLost.is_planted() {
             return Ok(());
         }
 
-        let stated = Object::parse(stated).unwrap_or_default();
         let mut lost = BTreeSet::new();
         for (name, group) in &self.unread_former_fields {
             let is_kept = new.references.get(group) == self.record.references.get(group);
-            if is_kept && is_deletion(space, &stated, name) {
+            if is_kept && is_deletion(space, stated, name) {
                 return Err(undeletable(name));
             }
             if !is_kept && !stated.has(name) {
@@ -100,9 +99,17 @@ impl Current {
 
     pub(super) fn seen(&self) -> Seen {
         match self.stored {
-            Some(_) => self.record.seen(),
+            Some(_) => self.record.seen().written_at(Some(self.block.0)),
             None => Seen::Absent,
         }
+    }
+
+    /// Returns what `set` makes of this record, or `None` if the ledger is going to reject it.
+    pub(super) fn seen_after(&self, key: &Bytes, set: &FieldSet) -> Option<Seen> {
+        let mut new = self.record.clone();
+        new.fields = self.after(key, set).ok()?;
+        new.hidden.retain(|name, _| !new.fields.has(name));
+        Some(new.seen())
     }
 
     /// Returns the record that `set` makes of this one.
@@ -127,6 +134,18 @@ impl Current {
         self.stored
             .as_ref()
             .is_some_and(|stored| stored == expected || is_whole())
+    }
+}
+
+/// The two estimates of the time at which a write will execute.
+pub(super) struct Times {
+    clock_us: u64,
+    ledger_us: u64,
+}
+
+impl Times {
+    pub(super) fn later(&self) -> u64 {
+        self.clock_us.max(self.ledger_us)
     }
 }
 
@@ -205,34 +224,41 @@ impl Opening {
     /// Returns `None` if the ledger is going to reject the set anyway.
     async fn effect_of_set(&self, key: &Bytes, set: &FieldSet) -> Result<Option<Effect>, Error> {
         let current = self.current(key, None).await?;
-        let Ok(fields) = current.after(key, set) else {
-            return Ok(None);
-        };
-
-        let new = Record {
-            fields,
-            ..current.record.clone()
-        };
-        Ok(Some((key.clone(), current.seen(), new.seen())))
+        let new = current.seen_after(key, set);
+        Ok(new.map(|new| (key.clone(), current.seen(), new)))
     }
 
-    /// Fails if one of `writes` would break a private rule, or one cannot be checked. `changes` are
+    pub(super) async fn pending_times_us(&self) -> Times {
+        let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        Times {
+            clock_us: u64::try_from(clock.as_micros()).unwrap_or(u64::MAX),
+            ledger_us: self.ledger.earliest_time_us().await,
+        }
+    }
+
+    /// Fails if one of `writes` would break a private rule, or one cannot be checked. `terms` has
     /// the transaction's other changes, and `signers` will have signed it.
     pub(super) async fn check_pending(
         &self,
-        book: &Rulebook,
+        pending: &mut Pending<'_>,
         writes: Vec<Effect>,
-        mut changes: BTreeMap<Bytes, Seen>,
+        terms: &Transaction,
         signers: &[String],
     ) -> Result<(), Error> {
-        changes.extend(
+        let book = pending.book;
+        for (key, value) in &terms.changes {
+            let seen = value.as_ref().map_or(Seen::Absent, Seen::plain);
+            pending.changes.insert(key.clone(), seen);
+        }
+        pending.changes.extend(
             writes
                 .iter()
                 .map(|(key, _, new)| (key.clone(), new.clone())),
         );
-        let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let clock_us = u64::try_from(clock.as_micros()).unwrap_or(u64::MAX);
-        let ledger_us = self.ledger.earliest_time_us().await;
+        let Times {
+            clock_us,
+            ledger_us,
+        } = self.pending_times_us().await;
         let height = self.ledger.writer()?.client.shared.known_height();
 
         for (key, old, new) in writes {
@@ -241,13 +267,14 @@ impl Opening {
             };
 
             let mut write = Write {
+                book,
                 key: &key,
                 old: &old,
                 new: &new,
                 signers,
                 time_us: clock_us.max(ledger_us),
                 height: height.0 + 1,
-                state: State::Pending(&changes),
+                state: State::Pending(pending),
             };
             let finding = self.check_rules(space, &write).await?;
             let is_unchecked = matches!(finding, Some(Finding::Unchecked(_)));

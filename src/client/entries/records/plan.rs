@@ -19,12 +19,13 @@ use consortium_application::records::{
 use consortium_crypto::sha256;
 use consortium_rulebook::{Edition, Mismatch, Space};
 
+use super::derived::takes_next_number;
 use super::facts::Facts;
 use super::first_edition::refills::refuse_proposed_refill;
 use super::object::Object;
 use super::open::Record;
 use super::pending::{Current, Effect};
-use super::request::{Request, Terms, is_marked};
+use super::request::{Request, Terms, is_keyless, is_marked};
 use super::split::{Split, Write, is_deletion, is_private_in};
 use crate::confidential::{ConfidentialError, Form, is_private, join};
 use crate::entries::Error;
@@ -49,6 +50,8 @@ pub(super) struct Plan {
     pub(super) needs_dry_run: Option<Bytes>,
     /// The changes of whole records, which the private rules must allow.
     pub(super) effects: Vec<Effect>,
+    /// The whole records that it writes, with their final keys.
+    pub(super) records: Vec<(Bytes, Bytes)>,
 }
 
 impl Plan {
@@ -56,6 +59,29 @@ impl Plan {
     pub(super) fn readers(&self) -> BTreeSet<String> {
         let spaces = self.parts.iter().filter_map(|(key, _)| FieldSpace::of(key));
         spaces.flat_map(|(space, _)| space.parties).collect()
+    }
+
+    /// Returns the keys that it changes, apart from the parts.
+    pub(super) fn keys(&self) -> Vec<Bytes> {
+        let changed = self.transaction.changes.iter().map(|(key, _)| key);
+        let set = self.form.sets().iter().flat_map(|set| &set.keys);
+        changed.chain(set).cloned().collect()
+    }
+
+    /// Makes the write start again if one of these keys no longer has its version. A proposal takes
+    /// none, because others execute before it. Its acceptances state their own.
+    pub(super) fn add_guards(&mut self, versions: Vec<(Bytes, u64)>) {
+        if matches!(self.form, Form::Propose(_)) {
+            return;
+        }
+
+        for (key, version) in versions {
+            let conditions = &mut self.transaction.conditions;
+            if !conditions.iter().any(|(guarded, _)| *guarded == key) {
+                conditions.insert(self.guards.end, (key, Condition::Version(version)));
+                self.guards.end += 1;
+            }
+        }
     }
 
     /// Encodes the operation with its `parts`, which must be sealed before it is signed.
@@ -85,21 +111,48 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
     let mut guards = Vec::new();
     let mut effects = Vec::new();
     let mut needs_dry_run = None;
-    let mut records_count = 0;
+    let mut records = Vec::new();
+    let mut new_keys = Vec::new();
     for (key, value) in std::mem::take(&mut all.changes) {
         let (Some(whole), Some(current)) = (&value, facts.records.get(&key)) else {
             all.changes.push((key, value));
             continue;
         };
 
-        let split = planner.split(&key, whole, current)?;
+        let space = facts.terms.space_of(&key)?;
+        let own = request.own_sets.get(&key);
+        let set = own.map(|own| &own.set);
+        let stated = set.map_or(&whole[..], |set| set.fields.as_bytes());
+        let stated = Object::parse(stated).unwrap_or_default();
+
+        // Only a lost race for a number is a reason to start again if a derived key is taken.
+        let is_new = is_keyless(&key, space);
+        let (key, new) = match facts.completed.get(&key) {
+            Some(completed) => (completed.key.clone(), completed.fields.clone()),
+            None => (key.clone(), new_record(space, &key, whole, set, current)?),
+        };
+        if is_new && !takes_next_number(space, &stated) {
+            new_keys.push((key.clone(), Condition::Version(0)));
+        }
+
+        let json = new.to_json();
+        if !space.has_private_fields() {
+            if is_new || !request.creates(&key, space) {
+                guards.push((key.clone(), Condition::Version(current.version)));
+            }
+            records.push((key.clone(), json.clone()));
+            all.changes.push((key, Some(json)));
+            continue;
+        }
+
+        let split = planner.split(&key, new, &stated, current)?;
         effects.push((key.clone(), current.seen(), split.record.seen()));
         if planner.needs_dry_run(&key, current, &split)? {
             needs_dry_run = Some(key.clone());
         }
 
         // If the record gets a part in the meantime, the ledger's rules reject the set.
-        if let Some(own) = request.own_sets.get(&key)
+        if let Some(own) = own
             && let Some(index) = own.returns_to
             && split.parts.is_empty()
         {
@@ -107,7 +160,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
             continue;
         }
 
-        records_count += 1;
+        records.push((key.clone(), json));
         guards.push((key.clone(), Condition::Version(current.version)));
         guards.extend(planner.erasure_guard(&key, current, &split)?);
         parts.extend(split.parts);
@@ -120,12 +173,13 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
         "a plan must not have a private field as plain text"
     );
 
+    insert_guards(&mut all, new_keys);
     let guards = insert_guards(&mut all, guards);
     let form = with_sets(request.form.clone(), sets);
     check_room(
         &form,
         &all,
-        records_count,
+        records.len(),
         parts.len(),
         request.own_sets.len(),
     )?;
@@ -136,6 +190,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
         guards,
         needs_dry_run,
         effects,
+        records,
     })
 }
 
@@ -155,8 +210,14 @@ impl Planner<'_> {
         self.facts.terms.book.edition()
     }
 
-    /// Divides the record that the request makes of `current`.
-    fn split(&self, key: &Bytes, value: &[u8], current: &Current) -> Result<Split, Error> {
+    /// Divides the record `new`, which the request makes of `current` with the `stated` fields.
+    fn split(
+        &self,
+        key: &Bytes,
+        new: Object,
+        stated: &Object,
+        current: &Current,
+    ) -> Result<Split, Error> {
         let Self { request, facts, .. } = self;
         let space = facts.terms.space_of(key)?;
         let own = request.own_sets.get(key);
@@ -171,7 +232,8 @@ impl Planner<'_> {
             seed: sha256(&[&request.seed.0, &current.version.to_le_bytes()]),
             old: &current.record,
             former_fields: &current.former_fields,
-            new: new_record(space, key, value, set, current)?,
+            new,
+            stated,
             set,
             records_count: own.map_or(1, |own| own.records_count),
             is_pinned: self.pinned.contains(key),
@@ -186,7 +248,6 @@ impl Planner<'_> {
             return Ok(split);
         }
 
-        let stated = set.map_or(value, |set| set.fields.as_bytes());
         current
             .check_unread_former_fields(space, stated, &split.record)
             .map_err(refuse)?;
@@ -254,7 +315,7 @@ impl Planner<'_> {
 }
 
 /// Returns the whole record that `set` makes of `current`, or else the one in `value`.
-fn new_record(
+pub(super) fn new_record(
     space: &Space,
     key: &Bytes,
     value: &[u8],

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::{Condition, FieldSet, Transaction, Who};
+use consortium_application::records::{Condition, FieldSet, Mode, Transaction, Who};
 use consortium_crypto::Digest;
 use consortium_rulebook::{Mismatch, Rulebook, Space};
 
@@ -73,8 +73,7 @@ impl Request {
             for key in terms.keys_to_rewrite(set)? {
                 // Only the record shows whether a change of its readers needs a new part. A single
                 // record is always put, because a put starts again if another writer is faster.
-                let is_undecided =
-                    records_count > 1 && !names_private_field(terms.space_of(&key)?, set);
+                let is_undecided = records_count > 1 && !needs_client(terms.space_of(&key)?, set);
                 if is_undecided && left_to_members.contains(&key) {
                     continue;
                 }
@@ -109,7 +108,7 @@ impl Request {
     pub(super) fn records(&self, terms: Terms<'_>) -> BTreeSet<Bytes> {
         let mut keys = BTreeSet::new();
         for (key, condition) in &self.transaction.conditions {
-            if matches!(condition, Condition::Value(_)) {
+            if matches!(condition, Condition::Value(_)) && is_marked(terms.marked, key) {
                 keys.insert(key.clone());
             }
         }
@@ -119,8 +118,17 @@ impl Request {
             .iter()
             .filter(|(_, value)| value.is_some());
         keys.extend(written.map(|(key, _)| key.clone()));
-        keys.retain(|key| is_marked(terms.marked, key));
+        keys.retain(|key| terms.is_planned(key));
         keys
+    }
+
+    /// Returns whether the write of `key` does not depend on what the key holds. If it is wrong to
+    /// take the record for a new one, the ledger rejects the write.
+    pub(super) fn creates(&self, key: &Bytes, space: &Space) -> bool {
+        let is_written_once = space.settings.mode == Mode::Once && !space.has_private_fields();
+        self.requires(key, 0)
+            || is_keyless(key, space)
+            || is_written_once && !self.own_sets.contains_key(key)
     }
 
     /// Returns whether the caller requires version `number` of `key`.
@@ -132,9 +140,16 @@ impl Request {
 }
 
 impl<'a> Terms<'a> {
+    /// Returns whether the client must make the record of `key`, because it has private or derived
+    /// fields. Only the ledger's mark counts for private ones.
+    pub(super) fn is_planned(&self, key: &[u8]) -> bool {
+        let is_derived = |space: &Space| space.has_derived_fields() && !space.has_private_fields();
+        is_marked(self.marked, key) || self.book.space_of(key).is_some_and(is_derived)
+    }
+
     pub(super) fn space_of(&self, key: &Bytes) -> Result<&'a Space, Error> {
         let space = self.book.space_of(key);
-        let space = space.filter(|space| space.has_private_fields());
+        let space = space.filter(|space| space.has_private_fields() == is_marked(self.marked, key));
         space.ok_or_else(|| undeclared(key))
     }
 
@@ -146,7 +161,7 @@ impl<'a> Terms<'a> {
 
         let mut keys = Vec::new();
         let mut private_names = BTreeSet::new();
-        for key in set.keys.iter().filter(|key| is_marked(self.marked, key)) {
+        for key in set.keys.iter().filter(|key| self.is_planned(key)) {
             let space = self.space_of(key)?;
             let names = fields.names().chain(expected.names());
             private_names.extend(names.filter(|name| is_private_in(space, name)));
@@ -162,7 +177,8 @@ impl<'a> Terms<'a> {
                 group.fields.iter().any(is_named)
                     || group.reader_fields.iter().any(|name| fields.has(name))
             });
-            if needs_reader || has_deletion {
+            let is_computed = fields.names().any(|name| space.affects_computed(name));
+            if needs_reader || has_deletion || is_computed {
                 keys.push(key.clone());
             }
         }
@@ -190,6 +206,11 @@ impl<'a> Terms<'a> {
     }
 }
 
+/// Returns whether `key` is only the prefix of `space`, so that the template must give the rest.
+pub(super) fn is_keyless(key: &Bytes, space: &Space) -> bool {
+    *key == space.prefix && space.key.is_some() && space.has_derived_fields()
+}
+
 pub(super) fn is_marked(marked: &BTreeSet<Bytes>, key: &[u8]) -> bool {
     marked.iter().any(|prefix| key.starts_with(prefix))
 }
@@ -200,9 +221,11 @@ pub(super) fn undeclared(key: &Bytes) -> Error {
     Error::record(key, Mismatch::new(None, message.into()))
 }
 
-/// Returns whether `set` sets or compares a private field of `space`, or deletes a former field.
-fn names_private_field(space: &Space, set: &FieldSet) -> bool {
-    let needs_reader = |name: &str| is_private_in(space, name) || !is_declared_in(space, name);
+/// Returns whether `set` names a private or former field of `space`, or one that a formula uses.
+fn needs_client(space: &Space, set: &FieldSet) -> bool {
+    let needs_reader = |name: &str| {
+        is_private_in(space, name) || !is_declared_in(space, name) || space.affects_computed(name)
+    };
     [&set.fields, &set.expected].into_iter().any(|json| {
         let object = Object::parse(json.as_bytes());
         object.is_none_or(|object| object.names().any(needs_reader))

@@ -13,19 +13,22 @@
 //!   by `a_rule_that_has_lost_a_value_does_not_pass`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
 use bytes::Bytes;
-use consortium_application::records::Moment;
-use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Space, Verdict, View};
+use consortium_application::records::unstable::is_total_key;
+use consortium_application::records::{Mode, Moment};
+use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Space, Verdict, View};
 
 use super::open::{Depth, Opening, read_boxed, state_of};
 use crate::entries::reader::Fetching;
 use crate::entries::{Content, Entries, Entry, Error, Hidden, Unreadable};
+use crate::lock;
 
 /// The most other keys that the private rules of one write may read. Each takes a request.
-const OTHERS_MAX: usize = 256;
+pub(super) const OTHERS_MAX: usize = 256;
 
-const CLOSED: &str = "a closed record that is not served (see the setting closed_books)";
+pub(super) const CLOSED: &str = "a closed record that is not served (see the setting closed_books)";
 pub(super) const NOT_RETAINED: &str = "an earlier version that is no longer available";
 
 /// A key's value as far as the reader can see it, with the reasons for what it lacks.
@@ -35,6 +38,8 @@ pub(super) enum Seen {
     Value {
         json: Bytes,
         hidden: BTreeMap<String, Hidden>,
+        /// When it was written, unless that has yet to happen.
+        time_us: Option<u64>,
     },
     /// The value is for other companies, or is not needed.
     Unknown,
@@ -44,6 +49,7 @@ pub(super) enum Seen {
 
 /// One write of a record.
 pub(super) struct Write<'a> {
+    pub(super) book: &'a Rulebook,
     pub(super) key: &'a Bytes,
     pub(super) old: &'a Seen,
     pub(super) new: &'a Seen,
@@ -56,8 +62,8 @@ pub(super) struct Write<'a> {
 /// The state in which a write is checked.
 #[derive(Clone, Copy)]
 pub(super) enum State<'a> {
-    /// The current one, in which a transaction is about to make these changes.
-    Pending(&'a BTreeMap<Bytes, Seen>),
+    /// The current one, in which a transaction is about to execute.
+    Pending(&'a Pending<'a>),
     /// The one around the write's block.
     Newest,
     /// Like `Newest`, for a version that has been replaced. Only the rules about changes count.
@@ -70,8 +76,46 @@ pub(super) enum Finding {
     Unchecked(Mismatch),
 }
 
-/// The values of other keys before and after the write.
-type Others = BTreeMap<Bytes, (Seen, Seen)>;
+/// A transaction that is being prepared.
+pub(super) struct Pending<'a> {
+    pub(super) book: &'a Rulebook,
+    pub(super) changes: BTreeMap<Bytes, Seen>,
+    /// The versions that must still hold when it executes, for its figures to be right.
+    guards: Mutex<BTreeMap<Bytes, u64>>,
+}
+
+impl<'a> Pending<'a> {
+    pub(super) fn new(book: &'a Rulebook) -> Self {
+        Self {
+            book,
+            changes: BTreeMap::new(),
+            guards: Mutex::default(),
+        }
+    }
+
+    /// Takes the first version that is read of each key, because all later steps build on it.
+    pub(super) fn rely_on(&self, guards: impl IntoIterator<Item = (Bytes, u64)>) {
+        let mut known = lock(&self.guards);
+        for (key, version) in guards {
+            known.entry(key).or_insert(version);
+        }
+    }
+
+    pub(super) fn guards(&self) -> Vec<(Bytes, u64)> {
+        lock(&self.guards).clone().into_iter().collect()
+    }
+}
+
+/// The values of another key before and after a write.
+#[derive(Clone)]
+pub(super) struct Other {
+    pub(super) before: Seen,
+    pub(super) after: Seen,
+    /// For a pending write, a key with the version that it keeps for as long as these values hold.
+    pub(super) guard: Option<(Bytes, u64)>,
+}
+
+type Others = BTreeMap<Bytes, Other>;
 
 /// Which record a rule lacks a field of.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,6 +131,40 @@ impl Seen {
         Self::Value {
             json: json.clone(),
             hidden: BTreeMap::new(),
+            time_us: None,
+        }
+    }
+
+    pub(super) fn written_at(mut self, time: Option<u64>) -> Self {
+        if let Self::Value { time_us, .. } = &mut self {
+            *time_us = time;
+        }
+        self
+    }
+
+    pub(super) fn json(&self) -> Option<&Bytes> {
+        let Self::Value { json, .. } = self else {
+            return None;
+        };
+        Some(json)
+    }
+
+    /// Shows `write` this value of `key` from before its transaction, and the one `after` it.
+    pub(super) fn add_to(&self, key: &Bytes, after: &Self, write: &mut PrivateWrite) {
+        write
+            .others
+            .insert(key.clone(), (self.view(), after.view()));
+        self.add_time_to(key, write);
+    }
+
+    fn add_time_to(&self, key: &Bytes, write: &mut PrivateWrite) {
+        if let Self::Value {
+            time_us: Some(time_us),
+            ..
+        } = self
+        {
+            let seconds = i64::try_from(time_us / 1_000_000).unwrap_or(i64::MAX);
+            write.written.insert(key.clone(), seconds);
         }
     }
 
@@ -98,6 +176,7 @@ impl Seen {
                 Self::Value {
                     json: json.clone(),
                     hidden: hidden.collect(),
+                    time_us: entry.time_us,
                 }
             }
             Content::Absent => Self::Absent,
@@ -110,10 +189,10 @@ impl Seen {
         }
     }
 
-    fn view(&self) -> View {
+    pub(super) fn view(&self) -> View {
         match self {
             Self::Absent => View::Absent,
-            Self::Value { json, hidden } => View::Value {
+            Self::Value { json, hidden, .. } => View::Value {
                 json: json.clone(),
                 hidden: hidden.keys().cloned().collect(),
             },
@@ -127,7 +206,7 @@ impl Seen {
 }
 
 /// Describes a value that is hidden for `reason`, unless the reader has never had a right to it.
-fn loss_of(reason: Hidden) -> Option<&'static str> {
+pub(super) fn loss_of(reason: Hidden) -> Option<&'static str> {
     match reason {
         Hidden::NotParty => None,
         Hidden::NoKey => Some("a value that this key has not been granted"),
@@ -143,7 +222,9 @@ pub(super) fn needs_old(rule: &PrivateRule) -> bool {
     // A rule can mention `old` without using a field of it, as in `old == null`.
     let is_separator = |character: char| !character.is_alphanumeric() && character != '_';
     let mut words = rule.expression.split(is_separator);
-    rule.is_about_changes() || rule.is_written && words.any(|word| word == "old")
+    rule.is_about_changes()
+        || rule.is_written
+            && (words.any(|word| word == "old") || rule.expression.contains("written(key)"))
 }
 
 impl Write<'_> {
@@ -152,6 +233,7 @@ impl Write<'_> {
         write.key = self.key.clone();
         write.old = self.old.view();
         write.new = self.new.view();
+        self.old.add_time_to(self.key, &mut write);
         write.signers = self.signers.to_vec();
         write.now = i64::try_from(self.time_us / 1_000_000).unwrap_or(i64::MAX);
         write.height = i64::try_from(self.height).unwrap_or(i64::MAX);
@@ -166,7 +248,7 @@ impl Write<'_> {
         others: &Others,
     ) -> Option<&'static str> {
         // The type of a field that is listed as hidden needs no further remark.
-        if !rule.is_written && !rule.is_about_changes() {
+        if !rule.is_by_author() && !rule.is_about_changes() {
             return None;
         }
 
@@ -175,7 +257,8 @@ impl Write<'_> {
         whole.old = self.without_losses(rule, Side::Old, self.old, &mut losses);
         whole.new = self.without_losses(rule, Side::New, self.new, &mut losses);
         for (key, views) in &mut whole.others {
-            let (before, after) = &others[key];
+            let Other { before, after, .. } = &others[key];
+            whole.written.entry(key.clone()).or_default();
             views.0 = self.without_losses(rule, Side::Other, before, &mut losses);
             views.1 = self.without_losses(rule, Side::Other, after, &mut losses);
         }
@@ -200,7 +283,7 @@ impl Write<'_> {
         losses: &mut Vec<&'static str>,
     ) -> View {
         let (json, hidden) = match seen {
-            Seen::Value { json, hidden } => (json, hidden),
+            Seen::Value { json, hidden, .. } => (json, hidden),
             Seen::Lost(loss) => {
                 losses.push(*loss);
                 return Seen::plain(&Bytes::from_static(b"{}")).view();
@@ -258,17 +341,30 @@ impl Opening {
         let finding = self.evaluate(space, write, &mut others).await?;
 
         // No proof shows whether another key changed before or after the write in the same block.
-        let is_uncertain = others.values().any(|(before, after)| before != after);
+        // A total is certain, because an honest writer is the first in its block to change it.
+        let is_uncertain = others
+            .iter()
+            .any(|(key, other)| other.before != other.after && !is_total_key(key));
         if finding.is_none() || !is_uncertain || matches!(write.state, State::Pending(_)) {
             return Ok(finding);
         }
-        for (before, after) in others.values_mut() {
-            before.clone_from(after);
+
+        for has_changed_before in [true, false] {
+            let mut assumed = others.clone();
+            for (_, other) in assumed.iter_mut().filter(|(key, _)| !is_total_key(key)) {
+                if has_changed_before {
+                    other.before = other.after.clone();
+                } else {
+                    other.after = other.before.clone();
+                }
+            }
+
+            let milder = self.evaluate(space, write, &mut assumed).await?;
+            if !matches!(milder, Some(Finding::Broken(_))) {
+                return Ok(milder);
+            }
         }
-        Ok(match self.evaluate(space, write, &mut others).await? {
-            Some(Finding::Broken(_)) => finding,
-            milder @ (Some(Finding::Unchecked(_)) | None) => milder,
-        })
+        Ok(finding)
     }
 
     async fn evaluate(
@@ -298,8 +394,13 @@ impl Opening {
                     others.insert(key.clone(), values);
                 }
 
-                let (before, after) = &others[&key];
-                seen.others.insert(key, (before.view(), after.view()));
+                let other = &others[&key];
+                if let State::Pending(pending) = write.state
+                    && rule.reads_total()
+                {
+                    pending.rely_on(other.guard.clone());
+                }
+                other.before.add_to(&key, &other.after, &mut seen);
                 verdict = rule.decide(&seen);
             }
 
@@ -319,21 +420,81 @@ impl Opening {
     }
 
     /// Returns the values of `key` before and after the write.
-    async fn other(&self, key: &Bytes, write: &Write<'_>) -> Result<(Seen, Seen), Error> {
-        if let State::Pending(changes) = write.state {
-            let before = Seen::of(&self.read_other(key, None).await?);
-            let after = changes.get(key).unwrap_or(&before).clone();
-            return Ok((before, after));
+    async fn other(&self, key: &Bytes, write: &Write<'_>) -> Result<Other, Error> {
+        if let State::Pending(pending) = write.state {
+            return self.pending_other(key, pending).await;
+        }
+        let earlier_us = Some(write.time_us.saturating_sub(1));
+        let time_us = Some(write.time_us);
+
+        if let Some(total) = write.book.private_total(key) {
+            let unchanged = BTreeMap::new();
+            return Ok(Other {
+                before: self
+                    .group_of(&total, earlier_us)
+                    .await?
+                    .add_up(&total, &unchanged),
+                after: self
+                    .group_of(&total, time_us)
+                    .await?
+                    .add_up(&total, &unchanged),
+                guard: None,
+            });
         }
 
-        let after = self.read_other(key, Some(write.time_us)).await?;
-        if after.time_us != Some(write.time_us) {
-            return Ok((Seen::of(&after), Seen::of(&after)));
+        let after = self.read_other(key, time_us).await?;
+        let before = if after.time_us == time_us {
+            Seen::of(&self.read_other(key, earlier_us).await?)
+        } else {
+            Seen::of(&after)
+        };
+        Ok(Other {
+            before,
+            after: Seen::of(&after),
+            guard: None,
+        })
+    }
+
+    /// Returns the present value of `key`, and the one that the `pending` transaction leaves.
+    pub(super) async fn pending_other(
+        &self,
+        key: &Bytes,
+        pending: &Pending<'_>,
+    ) -> Result<Other, Error> {
+        if let Some(total) = pending.book.private_total(key) {
+            let group = self.group_of(&total, None).await?;
+            return Ok(Other {
+                before: group.add_up(&total, &BTreeMap::new()),
+                after: group.add_up(&total, &pending.changes),
+                guard: Some((total.counter_key, group.counter_version)),
+            });
         }
-        let before = self
-            .read_other(key, Some(write.time_us.saturating_sub(1)))
-            .await?;
-        Ok((Seen::of(&before), Seen::of(&after)))
+
+        // Only a formula reads a public total here, and it does not need the later value.
+        if is_total_key(key) {
+            let (value, version) = self.kept_total(key).await?;
+            return Ok(Other {
+                before: Seen::plain(&value),
+                after: Seen::Unknown,
+                guard: Some((key.clone(), version)),
+            });
+        }
+
+        let entry = self.read_other(key, None).await?;
+        let before = Seen::of(&entry);
+        let space = pending.book.space_of(key);
+        let can_change = space.is_some_and(|space| space.settings.mode != Mode::Once);
+        let guard = match entry.version {
+            Some(version) if can_change && !pending.changes.contains_key(key) => {
+                Some((key.clone(), version))
+            }
+            Some(_) | None => None,
+        };
+        Ok(Other {
+            after: pending.changes.get(key).unwrap_or(&before).clone(),
+            before,
+            guard,
+        })
     }
 
     async fn read_other(&self, key: &Bytes, time_us: Option<u64>) -> Result<Entry, Error> {

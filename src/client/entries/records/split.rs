@@ -37,6 +37,8 @@ pub(super) struct Write<'a> {
     pub(super) former_fields: &'a Object,
     /// The whole new record, without the fields that the writer cannot see.
     pub(super) new: Object,
+    /// The fields that the caller has given, in a whole record or in a set.
+    pub(super) stated: &'a Object,
     /// The set that has made `new` from `old`, unless the caller has stated the whole record.
     pub(super) set: Option<&'a FieldSet>,
     /// The number of records to which the caller gives the same values, including this one.
@@ -225,7 +227,7 @@ impl Write<'_> {
     }
 
     fn field(&self, name: &str) -> Option<&Field> {
-        self.space.fields.iter().find(|field| field.name == name)
+        self.space.field(name)
     }
 
     fn fields_of(&self, group: &Group, object: &Object) -> Object {
@@ -290,9 +292,11 @@ impl Write<'_> {
         hidden.is_some_and(|reason| *reason != Hidden::Forgotten)
     }
 
-    /// Returns whether the caller has given the field its value in this write.
+    /// Returns whether the caller, or a formula or default, has given the field its value in this
+    /// write.
     fn is_stated(&self, name: &str) -> bool {
-        self.new.has(name) && self.set.is_none_or(|set| has_field(&set.fields, name))
+        let is_derived = self.new.get(name) != self.old.fields.get(name);
+        self.new.has(name) && (self.stated.has(name) || is_derived)
     }
 
     /// Returns those of `parties` for which the field's present part was not written.
@@ -425,14 +429,12 @@ impl Write<'_> {
         Ok(())
     }
 
-    /// Returns the companies that will read `group` only because the stored record names them.
+    /// Returns the companies that will read `group` only because a stored record names them.
     fn unnamed_readers(&self, group: &Group) -> BTreeSet<String> {
-        let Some(set) = self.set else {
-            return BTreeSet::new();
-        };
+        let is_expected = |name: &str| self.set.is_some_and(|set| has_field(&set.expected, name));
         let stated = self
             .new
-            .select(|name| has_field(&set.fields, name) || has_field(&set.expected, name));
+            .select(|name| self.stated.has(name) || is_expected(name));
 
         let mut unnamed = &self.new.parties(group) - &stated.parties(group);
         for signer in self
@@ -518,11 +520,10 @@ impl Write<'_> {
         }
 
         for name in &group.reader_fields {
-            // An optional field can still get its first value.
-            let cannot_change = self
-                .field(name)
-                .is_some_and(|field| field.is_fixed && !field.is_optional);
-            if !cannot_change && !has_field(&set.fields, name) && !has_field(&set.expected, name) {
+            if !self.space.keeps(name)
+                && !has_field(&set.fields, name)
+                && !has_field(&set.expected, name)
+            {
                 let fields = group.fields.join(", ");
                 let message = format!(
                     "this write must set {name} or name its expected value, because {name} decides \

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use consortium_api::{DryRun, Outcome, Problem, Submitted, Wait};
-use consortium_crypto::{Digest, sha256};
+use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_membership::register::LimitRefusal;
 use consortium_rulebook::Mismatch;
 use futures_util::FutureExt;
@@ -22,7 +22,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::plan::{Plan, plan};
 use super::read_ahead::{first_old_record, outline_of};
 use super::request::{Request, Terms, is_marked, undeclared, written_keys};
-use super::rules::Seen;
+use super::rules::Pending;
 use crate::confidential::{join, split};
 use crate::entries::error::describe_rejection;
 use crate::entries::fields::{ROUNDS_MAX, unmet_condition, unmet_index};
@@ -37,6 +37,13 @@ use crate::{ClientError, Keystore, lock};
 
 /// The bytes of the shortest envelope.
 const PLACEHOLDER_BYTES: usize = 149;
+
+/// An earlier attempt of a write, as it was signed.
+#[derive(Clone, Copy)]
+struct Earlier<'a> {
+    operation: &'a [u8],
+    signer: PublicKey,
+}
 
 /// A lock for each record that is being written.
 #[derive(Default)]
@@ -104,14 +111,33 @@ impl Entries {
         Ok(sharing_facts(plan.boxed()).await?.readers())
     }
 
-    /// Plans `operation`, which has records for the spaces in `marked`, and checks their private
-    /// rules. The same `seed` and the `earlier` operation give the same plan again.
+    /// Returns the key and the whole value of each record with private or derived fields that an
+    /// encoded write or proposal would store now. Nothing is signed or sent.
+    ///
+    /// # Errors
+    /// Fails like [`Entries::dry_run`].
+    pub async fn complete(&self, operation: Bytes) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let steps = async {
+            let checked = Box::pin(self.check_for_trial(operation)).await?;
+            if !checked.needs_plan() {
+                return Ok(Vec::new());
+            }
+
+            let marked = &checked.with_private_fields;
+            let plan = self.plan_write(checked.operation(), marked, Digest::ZERO, None);
+            Ok(plan.boxed().await?.records)
+        };
+        sharing_facts(steps.boxed()).await
+    }
+
+    /// Plans `operation`, whose spaces in `marked` have private fields, and checks their private
+    /// rules. The same `seed` and the `earlier` attempt give the same plan again.
     async fn plan_write(
         &self,
         operation: &[u8],
         marked: &BTreeSet<Bytes>,
         seed: Digest,
-        earlier: Option<&[u8]>,
+        earlier: Option<Earlier<'_>>,
     ) -> Result<Plan, Error> {
         let make = self.make_plan(operation, marked, seed, earlier).boxed();
         if earlier.is_some() {
@@ -132,7 +158,7 @@ impl Entries {
         operation: &[u8],
         marked: &BTreeSet<Bytes>,
         seed: Digest,
-        earlier: Option<&[u8]>,
+        earlier: Option<Earlier<'_>>,
     ) -> Result<Plan, Error> {
         // Reading ahead lets the first record share a round trip with the rulebook.
         let opening = async {
@@ -150,31 +176,47 @@ impl Entries {
             book: &book,
             marked,
         };
-        let request = Request::new(operation, terms, seed, earlier)?;
+        let request = Request::new(
+            operation,
+            terms,
+            seed,
+            earlier.map(|earlier| earlier.operation),
+        )?;
 
         // Erasing its type keeps the futures of callers within the compiler's recursion limit.
-        let facts = opening.facts(&request, terms, writer).boxed().await?;
+        let mut facts = opening.facts(&request, terms, writer).boxed().await?;
         self.writer()?.planned_spaces.remember(&facts);
+
+        let mut pending = Pending::new(&book);
+        facts.completed = match (&request.earlier, earlier) {
+            (Some(terms), Some(Earlier { signer, .. })) => {
+                opening
+                    .repeat_derived(&request, &facts, terms, &signer, &pending)
+                    .boxed()
+                    .await?
+            }
+            _ => {
+                opening
+                    .derive(&request, &facts, &mut pending)
+                    .boxed()
+                    .await?
+            }
+        };
         let mut plan = plan(&request, &facts)?;
         if earlier.is_some() {
+            plan.add_guards(pending.guards());
             return Ok(plan);
         }
 
         // A rule can read any key, so what it needs is known only while it runs.
         let mut effects = std::mem::take(&mut plan.effects);
         effects.extend(opening.effects_of_sets(&book, &request.sets).await?);
-        let mut changes = BTreeMap::new();
-        for (key, value) in &plan.transaction.changes {
-            changes.insert(
-                key.clone(),
-                value.as_ref().map_or(Seen::Absent, Seen::plain),
-            );
-        }
         let signers = std::iter::once(&facts.writer).chain(&request.cosigners);
         let signers = Vec::from_iter(signers.map(ToString::to_string));
         opening
-            .check_pending(&book, effects, changes, &signers)
+            .check_pending(&mut pending, effects, &plan.transaction, &signers)
             .await?;
+        plan.add_guards(pending.guards());
 
         for (key, _) in &plan.parts {
             self.writer()?.keyring()?.refresh_ahead(key);
@@ -189,7 +231,7 @@ impl Entries {
         operation: &[u8],
         marked: &BTreeSet<Bytes>,
         seed: Digest,
-        earlier: Option<&[u8]>,
+        earlier: Option<Earlier<'_>>,
     ) -> Result<Plan, Error> {
         let mut rounds = 0;
         loop {
@@ -219,13 +261,13 @@ impl Entries {
         }
     }
 
-    /// Like [`Entries::submit`], for an operation that has values for spaces with private fields.
-    /// It always waits until the write is durable, so that the next one can read it.
+    /// Like [`Entries::submit`], for an operation that needs a plan. It always waits until the
+    /// write is durable, so that the next one can read it. It also returns the keys that it wrote.
     pub(crate) async fn submit_records(
         &self,
         checked: &Checked,
         id: Option<(&Keystore, &str)>,
-    ) -> Result<Submitted, Error> {
+    ) -> Result<(Submitted, Vec<Bytes>), Error> {
         let writer = self.writer()?;
         let operation = checked.operation();
         let marked = &checked.with_private_fields;
@@ -242,10 +284,14 @@ impl Entries {
                 None => (Digest(random_bytes()?), None),
             };
 
-            let signed = earlier.as_ref().map(|earlier| &earlier.operation[..]);
+            let signed = earlier.as_ref().map(|earlier| Earlier {
+                operation: &earlier.operation,
+                signer: earlier.signer,
+            });
             let plan = Box::pin(self.tried_plan(operation, marked, seed, signed)).await;
             let plan = plan.map_err(|error| unless_executed(earlier.as_ref(), error))?;
             let guards = plan.guards.clone();
+            let keys = plan.keys();
 
             // Only the result says which condition failed, but a later round may have succeeded.
             let is_last = round == ROUNDS_MAX;
@@ -263,7 +309,7 @@ impl Entries {
                 self.include(submitted.height);
             }
             if is_last || !has_lost {
-                return Ok(submitted);
+                return Ok((submitted, keys));
             }
         }
         unreachable!("the last round returns")
@@ -290,13 +336,13 @@ impl Entries {
         join::<Error>(form, all).map_err(Error::of_confidential)
     }
 
-    /// Returns whether `operation` has values for a space with private fields. Fails if it has such
-    /// a record for another space.
+    /// Returns whether `operation` has values for a space with private or derived fields. Fails if
+    /// it has a record with private fields for another space.
     #[doc(hidden)]
     pub async fn needs_split(&self, operation: &Bytes) -> Result<bool, Error> {
         let inspected = self.writer()?.client.inspect_fully(operation).await?;
         Box::pin(self.refuse_misplaced_records(operation)).await?;
-        Ok(!inspected.with_private_fields.is_empty())
+        Ok(inspected.needs_plan())
     }
 
     /// Returns `operation` with public records, parts and conditions on the records' versions, for
@@ -310,13 +356,15 @@ impl Entries {
         executed: Option<&[u8]>,
     ) -> Result<Bytes, Error> {
         let client = &self.writer()?.client;
-        let marked = client.inspect_fully(&operation).await?.with_private_fields;
-        if marked.is_empty() {
+        let inspected = client.inspect_fully(&operation).await?;
+        if !inspected.needs_plan() {
             return Ok(operation);
         }
 
         let seed = sha256(&[b"parts", seed]);
-        let plan = self.tried_plan(&operation, &marked, seed, executed);
+        let signer = client.public();
+        let earlier = executed.map(|operation| Earlier { operation, signer });
+        let plan = self.tried_plan(&operation, &inspected.with_private_fields, seed, earlier);
         Box::pin(plan).await?.encode()
     }
 }

@@ -132,6 +132,10 @@ pub(super) fn is_known_to_pass(
             return true;
         };
 
+        if declarations::will_be_completed(admission, key, check) {
+            return false;
+        }
+
         // In edition 1, a prefix can be known as public although it has no space.
         let has_space = admission.in_effect().is_some();
         spaces.is_public(key) && declarations::check(admission, key, value, has_space).is_ok()
@@ -169,6 +173,7 @@ impl Checker<'_> {
         let has_declarations = self.admission.in_effect().is_some();
         let mut forgettable = BTreeMap::new();
         let mut with_private_fields = BTreeSet::new();
+        let mut has_derived_fields = false;
 
         let mut all = steps(operation, outline.as_deref());
         all.extend(update.into_iter().flat_map(expectations));
@@ -203,6 +208,8 @@ impl Checker<'_> {
             match space {
                 Some(space) if is_plain => {
                     self.creations.remove(key);
+                    has_derived_fields |=
+                        declarations::will_be_completed(self.admission, key, &self.check);
                     if space.has_private_fields {
                         with_private_fields.insert(space.prefix);
                     } else if !space.is_forgettable {
@@ -244,6 +251,7 @@ impl Checker<'_> {
         Ok(Inspected {
             forgettable: forgettable.into_iter().map(space).collect(),
             with_private_fields,
+            has_derived_fields: has_derived_fields && !is_published,
         })
     }
 

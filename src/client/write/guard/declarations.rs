@@ -7,7 +7,7 @@
 use std::time::SystemTime;
 
 use consortium_api::Problem;
-use consortium_application::records::unstable::Admission;
+use consortium_application::records::unstable::{Admission, DERIVED_MARK};
 use consortium_application::records::{PARTS_FIELD, Undeclared};
 use tokio::time::Instant;
 
@@ -54,8 +54,17 @@ impl Declared {
 }
 
 pub(super) fn has_private_fields(admission: &Admission, key: &[u8]) -> bool {
+    declares(admission, key, PARTS_FIELD)
+}
+
+/// Returns whether the caller of `check` fills in fields of the record `key`.
+pub(super) fn will_be_completed(admission: &Admission, key: &[u8], check: &Check) -> bool {
+    check.will_be_split && declares(admission, key, DERIVED_MARK)
+}
+
+fn declares(admission: &Admission, key: &[u8], name: &str) -> bool {
     let fields = admission.in_effect().and_then(|all| all.fields_of(key));
-    fields.is_some_and(|fields| fields.iter().any(|field| field == PARTS_FIELD))
+    fields.is_some_and(|fields| fields.iter().any(|field| field == name))
 }
 
 /// Fails unless the plain `value` may be signed for `key`, which `has_space` on the ledger or not.

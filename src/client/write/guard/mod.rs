@@ -76,6 +76,15 @@ pub(crate) struct Inspected {
     pub(crate) forgettable: Vec<ForgettableSpace>,
     /// The prefixes of the spaces with private fields, if the caller splits records.
     pub(crate) with_private_fields: BTreeSet<Bytes>,
+    /// Whether such a caller must fill in computed fields or defaults.
+    pub(crate) has_derived_fields: bool,
+}
+
+impl Inspected {
+    #[cfg(feature = "confidential")]
+    pub(crate) fn needs_plan(&self) -> bool {
+        self.has_derived_fields || !self.with_private_fields.is_empty()
+    }
 }
 
 /// The conditions under which one operation is checked.

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::slice;
 
+use consortium_application::records::unstable::is_total_key;
 use consortium_rulebook::{Field, Kind, Rulebook, Space, has_kind};
 use consortium_rules::{Revision, RuleSet, Term, outline};
 
@@ -71,10 +72,10 @@ pub(crate) fn inputs_of(rulebook: &Rulebook, space: &Space) -> BTreeSet<Input> {
         search.add(&space.name, Usage::Field(&field.name));
     }
 
-    // The stored rules lack the private ones, so each written rule is compiled again.
-    for (message, expression) in &space.written_rules {
-        let mut rules = RuleSet::large(Revision::Second);
-        if rules.add(message, expression).is_err() {
+    // The stored rules lack the private ones, so each rule of the author is compiled again.
+    for expression in space.authored_expressions() {
+        let mut rules = RuleSet::large(Revision::NEWEST);
+        if rules.add("rule", expression).is_err() {
             search.add(ALL_SPACES, Usage::Whole);
         }
         for term in outline(&rules, &space.prefix) {
@@ -99,8 +100,7 @@ impl Search<'_> {
             }
             Term::Lookup { key, prefixes } => {
                 for prefix in prefixes {
-                    let space = self.rulebook.space_of(prefix);
-                    self.add(space.map_or(ALL_SPACES, |space| &space.name), usage);
+                    self.add_lookup(prefix, usage);
                 }
                 slice::from_ref(&**key)
             }
@@ -127,6 +127,26 @@ impl Search<'_> {
 
         for operand in operands {
             self.visit(operand, Usage::Whole);
+        }
+    }
+
+    fn add_lookup(&mut self, prefix: &[u8], usage: Usage<'_>) {
+        if !is_total_key(prefix) {
+            let space = self.rulebook.space_of(prefix);
+            return self.add(space.map_or(ALL_SPACES, |space| &space.name), usage);
+        }
+
+        // Other keys of this kind only count the writes of the rule's own space.
+        let totals = self
+            .rulebook
+            .spaces()
+            .iter()
+            .flat_map(|space| &space.totals);
+        for declared in totals.filter(|each| prefix.starts_with(each.total.key_prefix().as_bytes()))
+        {
+            for field in &declared.inputs {
+                self.add(&declared.source, Usage::Field(field));
+            }
         }
     }
 

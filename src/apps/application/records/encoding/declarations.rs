@@ -23,6 +23,10 @@ use crate::read::{Cursor, check_end, cursor_over};
 /// and a member's name has the prefixes that its proposal reserves.
 pub const DECLARATIONS: &str = "_tables/rulebook,terms";
 
+/// A name among the declared fields of a space, which tells clients to fill in its derived fields.
+/// No field can have it, so the space's rules reject a value that does.
+pub const DERIVED_MARK: &str = "_derived";
+
 /// The spaces of a rulebook of edition 2, each with the fields that members may see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Declarations {

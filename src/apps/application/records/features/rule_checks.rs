@@ -21,6 +21,7 @@ use consortium_rules::{
 use super::budget::{BlockChecks, LaterWrites};
 use super::step::Step;
 use crate::records::encoding::code::Code;
+use crate::records::encoding::rows::Version;
 use crate::records::encoding::totals::{ZERO_TOTAL, is_total_key};
 use crate::records::state::totals::Shifts;
 use crate::{Outcome, Signer};
@@ -195,6 +196,22 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Write<'_, '_, '_, 'c, Cha
         &self.change.0[..space.expect("rules must have a space").prefix.len()]
     }
 
+    /// Returns the newest version of another key than the one that is being checked.
+    fn read(&mut self, key: &[u8]) -> Result<Option<Version>, Stopped> {
+        let step = &mut *self.step;
+        if let Some(reads) = step.checks().and_then(|checks| checks.reads.as_mut()) {
+            reads.push(Bytes::copy_from_slice(key));
+        }
+
+        match step.meter.keys(1).and_then(|()| step.head(key, false)) {
+            Ok(head) => Ok(head.map(|head| head.version)),
+            Err(refusal) => {
+                self.refusal = Some(refusal);
+                Err(Stopped)
+            }
+        }
+    }
+
     fn check(
         &mut self,
         change: Change<'c>,
@@ -266,19 +283,7 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
-        let step = &mut *self.step;
-        if let Some(reads) = step.checks().and_then(|checks| checks.reads.as_mut()) {
-            reads.push(Bytes::copy_from_slice(key));
-        }
-
-        match step.meter.keys(1).and_then(|()| step.head(key, false)) {
-            Ok(head) => self.other = head.and_then(|head| head.version.value),
-            Err(refusal) => {
-                self.refusal = Some(refusal);
-                return Err(Stopped);
-            }
-        }
-
+        self.other = self.read(key)?.and_then(|version| version.value);
         Ok(self.step.visible(key, self.other.as_deref()))
     }
 
@@ -296,6 +301,11 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
             Some(new) => Ok(self.step.visible(key, new)),
             None => self.get(key),
         }
+    }
+
+    fn written(&mut self, key: &[u8]) -> Result<Option<i64>, Stopped> {
+        let version = self.read(key)?.filter(|version| version.value.is_some());
+        Ok(version.map(|version| (version.time_us / 1_000_000) as i64))
     }
 
     fn signers(&self) -> Vec<String> {

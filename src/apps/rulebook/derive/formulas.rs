@@ -1,0 +1,164 @@
+//! Compiles the expressions that give derived fields their values, and orders them.
+
+use consortium_application::records::Mode;
+use consortium_application::records::unstable::{Measure, Total};
+
+use super::Flaw;
+use super::names::{Expanded, Input, Names, Purpose};
+use crate::compile::literal;
+use crate::field::{Derivation, Field, Kind};
+use crate::private::PrivateRule;
+use crate::space::Space;
+
+/// How one derived field gets its value.
+#[derive(Clone, Debug)]
+pub(crate) struct Formula {
+    pub(crate) field: String,
+    /// The expression, which a constant does not need.
+    pub(crate) value: Option<PrivateRule>,
+    pub(crate) inputs: Vec<Input>,
+    /// Whether it has a reader who cannot read all its inputs, because the rulebook says so.
+    pub(crate) discloses: Option<String>,
+}
+
+impl Formula {
+    /// Returns the fields of its own record that it uses. It is computed again if one changes.
+    pub(crate) fn own_inputs(&self) -> Vec<&str> {
+        let own = self.inputs.iter().filter(|input| input.via.is_empty());
+        let mut names = Vec::from_iter(own.map(|input| input.name.as_str()));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+}
+
+impl Space {
+    /// Returns the total that has the highest number of a key, if a field counts on from it.
+    pub(crate) fn numbering(&self) -> Option<Total> {
+        let mut derivations = self.fields.iter().map(|field| &field.derivation);
+        derivations
+            .any(|derivation| *derivation == Some(Derivation::Next))
+            .then(|| Total {
+                source: self.prefix.clone(),
+                measure: Measure::Highest,
+            })
+    }
+
+    /// Returns whether the field `name` keeps its first value for as long as its record exists.
+    pub fn keeps(&self, name: &str) -> bool {
+        let Some(field) = self.field(name) else {
+            return false;
+        };
+        if self.settings.mode == Mode::Once || field.is_fixed && !field.is_optional {
+            return true;
+        }
+
+        // The formulas are ordered, so this recursion ends.
+        let formula = self.formulas.iter().find(|formula| formula.field == name);
+        field.is_computed()
+            && formula.is_some_and(|formula| formula.own_inputs().iter().all(|own| self.keeps(own)))
+    }
+}
+
+impl<'a> Names<'a> {
+    /// Returns the formulas of `space`, each after those whose fields it uses.
+    pub(crate) fn formulas(self, space: &'a Space) -> Result<Vec<Formula>, Flaw> {
+        let mut waiting = Vec::new();
+        for field in &space.fields {
+            if let Some(derivation) = &field.derivation {
+                let formula = self.formula(space, field, derivation);
+                waiting.push(formula.map_err(|flaw| Flaw::new(space, &field.name, flaw))?);
+            }
+        }
+
+        let mut ordered = Vec::new();
+        while let Some(first) = waiting.first() {
+            let is_waiting = |name: &&str| waiting.iter().any(|other| other.field == *name);
+            let is_ready = |formula: &Formula| !formula.own_inputs().iter().any(is_waiting);
+            let Some(index) = waiting.iter().position(is_ready) else {
+                let names = Vec::from_iter(waiting.iter().map(|formula| formula.field.as_str()));
+                let message = format!("the definitions of {} are circular", names.join(", "));
+                return Err(Flaw::new(space, &first.field, message));
+            };
+            ordered.push(waiting.remove(index));
+        }
+        Ok(ordered)
+    }
+
+    fn formula(
+        self,
+        space: &'a Space,
+        field: &Field,
+        derivation: &Derivation,
+    ) -> Result<Formula, String> {
+        let mut formula = Formula {
+            field: field.name.clone(),
+            value: None,
+            inputs: Vec::new(),
+            discloses: None,
+        };
+        let expanded = match derivation {
+            Derivation::Constant(_) => return Ok(formula),
+            Derivation::Computed(source) => self.computation(source, space)?,
+            Derivation::Next => self.next_number(space, field)?,
+            Derivation::Today => Expanded {
+                text: self.today(),
+                ..Expanded::default()
+            },
+        };
+
+        formula.value = Some(PrivateRule::of_formula(space, &field.name, &expanded.text)?);
+        formula.inputs = expanded.inputs;
+        Ok(formula)
+    }
+
+    fn computation(self, source: &str, space: &'a Space) -> Result<Expanded, String> {
+        let expanded = self.expand(source, space, Purpose::Formula)?;
+
+        // Writers, members and readers evaluate it at different times, and must get one result.
+        if let Some(name) = expanded.built_in.first() {
+            return Err(format!(
+                "a computed field cannot use {name}: use fields, references such as order.sum, or \
+                 a field with default = \"today\""
+            ));
+        }
+        let mut inputs = expanded.inputs.iter();
+        if let Some(total) = inputs.find(|input| input.is_total && input.via.is_empty()) {
+            return Err(format!(
+                "a computed field cannot use the total {} of its own record, because it would not \
+                 follow that total",
+                total.name
+            ));
+        }
+        Ok(expanded)
+    }
+
+    /// Returns the expression that counts on from the keys which differ only in `field`.
+    fn next_number(self, space: &'a Space, field: &Field) -> Result<Expanded, String> {
+        let unfit = || {
+            let name = &field.name;
+            format!("default = \"next\" needs a key that ends with {{{name}}}, after no digit")
+        };
+        let template = space.key.as_ref().ok_or_else(unfit)?;
+        let (last, others) = template.parts.split_last().ok_or_else(unfit)?;
+        let follows_digit = last.before.ends_with(|last: char| last.is_ascii_digit());
+        if last.field != field.name || !template.end.is_empty() || follows_digit {
+            return Err(unfit());
+        }
+
+        let total = space.numbering().expect("the field has this default");
+        let mut operands = vec![literal(&total.key_prefix())];
+        for part in others {
+            let is_number = space
+                .field(&part.field)
+                .is_some_and(|own| own.kind == Kind::Integer);
+            let conversion = if is_number { "string" } else { "" };
+            operands.push(literal(&part.before));
+            operands.push(format!("{conversion}({})", part.field));
+        }
+        operands.push(literal(&last.before));
+
+        let source = format!("after({}).total + 1", operands.join(" + "));
+        self.expand(&source, space, Purpose::Formula)
+    }
+}

@@ -1,0 +1,257 @@
+//! Replaces the short names of edition 2 with what they stand for in the language of rules.
+//!
+//! `gross` becomes `new.gross`, `order.payer` becomes a lookup of the order, and a total becomes a
+//! lookup of its key. Approvers compare the results, so the generated text must not change.
+
+use std::collections::BTreeSet;
+
+use consortium_rules::unstable::{FreeName, free_names};
+
+use super::SpaceTotal;
+use crate::compile::literal;
+use crate::field::{Field, Kind};
+use crate::space::Space;
+
+/// The names that a rule has without declaring them.
+const BUILT_IN: [&str; 9] = [
+    "key", "old", "new", "now", "today", "height", "signers", "changes", "written",
+];
+/// The functions whose results do not follow from their arguments.
+const LOOKUPS: [&str; 4] = ["get", "after", "written", "signed"];
+
+/// What the short names of one rulebook can stand for.
+#[derive(Clone, Copy)]
+pub(crate) struct Names<'a> {
+    pub(crate) spaces: &'a [Space],
+    /// The time zone, as `date` takes it.
+    pub(crate) zone: &'a str,
+}
+
+/// The kind of expression that is being expanded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose<'a> {
+    /// A rule, which sees the totals after the transaction.
+    Rule,
+    /// The formula of a field, which sees the totals before the transaction.
+    Formula,
+    /// A rule that is checked for the record which this expression names, such as `new.order`.
+    RuleOf(&'a str),
+}
+
+/// An expression in the plain language of rules.
+#[derive(Default)]
+pub(crate) struct Expanded {
+    pub(crate) text: String,
+    /// The fields and totals that it names, including the references that it follows.
+    pub(crate) inputs: Vec<Input>,
+    /// The built-in names and the lookups that its author has used.
+    pub(crate) built_in: BTreeSet<String>,
+}
+
+/// A field or total that an expression uses.
+#[derive(Clone, Debug)]
+pub(crate) struct Input {
+    /// The references that lead to its record. There are none if that is the record itself.
+    pub(crate) via: Vec<String>,
+    /// The name of its space.
+    pub(crate) space: String,
+    pub(crate) name: String,
+    pub(crate) is_total: bool,
+}
+
+/// A record that a path has reached.
+struct Place<'a> {
+    space: &'a Space,
+    /// The expression for its value.
+    value: String,
+    /// The expression for its key without the prefix.
+    name: String,
+}
+
+impl<'a> Place<'a> {
+    /// Returns the record of `space` with this `name`, as the function `lookup` sees it.
+    fn named(space: &'a Space, name: &str, lookup: &str) -> Self {
+        Self {
+            space,
+            value: format!("{lookup}({})", whole_key(space, name)),
+            name: name.into(),
+        }
+    }
+}
+
+fn whole_key(space: &Space, name: &str) -> String {
+    let prefix = literal(&String::from_utf8_lossy(&space.prefix));
+    format!("{prefix} + {name}")
+}
+
+impl<'a> Names<'a> {
+    pub(crate) fn space(self, name: &str) -> &'a Space {
+        let found = self.spaces.iter().find(|space| space.name == name);
+        found.expect("the reader must have checked the names of spaces")
+    }
+
+    pub(crate) fn total(self, input: &Input) -> Option<&'a SpaceTotal> {
+        let mut totals = self.space(&input.space).totals.iter();
+        totals.find(|total| total.name == input.name)
+    }
+
+    pub(crate) fn today(self) -> String {
+        format!("date(now, {})", literal(self.zone))
+    }
+
+    /// Expands `source`, which is about a record of `space`, or returns what is wrong with it.
+    pub(crate) fn expand(
+        self,
+        source: &str,
+        space: &'a Space,
+        purpose: Purpose<'_>,
+    ) -> Result<Expanded, String> {
+        let mut expanded = Expanded::default();
+        let mut copied = 0;
+        for name in free_names(source).map_err(|error| error.message)? {
+            let (range, text) = match name {
+                FreeName::Call {
+                    function: "date",
+                    end,
+                    has_several_arguments: false,
+                } => (end..end, format!(", {}", literal(self.zone))),
+                FreeName::Call { function, .. } => {
+                    if LOOKUPS.contains(&function) {
+                        expanded.built_in.insert(format!("{function}()"));
+                    }
+                    continue;
+                }
+                FreeName::Path { start, words } => {
+                    let names = Vec::from_iter(words.iter().map(|(word, _)| *word));
+                    let (text, count) = self.path(&names, space, purpose, &mut expanded)?;
+                    (start..words[count - 1].1, text)
+                }
+            };
+
+            expanded.text += &source[copied..range.start];
+            expanded.text += &text;
+            copied = range.end;
+        }
+
+        expanded.text += &source[copied..];
+        Ok(expanded)
+    }
+
+    /// Returns the expression for the start of a path, and the number of `words` that it replaces.
+    fn path(
+        self,
+        words: &[&str],
+        space: &'a Space,
+        purpose: Purpose<'_>,
+        found: &mut Expanded,
+    ) -> Result<(String, usize), String> {
+        let first = words[0];
+        let mut place = match purpose {
+            Purpose::RuleOf(name) => Place::named(space, name, "after"),
+            Purpose::Rule | Purpose::Formula => Place {
+                space,
+                value: "new".into(),
+                name: format!(
+                    "key.substring({})",
+                    String::from_utf8_lossy(&space.prefix).chars().count()
+                ),
+            },
+        };
+
+        // A formula cannot use the built-in names, so there they can only mean fields.
+        let is_declared = space.field(first).is_some() || space.total(first).is_some();
+        if is_declared && (purpose == Purpose::Formula || !BUILT_IN.contains(&first)) {
+            return self.follow(place, words, purpose, found);
+        }
+        if !BUILT_IN.contains(&first) {
+            return Err(space.no_such_field(first));
+        }
+        if is_declared && !matches!(first, "old" | "new") {
+            return Err(format!(
+                "{first} is also a built-in name: write new.{first}"
+            ));
+        }
+
+        found.built_in.insert(first.into());
+        match (first, purpose) {
+            ("today", _) => return Ok((self.today(), 1)),
+            ("key", Purpose::RuleOf(name)) => {
+                return Ok((format!("({})", whole_key(space, name)), 1));
+            }
+            ("old", _) => place.value = "old".into(),
+            ("new", _) => {}
+            _ => return Ok((first.into(), 1)),
+        }
+
+        let (text, count) = self.follow(place, &words[1..], purpose, found)?;
+        Ok((text, count + 1))
+    }
+
+    /// Selects `words` from `place` for as long as they are references.
+    fn follow(
+        self,
+        mut place: Place<'a>,
+        words: &[&str],
+        purpose: Purpose<'_>,
+        found: &mut Expanded,
+    ) -> Result<(String, usize), String> {
+        let is_old = place.value == "old";
+        let records = if is_old { "get" } else { "after" };
+        let totals = if purpose == Purpose::Formula {
+            "get"
+        } else {
+            records
+        };
+
+        let mut via: Vec<String> = Vec::new();
+        for (word, count) in words.iter().zip(1..) {
+            let total = place.space.total(word);
+            let field = place.space.field(word);
+            if total.is_none() && field.is_none() {
+                return match *word {
+                    // Older records can have fields that the rulebook no longer declares.
+                    _ if via.is_empty() => Ok((place.value, 0)),
+                    "written" => {
+                        let key = whole_key(place.space, &place.name);
+                        Ok((format!("written({key})"), count))
+                    }
+                    _ => Err(place.space.no_such_field(word)),
+                };
+            }
+
+            found.inputs.push(Input {
+                via: via.clone(),
+                space: place.space.name.clone(),
+                name: (*word).into(),
+                is_total: total.is_some(),
+            });
+            if let Some(declared) = total {
+                let prefix = literal(&declared.total.key_prefix());
+                return Ok((format!("{totals}({prefix} + {}).total", place.name), count));
+            }
+
+            let value = format!("{}.{word}", place.value);
+            let target = field.and_then(|field| self.target(field));
+            let (Some(target), true) = (target, count < words.len()) else {
+                return Ok((value, count));
+            };
+            if !target.is_enforced() {
+                return Err(format!(
+                    "the members cannot see the records of {}",
+                    target.name
+                ));
+            }
+            place = Place::named(target, &value, records);
+            via.push((*word).into());
+        }
+        Ok((place.value, 0))
+    }
+
+    /// Returns the space that `field` refers to.
+    pub(crate) fn target(self, field: &Field) -> Option<&'a Space> {
+        let Kind::Reference { space } = &field.kind else {
+            return None;
+        };
+        Some(self.space(space))
+    }
+}

@@ -1,0 +1,340 @@
+//! Computed fields, defaults, totals and the test cases that have several steps.
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::parse;
+use crate::{Incomplete, PrivateWrite, Rulebook, View};
+
+pub(super) const CONSTRUCTION: &str =
+    include_str!("../../../../examples/construction/rulebook.toml");
+
+/// Orders with a private price, and the start of a space `s` that refers to them.
+const ORDERS: &str = "edition = 2
+members = ['a', 'b', 'c']
+[spaces.orders]
+owner = 'a'
+fields.payer = { type = 'member', fixed = true }
+fields.holder = 'member'
+fields.note = { type = 'integer', readers = ['payer'], erasable = true, optional = true }
+fields.price = { type = 'integer', readers = ['payer', 'b'] }
+fields.bid = { type = 'integer', readers = ['holder'] }
+[spaces.s]
+owner = 'a'
+fields.order = { refers_to = 'orders' }
+";
+
+fn with_orders(rest: &str) -> String {
+    format!("{ORDERS}{rest}\n")
+}
+
+#[track_caller]
+fn assert_passes(text: &str) {
+    let report = parse(text).check();
+    assert!(report.is_ok() && report.passed > 0, "{report:#?}");
+}
+
+#[test]
+fn the_building_project_passes_its_check_and_a_certificate_has_two_inputs() {
+    let book = parse(CONSTRUCTION);
+    let report = book.check();
+    assert!(report.is_ok() && report.passed == 1, "{report:#?}");
+    assert_eq!(report.warnings, []);
+
+    let certificates = book.space("certificates");
+    let inputs = certificates
+        .fields
+        .iter()
+        .filter(|field| field.derivation.is_none());
+    let names = Vec::from_iter(inputs.map(|field| field.name.as_str()));
+    assert_eq!(names, ["application", "gross"]);
+
+    for name in ["increase", "retention", "net_due"] {
+        assert_eq!(
+            certificates.field(name).unwrap().readers,
+            ["payee", "payer"]
+        );
+    }
+    assert!(!certificates.field("final_date").unwrap().is_private());
+
+    let totals = book.space("orders").totals.iter();
+    let public = Vec::from_iter(totals.filter(|total| !total.is_private));
+    assert_eq!(public.len(), 1);
+    assert_eq!(public[0].name, "open_defects");
+}
+
+#[test]
+fn a_computed_field_has_only_the_readers_of_all_its_inputs() {
+    for (rest, readers) in [
+        (
+            "fields.x = { type = 'member', computed = 'order.payer' }",
+            &[][..],
+        ),
+        (
+            "fields.x = { type = 'integer', computed = 'order.price' }",
+            &["b"],
+        ),
+        (
+            "writers = ['order.payer']\nfields.x = { type = 'integer', computed = 'order.price' }",
+            &["b", "payer"],
+        ),
+        (
+            "fields.payer = 'member'\nfields.x = { type = 'integer', computed = 'order.price' }",
+            &["b"],
+        ),
+        (
+            "fields.x = { type = 'integer', computed = 'y + z' }
+            fields.y = { type = 'integer', computed = 'order.price' }
+            fields.z = { type = 'integer', readers = ['a', 'b'] }",
+            &["b"],
+        ),
+    ] {
+        let book = parse(&with_orders(rest));
+        assert_eq!(
+            book.space("s").field("x").unwrap().readers,
+            readers,
+            "{rest}"
+        );
+    }
+}
+
+#[test]
+fn further_readers_must_be_stated_and_get_a_warning() {
+    for stated in ["readers = ['c']", "public = true"] {
+        let book = parse(&with_orders(&format!(
+            "fields.own = {{ type = 'integer', readers = ['b'] }}
+            fields.x = {{ type = 'integer', computed = 'order.price', {stated} }}"
+        )));
+        let mut warnings = book.check().warnings.into_iter();
+        assert!(
+            warnings.any(|found| found.message.contains("from order.price")),
+            "{stated}"
+        );
+    }
+}
+
+#[test]
+fn a_definition_that_cannot_work_or_would_leak_is_refused() {
+    let computed = |formula| format!("fields.x = {{ type = 'integer', computed = '{formula}' }}");
+    let private_total = |source: &str| {
+        format!(
+            "{source}
+            fields.n = 'integer'
+            [spaces.orders.totals]
+            t = {{ sum = 's.x' }}"
+        )
+    };
+    let followed = "fields.x = { type = 'integer', readers = ['order.payer'] }";
+    let counted = "[spaces.orders.totals]\nt = { count = 's' }";
+
+    for (rest, part) in [
+        (computed("x + 1"), "circular"),
+        (
+            computed("y") + "\nfields.y = { type = 'integer', computed = 'x' }",
+            "x, y are circular",
+        ),
+        (computed("order.prize"), "did you mean 'price'?"),
+        (computed("order.note"), "erasable"),
+        (computed("now"), "cannot use now"),
+        (computed("get(order).price"), "cannot use get()"),
+        // The holder can change, so its copy may name a company that cannot read the bid.
+        (
+            computed("order.bid") + "\nwriters = ['order.holder']",
+            "would leak order.bid",
+        ),
+        (
+            computed("order.price") + "\nkey = '{x}'",
+            "every member sees the key",
+        ),
+        (
+            "fields.x = { type = 'integer', default = 'one' }".into(),
+            "must be a whole number",
+        ),
+        (
+            "fields.x = { type = 'integer', default = 'next' }".into(),
+            "needs a key",
+        ),
+        (
+            "fields.payer = 'text'\nwriters = ['order.payer']".into(),
+            "another field has",
+        ),
+        (
+            "fields.height = 'integer'\nrules.r = 'height > 0'".into(),
+            "write new.height",
+        ),
+        (private_total(followed), "begins with its reference"),
+        (
+            private_total(&format!("key = '{{order}}/{{n}}'\n{followed}")),
+            "deletable = false",
+        ),
+        (
+            private_total("fields.x = { type = 'integer', readers = ['order.holder'] }"),
+            "nobody",
+        ),
+        (private_total("fields.x = 'decimal'"), "decimal with places"),
+        (
+            format!("fields.o = {{ refers_to = 'orders' }}\n{counted}"),
+            "by = \"order\"",
+        ),
+        (
+            format!("{counted}\n[spaces.orders.rules]\nr = 't < 5 || signed(\"a\")'"),
+            "signed()",
+        ),
+        (
+            format!("{counted}\n[spaces.orders.rules]\nr = 't < price'"),
+            "public total t",
+        ),
+        (
+            format!("{}\n{counted}", computed("order.t")),
+            "give order fixed = true",
+        ),
+    ] {
+        let error = Rulebook::parse(&with_orders(&rest)).expect_err(&rest);
+        assert!(error.message.contains(part), "{rest}: {error}");
+    }
+}
+
+#[test]
+fn edition_1_has_none_of_this() {
+    for text in [
+        "time_zone = 'UTC'",
+        "spaces.s = { owner = 'a', fields.x = { type = 'integer', default = 1 } }",
+        "spaces.s = { owner = 'a', totals.t.count = 's' }",
+        "spaces.s = { owner = 'a', fields.x = 'integer', rules.r = 'x > 0' }",
+        "spaces.s = { owner = 'a', rules.r = 'round(1, 0) == 1' }",
+    ] {
+        assert!(Rulebook::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_computed_field_changes_only_with_its_own_inputs() {
+    assert_passes(
+        "edition = 2
+        spaces.rates = { owner = 'a', fields.percent = 'integer' }
+        [spaces.bills]
+        owner = 'a'
+        key = '{number}'
+        fields.number = { type = 'integer', default = 'next' }
+        fields.rate = { refers_to = 'rates' }
+        fields.net = 'integer'
+        fields.tax = { type = 'decimal', places = 2, computed = 'round(net * rate.percent / 100, 2)' }
+        fields.status = { one_of = ['due', 'paid'], default = 'due' }
+        [[spaces.bills.cases]]
+        name = 'the rate rises'
+        state.rates.vat.percent = 20
+        steps = [
+          { new = { rate = 'vat', net = 11 }, expect.bills.1 = { tax = 2.2, status = 'due' } },
+          { space = 'rates', key = 'vat', set.percent = 25 },
+          { key = '1', set.status = 'paid', expect.bills.1.tax = 2.2 },
+          { key = '1', set.tax = 2.75, rejected = 'tax must equal round(net * rate.percent / 100, 2)' },
+          { key = '1', new = { rate = 'vat', net = 11.0 }, expect.bills.1 = { tax = 2.2, status = 'paid' } },
+          { key = '1', set.net = 12, expect.bills.1.tax = 3 },
+          { key = '9', new = { rate = 'vat', net = 1 }, expect.bills.9.number = 9 },
+          { new = { rate = 'vat', net = 2 }, expect.bills.10.tax = 0.5 },
+        ]",
+    );
+}
+
+#[test]
+fn a_limit_holds_whichever_record_changes() {
+    assert_passes(
+        "edition = 2
+        [spaces.lorries]
+        owner = 'a'
+        fields.capacity = 'integer'
+        totals.load = { sum = 'crates.weight', where = { state = 'loaded' } }
+        totals.crates = { count = 'crates' }
+        rules.fits = 'load <= capacity && load >= 0 // in kilograms'
+        [spaces.crates]
+        owner = 'a'
+        fields.lorry = { refers_to = 'lorries', optional = true }
+        fields.weight = 'integer'
+        fields.state = { one_of = ['loaded', 'delivered'], default = 'loaded' }
+        [[spaces.crates.cases]]
+        name = 'loading'
+        state.lorries = { a.capacity = 10, b.capacity = 4 }
+        steps = [
+          { key = '1', new = { lorry = 'a', weight = 6 } },
+          { key = '2', new = { lorry = 'a', weight = 5 }, rejected = 'fits' },
+          { key = '2', new = { weight = 5 } },
+          { key = '1', set.lorry = 'b', rejected = 'fits' },
+          { space = 'lorries', key = 'a', set.capacity = 5, rejected = 'fits' },
+          { key = '3', new = { lorry = 'a', weight = -2 }, expect.lorries.a.load = 4 },
+          { key = '2', set.lorry = 'a', expect.lorries.a = { load = 9, crates = 3 } },
+          { key = '3', rejected = 'fits' },
+          { key = '3', set.lorry = 'b', rejected = 'fits' },
+          { key = '1', set.state = 'delivered', expect.lorries.a = { load = 3, crates = 3 } },
+        ]",
+    );
+}
+
+#[test]
+fn a_failed_step_or_expectation_fails_its_case() {
+    for (old, new, part) in [
+        (
+            "net_due = 7544.44",
+            "net_due = 7544.45",
+            "but it is 7544.44",
+        ),
+        ("owed = 8730", "owed = 0", "but it is 8730.00"),
+        ("amount = -3000", "amount = -2000", "step 3: "),
+        // That is still the fifth day in London.
+        ("2027-06-06T23:30:00Z", "2027-06-06T22:30:00Z", "step 5: "),
+    ] {
+        let failures = parse(&CONSTRUCTION.replace(old, new)).check().failures;
+        assert!(failures[0].message.contains(part), "{failures:?}");
+    }
+}
+
+/// The expected figure is worked out in whole pence, without the evaluator.
+#[test]
+fn every_completed_record_meets_its_rules() {
+    let book = parse(
+        "edition = 2
+        [spaces.s]
+        owner = 'a'
+        fields.gross = { type = 'decimal', places = 2 }
+        fields.percent = { type = 'decimal', places = 1 }
+        fields.held = { type = 'decimal', places = 2, computed = 'round(gross * percent / 100, 2)' }",
+    );
+    let space = book.space("s");
+    let view = |json: String| View::Value {
+        json: json.into(),
+        hidden: [].into(),
+    };
+
+    for seed in 0..consortium_testing::tiered(200, 20_000) {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let pence: i64 = rng.random_range(-1_000_000..1_000_000);
+        let tenths: i64 = rng.random_range(0..1000);
+        let held = pence.signum() * ((pence.abs() * tenths + 500) / 1000);
+
+        let inputs = format!(r#""gross":{pence}e-2,"percent":{tenths}e-1"#);
+        let mut write = PrivateWrite {
+            key: "s/1".into(),
+            old: View::Absent,
+            new: view(format!("{{{inputs}}}")),
+            ..PrivateWrite::default()
+        };
+        let sign = if held < 0 { "-" } else { "" };
+        let expected = format!("{sign}{}.{:02}", held.abs() / 100, held.abs() % 100);
+        let record = format!(r#"{{{inputs},"held":{expected}}}"#);
+        assert_eq!(space.complete(&write).unwrap().json, record, "seed {seed}");
+
+        let wrong = format!(r#"{{{inputs},"held":{}e-2}}"#, held + 1);
+        for (json, is_met) in [(record, true), (wrong.clone(), false)] {
+            let mut example = consortium_rules::Example::default();
+            example.new = Some(json);
+            let results = space.rule_set.try_example(&example).results;
+            assert_eq!(results.iter().all(Result::is_ok), is_met, "seed {seed}");
+        }
+
+        write.new = view(wrong);
+        let field = "held".into();
+        assert_eq!(
+            space.complete(&write),
+            Err(Incomplete::Wrong { field, expected })
+        );
+    }
+}

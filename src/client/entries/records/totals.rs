@@ -1,0 +1,204 @@
+//! Reads the totals of a record. The members keep a public one, and a reader works out a private
+//! one from all its records.
+//!
+//! Invariants:
+//! - A write that relies on a private total fails if one of its records has changed since, because
+//!   the counter is read before the records. Enforced by `list_group`.
+//! - A record that a reader should see, but cannot, never counts as zero. Enforced by `add_up`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use consortium_application::records::Moment;
+use consortium_application::records::unstable::ZERO_TOTAL;
+use consortium_rulebook::{PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal};
+use futures_util::future::BoxFuture;
+
+use super::object::Object;
+use super::open::{Depth, Opening, read_boxed};
+use super::rules::{CLOSED, Seen, loss_of};
+use crate::entries::reader::Fetching;
+use crate::entries::{Content, Entries, Error};
+use crate::lock;
+
+const TOO_MANY: &str = "a private total of more than 256 records";
+
+/// The records under the prefix of one private total, or what keeps a reader from listing them.
+type Records = Result<BTreeMap<Bytes, Seen>, &'static str>;
+
+/// The records of a private total at one moment.
+pub(super) struct Group {
+    records: Records,
+    /// The version of their counter, if this is the newest state.
+    pub(super) counter_version: u64,
+}
+
+/// The groups that one opening has listed, by their prefix and time. Several totals share one.
+#[derive(Default)]
+pub(super) struct Groups(Mutex<BTreeMap<(Bytes, Option<u64>), Arc<Group>>>);
+
+impl Group {
+    /// Returns the value of `total` after `changes`, which may include records of other groups.
+    pub(super) fn add_up(&self, total: &PrivateTotal<'_>, changes: &BTreeMap<Bytes, Seen>) -> Seen {
+        let stored = match &self.records {
+            Ok(records) => records,
+            Err(loss) => return Seen::Lost(loss),
+        };
+        let mut records = BTreeMap::from_iter(stored);
+        records.extend(
+            changes
+                .iter()
+                .filter(|(key, _)| key.starts_with(&total.prefix)),
+        );
+        if records.len() > PRIVATE_TOTAL_RECORDS_MAX {
+            return Seen::Lost(TOO_MANY);
+        }
+
+        let declared = total.declared;
+        let counter = declared.counter();
+        let mut sum = 0;
+        for (key, record) in records {
+            let (json, hidden) = match record {
+                Seen::Value { json, hidden, .. } => (json, hidden),
+                Seen::Absent => continue,
+                Seen::Unknown | Seen::Lost(_) => return record.clone(),
+            };
+            if counter
+                .contribution(key, json)
+                .is_none_or(|(group, _)| group != total.group)
+            {
+                continue;
+            }
+
+            if let Some(reason) = declared.inputs.iter().find_map(|name| hidden.get(name)) {
+                return loss_of(*reason).map_or(Seen::Unknown, Seen::Lost);
+            }
+            let contribution = declared.total.contribution(key, json);
+            sum += contribution.map_or(0, |(_, units)| units);
+        }
+        Seen::plain(&declared.total.to_value(sum))
+    }
+}
+
+impl Opening {
+    /// Returns the records of `total` at this time, or else the newest ones.
+    pub(super) async fn group_of(
+        &self,
+        total: &PrivateTotal<'_>,
+        time_us: Option<u64>,
+    ) -> Result<Arc<Group>, Error> {
+        let place = (total.prefix.clone(), time_us);
+        if let Some(known) = lock(&self.groups.0).get(&place) {
+            return Ok(Arc::clone(known));
+        }
+
+        let group = Arc::new(self.list_group(total, time_us).await?);
+        Ok(Arc::clone(
+            lock(&self.groups.0).entry(place).or_insert(group),
+        ))
+    }
+
+    async fn list_group(
+        &self,
+        total: &PrivateTotal<'_>,
+        time_us: Option<u64>,
+    ) -> Result<Group, Error> {
+        let mut counter_version = 0;
+        if time_us.is_none() {
+            (_, counter_version) = self.kept_total(&total.counter_key).await?;
+        }
+
+        let records = match self.list_records(total.prefix.clone(), time_us).await {
+            Err(error) if error.claims_closed() => Err(CLOSED),
+            listed => listed?,
+        };
+        Ok(Group {
+            records,
+            counter_version,
+        })
+    }
+
+    fn list_records(
+        &self,
+        prefix: Bytes,
+        time_us: Option<u64>,
+    ) -> BoxFuture<'_, Result<Records, Error>> {
+        let entries = Entries {
+            at: time_us.map(Moment::Time),
+            depth: Depth::Opened,
+            fetching: Fetching::Nothing,
+            ..self.ledger.clone()
+        };
+
+        Box::pin(async move {
+            let mut listing = entries.list(prefix).await?;
+            let mut records = BTreeMap::new();
+            while let Some(entry) = listing.next().await? {
+                if records.len() == PRIVATE_TOTAL_RECORDS_MAX {
+                    return Ok(Err(TOO_MANY));
+                }
+                records.insert(entry.key.clone(), Seen::of(&entry));
+            }
+            Ok(Ok(records))
+        })
+    }
+
+    /// Returns the value and the version of a total that the members keep.
+    pub(super) async fn kept_total(&self, key: &Bytes) -> Result<(Bytes, u64), Error> {
+        let entry = read_boxed(&self.ledger, key.clone()).await?;
+        let value = match &entry.content {
+            Content::Absent => Bytes::from_static(ZERO_TOTAL),
+            _ => entry.value()?.cloned().unwrap_or_default(),
+        };
+
+        let Some(version) = entry.version else {
+            return Err(Error::unsupported(
+                "totals need a token that may read the whole ledger",
+            ));
+        };
+        Ok((value, version))
+    }
+}
+
+impl Entries {
+    /// Returns the name and the present value of each total of the record `key`, in the order of
+    /// the rulebook. A value is a JSON number, or `None` if the reader cannot see all its records.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::list`].
+    pub async fn totals(
+        &self,
+        key: impl AsRef<[u8]>,
+    ) -> Result<Vec<(String, Option<String>)>, Error> {
+        let key = key.as_ref();
+        let Some(book) = self.rulebook().await? else {
+            return Ok(Vec::new());
+        };
+        let Some(space) = book.space_of(key) else {
+            return Ok(Vec::new());
+        };
+
+        let opening = Opening::new(self);
+        let mut totals = Vec::new();
+        for declared in &space.totals {
+            let prefix = declared.total.key_prefix();
+            let total_key = Bytes::from([prefix.as_bytes(), &key[space.prefix.len()..]].concat());
+            let value = match book.private_total(&total_key) {
+                Some(total) => {
+                    let group = opening.group_of(&total, None).await?;
+                    group.add_up(&total, &BTreeMap::new()).json().cloned()
+                }
+                None => Some(opening.kept_total(&total_key).await?.0),
+            };
+
+            // A total without an entry has no decimal places yet.
+            let units = value.and_then(|value| declared.total.from_value(&value));
+            let object = units.and_then(|units| Object::parse(&declared.total.to_value(units)));
+            let number = object.and_then(|object| Some(object.get("total")?.to_owned()));
+            totals.push((declared.name.clone(), number));
+        }
+        Ok(totals)
+    }
+}
