@@ -1,7 +1,7 @@
 //! Computed fields, defaults, totals and the test cases that have several steps.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::parse;
 use crate::{Incomplete, PrivateWrite, Rulebook, View};

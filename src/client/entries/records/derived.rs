@@ -305,6 +305,8 @@ fn refusal(space: &Space, key: &Bytes, incomplete: Incomplete) -> Error {
             expected,
         },
         Incomplete::Invalid(mismatch) => Error::record(key, mismatch),
-        _ => Error::unsupported("this release cannot compute the record's fields"),
+        Incomplete::Needs(_) | _ => {
+            Error::unsupported("this release cannot compute the record's fields")
+        }
     }
 }

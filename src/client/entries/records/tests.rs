@@ -107,7 +107,7 @@ fn planned(
     let operation = operation.to_bytes().expect("within bounds");
     let request = Request::new(&operation, terms, Digest::ZERO, earlier)?;
     let facts = Facts {
-        completed: BTreeMap::new(),
+        completed: [].into(),
         terms,
         writer: Who::Member(writer.into()),
         records: [(KEY.into(), current(&book, pack, writer))].into(),

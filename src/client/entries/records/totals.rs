@@ -19,7 +19,7 @@ use super::object::Object;
 use super::open::{Depth, Opening, read_boxed};
 use super::rules::{CLOSED, Seen, loss_of};
 use crate::entries::reader::Fetching;
-use crate::entries::{Content, Entries, Error};
+use crate::entries::{Entries, Error};
 use crate::lock;
 
 const TOO_MANY: &str = "a private total of more than 256 records";
@@ -34,9 +34,12 @@ pub(super) struct Group {
     pub(super) counter_version: u64,
 }
 
-/// The groups that one opening has listed, by their prefix and time. Several totals share one.
+/// The prefix of a group's records, and the time of the listing unless it is the newest.
+type Place = (Bytes, Option<u64>);
+
+/// The groups that one opening has listed. Several totals share one.
 #[derive(Default)]
-pub(super) struct Groups(Mutex<BTreeMap<(Bytes, Option<u64>), Arc<Group>>>);
+pub(super) struct Groups(Mutex<BTreeMap<Place, Arc<Group>>>);
 
 impl Group {
     /// Returns the value of `total` after `changes`, which may include records of other groups.
@@ -147,10 +150,10 @@ impl Opening {
     /// Returns the value and the version of a total that the members keep.
     pub(super) async fn kept_total(&self, key: &Bytes) -> Result<(Bytes, u64), Error> {
         let entry = read_boxed(&self.ledger, key.clone()).await?;
-        let value = match &entry.content {
-            Content::Absent => Bytes::from_static(ZERO_TOTAL),
-            _ => entry.value()?.cloned().unwrap_or_default(),
-        };
+        let value = entry
+            .value()?
+            .cloned()
+            .unwrap_or(Bytes::from_static(ZERO_TOTAL));
 
         let Some(version) = entry.version else {
             return Err(Error::unsupported(
