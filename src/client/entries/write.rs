@@ -249,9 +249,9 @@ impl Entries {
         };
 
         Ok(Written {
- keys,
- ..Written::of(submitted, is_key_unchecked)
- })
+            keys,
+            ..Written::of(submitted, is_key_unchecked)
+        })
     }
 
     async fn check_action(&self, action: &Action) -> Result<(Checked, bool), Error> {

@@ -146,7 +146,9 @@ impl Entries {
             .check_pending(&mut pending, writes, opened, &signers)
             .await?;
         for (key, record) in &records {
-            opening.guard_unseen_totals(key, record, agreement, &pending).await?;
+            opening
+                .guard_unseen_totals(key, record, agreement, &pending)
+                .await?;
         }
         Ok(pending.guards())
     }
@@ -183,7 +185,10 @@ impl Opening {
         let totals = pending.book.spaces().iter().flat_map(|space| &space.totals);
         for declared in totals {
             let counter = declared.counter();
-            let is_unseen = declared.inputs.iter().any(|name| record.hidden.contains_key(name));
+            let is_unseen = declared
+                .inputs
+                .iter()
+                .any(|name| record.hidden.contains_key(name));
             let group = counter.contribution(key, &record.fields.to_json());
             let (Some((group, _)), true) = (group, is_unseen) else {
                 continue;
