@@ -47,19 +47,20 @@ impl Desk {
 
         let deadline = Instant::now() + wait.min(WAIT_MAX);
         let search_deadline = Instant::now() + SEARCH_TIME;
-        let latest = self.mirror.read().next_sequence;
+        let latest = self.feed_end(caller, only, next);
         let mut progress = self.mirror.subscribe();
         loop {
-            let items = match self.recent(&mut next) {
+            let until = self.feed_end(caller, only, next);
+            let items = match self.recent(&mut next, until) {
                 Some(items) => items,
-                None => Box::pin(self.catch_up(&mut next)).await?,
+                None => Box::pin(self.catch_up(&mut next, until)).await?,
             };
             let shown = items
                 .iter()
                 .filter_map(|item| self.show(item, caller, only));
             let shown = Vec::from_iter(shown);
 
-            let is_behind = next < self.mirror.read().next_sequence;
+            let is_behind = next < self.feed_end(caller, only, next);
 
             // A caller takes an empty response to mean that it has caught up.
             let has_more = next < latest;
@@ -71,6 +72,23 @@ impl Desk {
                 timeout_at(deadline, progress.changed()).await.ok();
             }
         }
+    }
+
+    /// Returns the first transaction from `next` on that the caller cannot be told of yet. A caller
+    /// lists a space when it learns of a reload, so that must have finished.
+    fn feed_end(&self, caller: &Caller, only: Option<&str>, next: u64) -> u64 {
+        let copy = self.mirror.read();
+        let mut end = copy.next_sequence;
+        for name in copy.book.spaces().iter().map(|space| &space.name) {
+            let cursor = copy.cursor_for(name, next);
+            if cursor < end
+                && only.is_none_or(|only| only == name)
+                && caller.view(Right::Read, &copy.book, name).is_ok()
+            {
+                end = cursor;
+            }
+        }
+        end
     }
 
     async fn sequence_in(&self, cursor: &str) -> Result<u64, Problem> {
@@ -96,13 +114,20 @@ impl Desk {
         Ok(sequence)
     }
 
-    /// Returns remembered changes from the transaction `next`, and advances that.
-    fn recent(&self, next: &mut u64) -> Option<Vec<Item>> {
+    /// Returns remembered changes from the transaction `next` up to `until`, and advances `next`.
+    fn recent(&self, next: &mut u64, until: u64) -> Option<Vec<Item>> {
+        if *next >= until {
+            return Some(Vec::new());
+        }
+
         let copy = self.mirror.read();
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut last = *next;
-        for (sequence, item) in copy.since(*next)? {
+        for (sequence, item) in copy
+            .since(*next)?
+            .take_while(|(sequence, _)| *sequence < until)
+        {
             if bytes > BATCH_BYTES && *sequence != last {
                 *next = *sequence;
                 return Some(items);
@@ -112,12 +137,12 @@ impl Desk {
             items.push(item.clone());
         }
 
-        *next = copy.next_sequence.max(*next);
+        *next = until;
         Some(items)
     }
 
     /// Like [`Desk::recent`], but reads the changes from the members.
-    async fn catch_up(&self, next: &mut u64) -> Result<Vec<Item>, Problem> {
+    async fn catch_up(&self, next: &mut u64, until: u64) -> Result<Vec<Item>, Problem> {
         let book = self.mirror.book();
         let deadline = Instant::now() + CATCH_UP_TIME;
         let start = *next;
@@ -126,6 +151,7 @@ impl Desk {
         let mut items = Vec::new();
         let mut bytes = 0;
         while bytes <= BATCH_BYTES
+            && *next < until
             && self.mirror.read().since(*next).is_none()
             && let Ok(step) = timeout_at(deadline, steps.next(&book)).await
         {

@@ -25,6 +25,11 @@ impl Json {
     /// Returns `None` for anything that rules would not read, such as a repeated field.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         json::check(bytes, VALUE_DEPTH_MAX).ok()?;
+        Self::parse_own(bytes)
+    }
+
+    /// Like [`Json::parse`] without its checks, for text that was written from a `Json`.
+    pub(crate) fn parse_own(bytes: &[u8]) -> Option<Self> {
         Self::read(&mut Reader::new(bytes, VALUE_DEPTH_MAX).ok()?).ok()
     }
 

@@ -1,15 +1,17 @@
 //! Filters, searches, sorts, groups and adds up the rows of one space.
 //!
 //! Comparisons with `_key` select a range of the table. If nothing else is asked for, a page takes
-//! only its own rows and the table's totals. Any other list visits every row in the range.
+//! only its own rows and the table's totals. Any other list filters and sorts each section of the
+//! table, unless that section remembers the result, and then merges the sections.
 
 use std::borrow::Cow;
 use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::time;
+use consortium_crypto::sha256;
 use consortium_rulebook::{Field, Kind};
 use unicode_normalization::UnicodeNormalization;
 
@@ -21,6 +23,7 @@ use crate::decimal::Decimal;
 use crate::desk::Desk;
 use crate::json::{Json, is_numeric};
 use crate::mirror::row::Row;
+use crate::mirror::section::{Matches, SectionRows};
 use crate::mirror::table::{KeyRange, Table};
 use crate::problem::{Code, Problem};
 use crate::spaces::{short_key, text_of, whole_key};
@@ -79,7 +82,16 @@ struct Conditions<'a> {
     range: KeyRange,
     /// The filters that `range` does not stand for.
     filters: Vec<(Column<'a>, Test<'a>)>,
+    filter_texts: Vec<&'a str>,
     words: Vec<Cow<'a, str>>,
+}
+
+/// The rows that meet the conditions of a list, sorted by `column` within each section.
+struct Found<'a> {
+    sections: Vec<Arc<SectionRows>>,
+    matches: Vec<Arc<Matches>>,
+    column: Column<'a>,
+    view: &'a View<'a>,
 }
 
 type Group = (Option<String>, Totals);
@@ -98,7 +110,7 @@ impl Desk {
         let empty = Table::default();
         let table = copy.tables.get(space).unwrap_or(&empty);
         let is_complete = table.is_complete();
-        let cursor = self.cursor(copy.next_sequence);
+        let cursor = self.cursor(copy.cursor_for(space, 0));
         let closed = table.closed_prefixes().into_iter();
         let closed_prefixes = Vec::from_iter(closed.map(|key| short_key(view.space(), key)));
 
@@ -109,11 +121,11 @@ impl Desk {
             && matches!(selection.sort.as_str(), "" | "_key")
             && table.has_plain_keys();
 
-        let in_range = table.rows(conditions.range.clone());
-        let mut rows;
+        let rows;
         let totals;
         let mut groups = Vec::new();
         if is_range {
+            let in_range = table.rows(conditions.range.clone());
             rows = Vec::from_iter(
                 in_range
                     .skip(selection.offset)
@@ -124,15 +136,16 @@ impl Desk {
             drop(copy);
         } else {
             // A long search must not hold up the task that keeps the copy current.
-            rows = Vec::from_iter(in_range.cloned());
+            let sections = table.sections(&conditions.range);
             drop(copy);
 
-            rows.retain(|row| conditions.hold(view.of(row)));
-            totals = Totals::of(rows.iter().map(Arc::as_ref), view.space());
+            let column = Column::of_order(&selection.sort, view)?;
+            let found = Found::in_sections(sections, &conditions, column, view);
+            rows = found.page(selection);
+            totals = found.totals();
             if let Some(name) = &selection.group_by {
-                groups = group(&rows, view, Column::named(name, view)?);
+                groups = found.groups(Column::named(name, view)?);
             }
-            rows = sorted_page(&rows, view, selection)?;
         }
 
         let mut records = Vec::new();
@@ -190,7 +203,10 @@ impl<'a> Conditions<'a> {
                     let range = range_of(whole_key(view.space(), &key), orderings);
                     conditions.range = conditions.range.and(&range);
                 }
-                other => conditions.filters.push(other),
+                other => {
+                    conditions.filters.push(other);
+                    conditions.filter_texts.push(filter);
+                }
             }
         }
         Ok(conditions)
@@ -220,62 +236,106 @@ fn range_of(key: Bytes, orderings: &[Ordering]) -> KeyRange {
     KeyRange { from, until }
 }
 
-/// Returns the page that `selection` asks for. Only the rows up to its end are sorted.
-fn sorted_page(
-    rows: &[Arc<Row>],
-    view: &View<'_>,
-    selection: &Selection,
-) -> Result<Vec<Arc<Row>>, Problem> {
-    let order = &selection.sort;
-    let name = order.strip_prefix('-').unwrap_or(order);
-    let column = Column::named(if name.is_empty() { "_key" } else { name }, view)?;
+impl<'a> Found<'a> {
+    /// Examines those of `sections` that do not remember this list.
+    fn in_sections(
+        sections: Vec<Arc<SectionRows>>,
+        conditions: &Conditions<'_>,
+        column: Column<'a>,
+        view: &'a View<'a>,
+    ) -> Self {
+        let shown = Vec::from_iter(view.fields().map(|field| &field.name));
+        let terms = (&conditions.filter_texts, &conditions.words);
+        let list = sha256(&[format!("{terms:?} {:?} {shown:?}", column.name()).as_bytes()]);
 
-    // The index keeps rows with equal cells in the order of their keys.
-    let mut cells = Vec::with_capacity(rows.len());
-    for (index, row) in rows.iter().enumerate() {
-        let mut cell = column.cell(view.of(row));
-        if let (Column::Field(_), Cell::Text(text)) = (column, &mut cell)
-            && let Cow::Owned(lower) = folded(text)
-        {
-            *text = lower.into();
+        let scan = |rows: &[Arc<Row>]| {
+            // The index keeps rows with equal cells in the order of their keys.
+            let mut cells = Vec::new();
+            let mut totals = Totals::of([], view.space());
+            for (row, index) in rows.iter().zip(0..) {
+                if conditions.hold(view.of(row)) {
+                    cells.push((column.sort_cell(view.of(row)), index));
+                    totals.add(row, view.space());
+                }
+            }
+            cells.sort_unstable();
+            let order = cells.into_iter().map(|(_, index)| index).collect();
+            Matches { order, totals }
+        };
+
+        let matches = sections.iter().map(|section| section.matches(list, scan));
+        Self {
+            matches: matches.collect(),
+            sections,
+            column,
+            view,
         }
-        cells.push((cell, index));
     }
 
-    let is_descending = order.starts_with('-');
-    let compare = |one: &(Cell<'_>, usize), other: &(Cell<'_>, usize)| {
-        if is_descending {
-            other.cmp(one)
-        } else {
-            one.cmp(other)
+    fn totals(&self) -> Totals {
+        let mut totals = Totals::of([], self.view.space());
+        for matches in &self.matches {
+            totals.merge(&matches.totals);
         }
-    };
-    let end = selection.offset.saturating_add(selection.limit);
-    if end < cells.len() {
-        cells.select_nth_unstable_by(end, compare);
-        cells.truncate(end);
+        totals
     }
-    cells.sort_unstable_by(compare);
 
-    let page = cells.iter().skip(selection.offset);
-    Ok(page.map(|(_, index)| Arc::clone(&rows[*index])).collect())
-}
+    /// Returns the page that `selection` asks for. It merges the sections only up to its end.
+    fn page(&self, selection: &Selection) -> Vec<Arc<Row>> {
+        let is_descending = selection.sort.starts_with('-');
+        let row_at = |section: usize, rank: usize| {
+            let mut order = self.matches[section].order.iter();
+            let index = if is_descending {
+                order.nth_back(rank)
+            } else {
+                order.nth(rank)
+            };
+            Some(&self.sections[section].rows[usize::from(*index?)])
+        };
+        let head_at = |section, rank| {
+            let cell = self.column.sort_cell(self.view.of(row_at(section, rank)?));
+            Some((cell, section, rank))
+        };
 
-/// Returns the totals for each value of `column`, with the largest group first.
-fn group(rows: &[Arc<Row>], view: &View<'_>, column: Column<'_>) -> Vec<Group> {
-    let mut groups = BTreeMap::new();
-    for row in rows {
-        let visible = view.of(row);
-        let (_, totals) = groups.entry(column.cell(visible)).or_insert_with(|| {
-            let value = column.text(visible).map(Cow::into_owned);
-            (value, Totals::of([], view.space()))
+        let mut heads =
+            BTreeSet::from_iter((0..self.sections.len()).filter_map(|section| head_at(section, 0)));
+        let merged = std::iter::from_fn(|| {
+            let (_, section, rank) = if is_descending {
+                heads.pop_last()?
+            } else {
+                heads.pop_first()?
+            };
+            heads.extend(head_at(section, rank + 1));
+            row_at(section, rank)
         });
-        totals.add(row, view.space());
+        let page = merged.skip(selection.offset).take(selection.limit);
+        page.cloned().collect()
     }
 
-    let mut groups = Vec::from_iter(groups.into_values());
-    groups.sort_by_key(|(_, totals)| Reverse(totals.count));
-    groups
+    /// Returns the totals for each value of `column`, with the largest group first.
+    fn groups(&self, column: Column<'_>) -> Vec<Group> {
+        let space = self.view.space();
+        let mut groups = BTreeMap::new();
+        for (section, matches) in self.sections.iter().zip(&self.matches) {
+            // A group is named as its first row spells the value, whatever the list's order.
+            let mut indexes = matches.order.clone();
+            indexes.sort_unstable();
+
+            for index in indexes {
+                let row = &section.rows[usize::from(index)];
+                let visible = self.view.of(row);
+                let (_, totals) = groups.entry(column.cell(visible)).or_insert_with(|| {
+                    let value = column.text(visible).map(Cow::into_owned);
+                    (value, Totals::of([], space))
+                });
+                totals.add(row, space);
+            }
+        }
+
+        let mut groups = Vec::from_iter(groups.into_values());
+        groups.sort_by_key(|(_, totals)| Reverse(totals.count));
+        groups
+    }
 }
 
 fn parse_filter<'a>(text: &'a str, view: &View<'a>) -> Result<(Column<'a>, Test<'a>), Problem> {
@@ -387,6 +447,22 @@ impl<'a> Column<'a> {
         }
     }
 
+    /// Returns the column by which a list with the parameter `sort` is ordered.
+    fn of_order(sort: &str, view: &View<'a>) -> Result<Self, Problem> {
+        match sort.strip_prefix('-').unwrap_or(sort) {
+            "" => Ok(Self::Key),
+            name => Self::named(name, view),
+        }
+    }
+
+    fn name(self) -> &'a str {
+        match self {
+            Self::Key => "_key",
+            Self::Time => "_time",
+            Self::Field(field) => &field.name,
+        }
+    }
+
     fn is_time(self) -> bool {
         matches!(self, Self::Time) || matches!(self, Self::Field(field) if field.kind == Kind::Time)
     }
@@ -447,6 +523,17 @@ impl<'a> Column<'a> {
         }
         self.text(row)
             .map_or(Cell::Empty, |text| self.cell_of(text))
+    }
+
+    /// Like [`Column::cell`], but without regard to the case of a field's text.
+    fn sort_cell(self, row: Visible<'_>) -> Cell<'_> {
+        let mut cell = self.cell(row);
+        if let (Self::Field(_), Cell::Text(text)) = (self, &mut cell)
+            && let Cow::Owned(lower) = folded(text)
+        {
+            *text = lower.into();
+        }
+        cell
     }
 
     fn cell_of(self, text: Cow<'_, str>) -> Cell<'_> {
@@ -511,6 +598,23 @@ remark = "text"
         View::new(&grant, Right::Read, book, "bills").unwrap()
     }
 
+    fn select(filters: &str, sort: &str, offset: usize, limit: usize) -> Selection {
+        Selection {
+            filters: filters.split_whitespace().map(Into::into).collect(),
+            search: String::new(),
+            sort: sort.into(),
+            group_by: None,
+            offset,
+            limit,
+        }
+    }
+
+    fn find<'a>(table: &Table, selection: &Selection, view: &'a View<'a>) -> Found<'a> {
+        let conditions = Conditions::of(selection, view, table).ok().unwrap();
+        let column = Column::of_order(&selection.sort, view).ok().unwrap();
+        Found::in_sections(table.sections(&conditions.range), &conditions, column, view)
+    }
+
     #[test]
     fn a_filter_compares_only_with_a_value_of_its_fields_type() {
         let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
@@ -559,22 +663,74 @@ remark = "text"
             ("", "-remark", 1, 2, "2 1"),
             ("", "remark", usize::MAX, 1, ""),
         ] {
-            let selection = Selection {
-                filters: filters.split_whitespace().map(Into::into).collect(),
-                search: String::new(),
-                sort: sort.into(),
-                group_by: None,
-                offset,
-                limit,
-            };
-            let conditions = Conditions::of(&selection, view, &table).ok().unwrap();
-            let mut rows = Vec::from_iter(table.rows(conditions.range.clone()).cloned());
-            rows.retain(|row| conditions.hold(view.of(row)));
-
-            let page = sorted_page(&rows, view, &selection).ok().unwrap();
+            let selection = select(filters, sort, offset, limit);
+            let page = find(&table, &selection, view).page(&selection);
             let found = Vec::from_iter(page.iter().map(|row| short_key(view.space(), &row.key)));
             assert_eq!(found.join(" "), keys, "{filters} {sort}");
         }
+    }
+
+    #[test]
+    fn a_further_page_examines_only_the_sections_that_have_changed() {
+        const ROWS: usize = 3000;
+        let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+        let view = &whole(&book);
+        let key = |number: usize| Bytes::from(format!("bills/{number:04}"));
+        let remark = |number: usize| number * 7 % 10;
+        let mut table = Table::default();
+        for number in 0..ROWS {
+            let status = ["due", "paid", "paid"][number % 3];
+            let text = format!(r#"{{"status":"{status}","remark":"{}"}}"#, remark(number));
+            let fields = Json::parse(text.as_bytes()).unwrap();
+            table.insert(
+                Arc::new(Row::new(key(number), Body::Fields(fields))),
+                usize::MAX,
+            );
+        }
+
+        let mut due = Vec::from_iter((0..ROWS).step_by(3));
+        due.sort_by_key(|number| remark(*number));
+        let mut known: Vec<Arc<Matches>> = Vec::new();
+        let mut rows_examined = |table: &Table, sort, offset, expected: &[usize]| {
+            let selection = select("status:eq:due", sort, offset, 150);
+            let found = find(table, &selection, view);
+            let keys = found
+                .page(&selection)
+                .into_iter()
+                .map(|row| row.key.clone());
+            assert!(keys.eq(expected.iter().skip(offset).take(150).copied().map(key)));
+            assert_eq!(found.totals().count, expected.len());
+
+            let mut count = 0;
+            for (section, matches) in found.sections.iter().zip(&found.matches) {
+                if !known.iter().any(|earlier| Arc::ptr_eq(earlier, matches)) {
+                    count += section.rows.len();
+                }
+            }
+            known = found.matches;
+            count
+        };
+
+        assert_eq!(rows_examined(&table, "remark", 0, &due), ROWS);
+        assert_eq!(rows_examined(&table, "remark", 900, &due), 0);
+        due.reverse();
+        assert_eq!(rows_examined(&table, "-remark", 30, &due), 0);
+
+        let removed = key(due.remove(0));
+        let row = Arc::downgrade(table.get(&removed).unwrap());
+        table.remove(&removed);
+        assert!(row.upgrade().is_none());
+        assert!((1..=512).contains(&rows_examined(&table, "-remark", 0, &due)));
+
+        // A caller from whom a field is hidden must not get the result of another's search.
+        let grant = toml::from_str("read = ['*']\nhide = ['bills.status']").unwrap();
+        let narrow = &View::new(&grant, Right::Read, &book, "bills").unwrap();
+        let search = Selection {
+            search: "due".into(),
+            ..select("", "", 0, 1)
+        };
+        assert_eq!(find(&table, &search, view).totals().count, due.len());
+        assert_eq!(find(&table, &search, narrow).totals().count, 0);
     }
 
     #[test]

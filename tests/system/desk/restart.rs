@@ -1,11 +1,14 @@
-//! The saved copy, from which a desk resumes its lists.
+//! How a desk loads its lists, and resumes them from the saved copy.
 
 use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use consortium_testing::until_async;
 use serde_json::{Value, json};
 
-use super::world::{Caller, Desk, World, pack, put, set};
+use super::world::{Caller, Desk, World, pack, put, set, text};
+use crate::client::liar::Liar;
 
 const FILE: &str = "alice/desk/lists.cache";
 
@@ -157,4 +160,57 @@ async fn a_new_rulebook_reloads_only_the_spaces_that_it_changes() {
     erp.write(&[change]).await.unwrap();
     let found = "/v1/spaces/notes/records?filter=day:eq:2027-01-31";
     erp.until(found, "/count", 1.into()).await;
+}
+
+#[tokio::test]
+async fn a_space_that_is_being_listed_does_not_hold_up_the_others() {
+    let world = World::new();
+    let is_blocked = Arc::new(AtomicBool::new(true));
+    let fronts = world.member_urls().map(|url| {
+        let is_blocked = Arc::clone(&is_blocked);
+        let ask = move |path: &str| {
+            let lists_notes = path.starts_with("/v1/list") && path.contains(&hex::encode("notes/"));
+            if lists_notes && is_blocked.load(Ordering::Relaxed) {
+                return "/v1/unknown".to_owned();
+            }
+            path.to_owned()
+        };
+        Liar::new(&url, ask, |_, line| line.to_owned())
+    });
+    let mut desk = world.desk("alice", "");
+    desk.kill();
+    fs::remove_file(world.place.path(FILE)).ok();
+    desk.restart_behind(&fronts);
+    let erp = desk.program("erp --write *");
+
+    let packs = "/v1/spaces/packs/records";
+    let note = put("notes", "1", 0, json!({"text": "new"}));
+    erp.write(&[note, pack("1")]).await.unwrap();
+    erp.until(packs, "/count", 1.into()).await;
+    let notes = erp.get("/v1/spaces/notes/records").await.unwrap();
+    assert_eq!(notes["is_complete"], false);
+
+    is_blocked.store(false, Ordering::Relaxed);
+    let notes = list(&erp, "notes", &[]).await;
+    assert_eq!(notes["count"], 1);
+
+    is_blocked.store(true, Ordering::Relaxed);
+    edit_rulebook(
+        &world,
+        "[spaces.notes.fields]",
+        "[spaces.notes.fields]\nday = { type = 'date', optional = true }",
+    );
+    erp.write(&[pack("2")]).await.unwrap();
+    erp.until(packs, "/count", 2.into()).await;
+
+    // A caller learns of the reload only when it can list the result.
+    let feed = |space| format!("/v1/changes?after={}&space={space}", text(&notes["cursor"]));
+    erp.until(&feed("packs"), "/changes/1/record/key", "2".into())
+        .await;
+    assert_eq!(erp.get(&feed("notes")).await.unwrap()["changes"], json!([]));
+    is_blocked.store(false, Ordering::Relaxed);
+    erp.until(&feed("notes"), "/changes/0/kind", "reload".into())
+        .await;
+    let notes = erp.get("/v1/spaces/notes/records").await.unwrap();
+    assert_eq!(notes["is_complete"], true);
 }

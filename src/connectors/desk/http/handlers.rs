@@ -110,7 +110,7 @@ pub(super) async fn records(
         limit: parameters.optional("limit")?.unwrap_or(ROWS_DEFAULT),
     };
 
-    app.desk.mirror.include_own_writes().await;
+    app.desk.mirror.include_own_writes_and_load(&space).await;
     let list = app
         .desk
         .search(move |desk| desk.list(&caller, &space, &selection));

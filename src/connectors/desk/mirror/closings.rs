@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_application::records::Phase;
 use consortium_client::Client;
-use consortium_client::entries::Entries;
 use consortium_client::unstable::{Meaning, News, meaning};
 use tokio::time::{Instant, sleep};
 
@@ -60,12 +59,7 @@ impl Closings {
         Ok(found)
     }
 
-    pub(super) async fn follow(
-        mut self,
-        mirror: &Mirror,
-        client: &Client,
-        entries: &Entries,
-    ) -> Infallible {
+    pub(super) async fn follow(mut self, mirror: &Mirror, client: &Client) -> Infallible {
         let mut retried_at = Instant::now();
         let mut round = 0;
         loop {
@@ -80,7 +74,7 @@ impl Closings {
 
             // The next round repeats what has failed, and the health check notices an outage.
             if let Ok(found) = Self::read(client).await {
-                self.review(found, mirror, entries).await;
+                self.review(found, mirror).await;
             }
         }
     }
@@ -94,12 +88,11 @@ impl Closings {
         }
     }
 
-    async fn review(&mut self, found: Self, mirror: &Mirror, entries: &Entries) {
+    async fn review(&mut self, found: Self, mirror: &Mirror) {
         // A write from before the closing would otherwise bring its record back.
-        let mut progress = mirror.subscribe();
-        while mirror.read().next_sequence < found.sequence {
-            progress.changed().await.ok();
-        }
+        mirror
+            .until(|copy| copy.next_sequence >= found.sequence)
+            .await;
         self.sequence = found.sequence;
 
         for (prefix, phase) in found.phases {
@@ -108,9 +101,9 @@ impl Closings {
             }
 
             let _turn = mirror.turn.lock().await;
-            if mirror.reload(entries, prefix.clone()).await.is_ok() {
-                self.phases.insert(prefix, phase);
-            }
+            mirror.write().reload(&prefix, None);
+            mirror.load_requests.notify_one();
+            self.phases.insert(prefix, phase);
         }
     }
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::loads::Loads;
 use super::row::Row;
+use super::steps::Step;
 use super::table::Table;
 use crate::spaces::Book;
 
@@ -37,6 +39,9 @@ pub(crate) enum Item {
 pub(crate) struct LocalCopy {
     pub(crate) book: Arc<Book>,
     pub(crate) tables: BTreeMap<String, Table>,
+    /// The spaces that are being listed or wait for that.
+    pub(super) loads: BTreeMap<String, Loads>,
+    pub(super) loads_count: u64,
     /// The keys whose late values have arrived since the last transaction.
     pub(super) completed: BTreeSet<Bytes>,
     /// Each change with the sequence number of its transaction.
@@ -46,7 +51,9 @@ pub(crate) struct LocalCopy {
     recent_from: u64,
     /// The first transaction that has not been applied.
     pub(crate) next_sequence: u64,
-    /// The number of transactions that have made the desk list or drop a space.
+    /// The number of applied changes, in which a transaction counts as at least one.
+    pub(super) changes_count: u64,
+    /// The number of times that transactions have made the desk list or drop a space.
     pub(super) reloads_count: u64,
     /// Whether the members are removing keys. Only the end of that causes a reload.
     pub(super) is_amid_removal: bool,
@@ -63,6 +70,20 @@ impl Item {
 }
 
 impl LocalCopy {
+    /// Stores the records of `step`, and asks for the listings that it needs.
+    pub(super) fn store(&mut self, step: &Step, bytes_max: usize) {
+        step.store_in(&mut self.tables, bytes_max);
+        for item in &step.items {
+            if let Item::Record { space, row } = item {
+                self.note_change(space, &row.key);
+            }
+        }
+        for prefix in &step.reloads {
+            self.reload(prefix, Some(step.sequence));
+        }
+        self.changes_count += step.items.len().max(1) as u64;
+    }
+
     /// Returns the present rows of the `completed` keys, which lack what has been erased since.
     pub(super) fn take_completed(&mut self) -> Vec<Item> {
         let mut items = Vec::new();

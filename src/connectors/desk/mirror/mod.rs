@@ -1,8 +1,8 @@
 //! Keeps a decrypted copy of the rulebook's spaces in memory, because the ledger can neither
 //! search nor add up, and cannot read private fields.
 //!
-//! One task lists what the saved copy lacks, and then applies each transaction. Its follower starts
-//! before the listings, so it may repeat changes that they already have, but it misses none.
+//! One task applies each transaction, and meanwhile lists what the copy lacks (`loads`). Its
+//! follower starts before the listings, so it may repeat changes that they have, but misses none.
 //!
 //! Invariants:
 //! - Each space has an equal share of the memory, so a partner that fills one leaves the others
@@ -12,9 +12,11 @@
 mod closings;
 pub(crate) mod copy;
 mod late;
+mod loads;
 mod resume;
 pub(crate) mod row;
 mod saved;
+pub(crate) mod section;
 pub(crate) mod steps;
 pub(crate) mod table;
 
@@ -29,10 +31,8 @@ use consortium_client::entries::{Entries, Error};
 use consortium_client::unstable::amid_removal;
 use consortium_client::{Client, Page};
 use consortium_committee::Height;
-use consortium_rulebook::{Rulebook, Space};
-use futures_util::future::{join_all, try_join_all};
-use futures_util::{StreamExt, stream};
-use tokio::sync::watch;
+use consortium_rulebook::Rulebook;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::closings::Closings;
@@ -40,18 +40,15 @@ use self::copy::LocalCopy;
 use self::row::Row;
 use self::saved::Restored;
 use self::steps::{Step, Steps};
-use self::table::Table;
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, overlap};
+use crate::spaces::Book;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How long after the desk's own write a list waits for the copy to have it.
 const OWN_WRITE_WAIT: Duration = Duration::from_secs(2);
 /// How long a decision waits for the copy to catch up, before it asks the members instead.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
-/// How many prefixes of one space are listed at once when the desk starts.
-const LISTINGS_MAX: usize = 8;
 
 pub(crate) struct Mirror {
     copy: RwLock<LocalCopy>,
@@ -60,11 +57,13 @@ pub(crate) struct Mirror {
     path: PathBuf,
     /// The height of the state with which the desk has started.
     start_height: Height,
-    /// It is held while rows are read and stored, so that a listing cannot undo an erasure.
+    /// It is held while a transaction is applied, so that a record which was read before a closing
+    /// is stored before that closing's listing begins.
     turn: tokio::sync::Mutex<()>,
-    /// The height of the latest change that was applied. It is sent after every transaction.
+    load_requests: Notify,
+    /// The height of the latest applied change. It is sent after each transaction or load.
     height: watch::Sender<u64>,
-    /// The number of applied transactions that may have erased something.
+    /// The number of applied transactions and reloads that may have erased something.
     erasures: watch::Sender<u64>,
     /// The height of the desk's latest write, and when lists stop waiting for it.
     own_write: Mutex<(u64, Instant)>,
@@ -85,6 +84,7 @@ impl Mirror {
             path,
             start_height,
             turn: tokio::sync::Mutex::default(),
+            load_requests: Notify::new(),
             height: watch::Sender::new(0),
             erasures: watch::Sender::new(0),
             own_write: Mutex::new((0, Instant::now())),
@@ -126,13 +126,26 @@ impl Mirror {
 
     /// Waits briefly for the desk's own writes, so that a person sees what they have just saved.
     pub(crate) async fn include_own_writes(&self) {
-        let (height, deadline) = *self
-            .own_write
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let (height, deadline) = self.own_write();
         let mut applied = self.subscribe();
         let arrival = applied.wait_for(|applied| *applied >= height);
         timeout_at(deadline, arrival).await.ok();
+    }
+
+    /// Like [`Mirror::include_own_writes`], but also waits for a load of the space `name`.
+    pub(crate) async fn include_own_writes_and_load(&self, name: &str) {
+        self.include_own_writes().await;
+
+        let (_, deadline) = self.own_write();
+        let load = self.until(|copy| copy.is_loaded(name) || !copy.loads.contains_key(name));
+        timeout_at(deadline, load).await.ok();
+    }
+
+    fn own_write(&self) -> (u64, Instant) {
+        *self
+            .own_write
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits briefly for all that the members have executed so far, and returns whether the copy is
@@ -159,19 +172,15 @@ impl Mirror {
     /// Returns whether every space has been listed, without which the position means nothing.
     pub(crate) fn is_loaded(&self) -> bool {
         let copy = self.read();
-        let mut tables = copy
-            .book
-            .spaces()
-            .iter()
-            .map(|space| copy.tables.get(&space.name));
-        tables.all(|table| table.is_some_and(|table| table.is_loaded))
+        let mut spaces = copy.book.spaces().iter();
+        spaces.all(|space| copy.is_loaded(&space.name))
     }
 
     /// Returns whether the copy has all rows of the space of `key`.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         let copy = self.read();
-        let table = copy.tables.get(copy.book.name_for(key));
-        table.is_some_and(Table::is_complete)
+        let name = copy.book.name_for(key);
+        copy.is_loaded(name) && copy.tables[name].is_complete()
     }
 
     pub(crate) async fn keep_current(&self, desk: &Arc<Desk>) -> Infallible {
@@ -193,11 +202,12 @@ impl Mirror {
         }
 
         let steps = retry(|| async { Ok(Steps::from(entries, position)?) }).await;
-        Box::pin(self.fill(restored.unwrap_or_default(), entries)).await;
+        self.fill(restored.unwrap_or_default());
 
         tokio::select! {
             never = Box::pin(self.follow(steps, client, entries)) => never,
-            never = Box::pin(closings.follow(self, client, entries)) => never,
+            never = Box::pin(self.keep_loading(entries)) => never,
+            never = Box::pin(closings.follow(self, client)) => never,
             never = Box::pin(resume::keep_saving(desk)) => never,
         }
     }
@@ -208,14 +218,9 @@ impl Mirror {
         Ok(asked.await.map_err(Error::from)?.0)
     }
 
-    /// Shows the `restored` rows, and lists all others. The spaces load side by side, so that each
-    /// has its first rows soon.
-    async fn fill(&self, mut restored: Restored, entries: &Entries) {
-        let book = self.book();
-        let bytes_max = self.share(&book);
-
-        let mut spaces = Vec::new();
-        for space in book.spaces() {
+    /// Shows the `restored` rows, and asks for listings of all others.
+    fn fill(&self, mut restored: Restored) {
+        for space in self.book().spaces() {
             let (table, prefixes) = restored.take(space);
             if table.len() > 0 {
                 tracing::info!(
@@ -224,27 +229,27 @@ impl Mirror {
                     "resumes with saved rows"
                 );
             }
-            self.write().tables.insert(space.name.clone(), table);
 
-            let mut loads = Vec::new();
+            let mut copy = self.write();
+            copy.tables.insert(space.name.clone(), table);
+            let loads = copy.loads.entry(space.name.clone()).or_default();
             for prefix in prefixes {
-                loads.push(retry(move || {
-                    self.load(entries, space, prefix.clone(), bytes_max)
-                }));
+                loads.request(prefix, None);
             }
-            spaces.push(async move {
-                stream::iter(loads)
-                    .buffer_unordered(LISTINGS_MAX)
-                    .count()
-                    .await;
-                self.change(space, |table| table.is_loaded = true);
-            });
         }
-        join_all(spaces).await;
+    }
+
+    /// Waits until `holds` is true after a transaction or a load.
+    async fn until(&self, holds: impl Fn(&LocalCopy) -> bool) {
+        let mut progress = self.subscribe();
+        while !holds(&self.read()) {
+            progress.changed().await.ok();
+        }
     }
 
     async fn follow(&self, mut steps: Steps, client: &Client, entries: &Entries) -> Infallible {
         loop {
+            self.until(|copy| !copy.has_full_load()).await;
             let mut step = match steps.next(&self.book()).await {
                 Ok(step) => step,
                 Err(error) => {
@@ -261,11 +266,6 @@ impl Mirror {
                     self.adopt(book, &mut step);
                 }
             }
-            let mut reloads = Vec::new();
-            for prefix in &step.reloads {
-                reloads.push(retry(move || self.reload(entries, prefix.clone())));
-            }
-            join_all(reloads).await;
             for key in &step.erased {
                 retry(|| self.reread(entries, key.clone())).await;
             }
@@ -284,14 +284,13 @@ impl Mirror {
         copy.tables.retain(|name, table| {
             table.fits(bytes_max) && fingerprint(&book, name) == fingerprint(&old_book, name)
         });
+        let LocalCopy { tables, loads, .. } = &mut *copy;
+        loads.retain(|name, _| tables.contains_key(name));
         for space in book.spaces() {
-            if !copy.tables.contains_key(&space.name) {
+            if !tables.contains_key(&space.name) {
                 step.reloads.push(space.prefix.clone());
             }
         }
-        step.reloads.sort();
-        step.reloads
-            .dedup_by(|inner, outer| inner.starts_with(outer));
         step.announce_rulebook(&book);
 
         copy.forget_recent();
@@ -302,8 +301,7 @@ impl Mirror {
     fn apply(&self, mut step: Step, steps: &Steps) {
         let mut copy = self.write();
         let bytes_max = self.share(&copy.book);
-        step.store_in(&mut copy.tables, bytes_max);
-        copy.reloads_count += u64::from(!step.reloads.is_empty());
+        copy.store(&step, bytes_max);
         copy.is_amid_removal = steps.is_amid_removal();
 
         step.items.extend(copy.take_completed());
@@ -314,6 +312,9 @@ impl Mirror {
         copy.next_sequence = steps.next_sequence();
         drop(copy);
 
+        if !step.reloads.is_empty() {
+            self.load_requests.notify_one();
+        }
         if step.has_erasure {
             self.erasures.send_modify(|count| *count += 1);
         }
@@ -330,71 +331,13 @@ impl Mirror {
         let mut row = Row::of(Box::pin(entries.read(&key)).await?, space);
         row.note_erasure(space);
 
-        self.change(space, |table| {
+        let mut copy = self.write();
+        copy.note_change(&space.name, &key);
+        if let Some(table) = copy.tables.get_mut(&space.name) {
             table.remove(&key);
             table.insert(Arc::new(row), self.share(&book));
-        });
+        }
         Ok(())
-    }
-
-    /// Lists the keys under `prefix` again.
-    async fn reload(&self, entries: &Entries, prefix: Bytes) -> Result<(), Problem> {
-        let book = self.book();
-        let bytes_max = self.share(&book);
-
-        let mut loads = Vec::new();
-        for space in book.spaces() {
-            if let Some(narrower) = overlap(space, &prefix) {
-                loads.push(self.load(entries, space, narrower, bytes_max));
-            }
-        }
-        try_join_all(loads).await.map(drop)
-    }
-
-    async fn load(
-        &self,
-        entries: &Entries,
-        space: &Space,
-        prefix: Bytes,
-        bytes_max: usize,
-    ) -> Result<(), Problem> {
-        // The old rows stay visible meanwhile. Those that the listing lacks are removed at the end.
-        let mut outdated = {
-            let mut copy = self.write();
-            let table = copy.tables.entry(space.name.clone()).or_default();
-            table.is_cut &= prefix != space.prefix;
-            table.keys_under(&prefix)
-        };
-
-        let mut listing = entries.list(&prefix).await?;
-        let mut is_cut = false;
-        while !is_cut && let Some(entry) = listing.next().await? {
-            outdated.remove(&entry.key);
-            let row = Arc::new(Row::of(entry, space));
-            self.change(space, |table| {
-                // The ledger no longer shows these erasures, but drafts may still have the values.
-                if row.is_closed_prefix() {
-                    for key in table.traces_under(&row.key) {
-                        outdated.remove(&key);
-                    }
-                }
-                table.remove(&row.key);
-                table.insert(row, bytes_max);
-                is_cut = table.is_cut;
-            });
-        }
-
-        self.change(space, |table| {
-            outdated.iter().for_each(|key| table.remove(key));
-            table.is_loaded |= prefix == space.prefix;
-        });
-        Ok(())
-    }
-
-    fn change(&self, space: &Space, edit: impl FnOnce(&mut Table)) {
-        if let Some(table) = self.write().tables.get_mut(&space.name) {
-            edit(table);
-        }
     }
 
     fn share(&self, book: &Book) -> usize {

@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::closings::Closings;
+use super::copy::LocalCopy;
 use super::saved::{Pieces, Restored, Snapshot};
 use super::steps::Steps;
 use super::table::Table;
@@ -27,9 +28,9 @@ use crate::spaces::overlap;
 /// The pause after saving is this many times as long as the saving, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 20;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// The copy is saved again after one transaction for this many rows, so that a start takes that
+/// The copy is saved again after one change for this many rows, so that a start takes that
 /// fraction of a whole load. After [`AGE_MAX`], any transaction is enough.
-const ROWS_PER_TRANSACTION: u64 = 32;
+const ROWS_PER_CHANGE: u64 = 32;
 const AGE_MAX: Duration = Duration::from_secs(600);
 /// Following a transaction costs about as much as listing a row, but this many are always cheap.
 const CHEAP_TRANSACTIONS: u64 = 1000;
@@ -94,28 +95,29 @@ impl Restored {
 }
 
 pub(super) async fn keep_saving(desk: &Arc<Desk>) -> Infallible {
+    // The old file is better than one that lacks the spaces which are still being listed.
     let mirror = &desk.mirror;
-    let mut progress = mirror.subscribe();
+    mirror
+        .until(|copy| copy.tables.values().all(|table| table.is_loaded))
+        .await;
+
     loop {
         let began = Instant::now();
-        let saved_sequence = mirror.read().next_sequence;
+        let saved_changes = mirror.read().changes_count;
         let saved_reloads = mirror.read().reloads_count;
         let shared = Arc::clone(desk);
         spawn_blocking(move || save(&shared)).await.ok();
         sleep(PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR)).await;
 
         // A reload may have dropped rows, which should not stay on the disk.
-        let is_due = || {
-            let copy = mirror.read();
+        let is_due = |copy: &LocalCopy| {
             let rows_count: usize = copy.tables.values().map(Table::len).sum();
-            let missed = copy.next_sequence - saved_sequence;
+            let missed = copy.changes_count - saved_changes;
             copy.reloads_count != saved_reloads
-                || missed > rows_count as u64 / ROWS_PER_TRANSACTION
+                || missed > rows_count as u64 / ROWS_PER_CHANGE
                 || missed > 0 && began.elapsed() > AGE_MAX
         };
-        while !is_due() {
-            progress.changed().await.ok();
-        }
+        mirror.until(is_due).await;
     }
 }
 

@@ -180,7 +180,7 @@ impl Row {
 }
 
 impl Body {
-    pub(super) fn of(value: &[u8], space: &Space) -> Self {
+    fn of(value: &[u8], space: &Space) -> Self {
         match Json::parse_object(value) {
             Some(fields) if !space.fields.is_empty() => Self::Fields(fields),
             Some(_) | None => Self::Text(Bytes::copy_from_slice(value)),

@@ -12,23 +12,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_client::entries::{Hidden, HiddenField};
 use consortium_crypto::Digest;
-use consortium_rulebook::Space;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::copy::LocalCopy;
 use super::row::{Body, Row};
 use super::table::{KeyRange, Table};
+use crate::json::Json;
 use crate::spaces::{Book, text_of};
 use crate::store::{Found, Store, random};
 
 /// The number of rows that are encoded together, which bounds the memory for that.
 const CHUNK_ROWS: usize = 1024;
+/// The number of threads that decode the chunks, and how many each decodes at a time.
+const THREADS: usize = 4;
+const CHUNKS_PER_THREAD: usize = 4;
 /// The store needs a lifetime. A file that is older merely causes one slow start.
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 
@@ -51,7 +56,8 @@ struct TableHeader {
 #[derive(Serialize, Deserialize)]
 struct SavedRow {
     key: String,
-    value: String,
+    /// An object is the record's fields, and a string is its text.
+    value: Box<RawValue>,
     height: Option<u64>,
     time_us: Option<u64>,
     signers: Vec<String>,
@@ -85,11 +91,18 @@ pub(super) struct Pieces<'a> {
     index: u64,
 }
 
+/// A piece that is still encrypted.
+struct Piece<'a> {
+    store: &'a Store,
+    key: Vec<u8>,
+    bytes: &'a [u8],
+}
+
 impl Snapshot {
     pub(super) fn of(copy: &LocalCopy) -> Self {
         let mut tables = BTreeMap::new();
         for (name, table) in &copy.tables {
-            if table.is_complete() {
+            if table.is_complete() && copy.is_loaded(name) {
                 let rows = table.rows(KeyRange::default()).cloned();
                 tables.insert(name.clone(), rows.collect());
             }
@@ -140,13 +153,13 @@ impl Snapshot {
 
 impl Restored {
     /// Returns the tables in `file` that suit `book`. Each gets at most `bytes_max` of memory.
-    pub(super) fn decode(
-        mut file: &[u8],
-        mut pieces: Pieces<'_>,
+    pub(super) fn decode<'a>(
+        mut file: &'a [u8],
+        mut pieces: Pieces<'a>,
         book: &Book,
         bytes_max: usize,
     ) -> Option<Self> {
-        let header: Header = pieces.read(&mut file)?;
+        let header: Header = pieces.take(&mut file)?.open()?;
         pieces.context.extend(header.id);
 
         let mut restored = Self {
@@ -154,28 +167,53 @@ impl Restored {
             ..Self::default()
         };
         for saved in header.tables {
-            let space = book.named(&saved.name);
-            let space = space.filter(|space| book.fingerprint(space) == saved.fingerprint);
-
-            let mut table = Table::default();
+            let mut chunks = Vec::new();
             for _ in 0..saved.chunks_count {
-                let rows: Vec<SavedRow> = pieces.read(&mut file)?;
-                let Some(space) = space else {
-                    continue;
-                };
-                for row in rows {
-                    table.insert(Arc::new(row.into_row(space)), bytes_max);
-                }
+                chunks.push(pieces.take(&mut file)?);
             }
 
-            if space.is_some() {
+            let space = book.named(&saved.name);
+            if space.is_some_and(|space| book.fingerprint(space) == saved.fingerprint) {
                 let keys = saved.unsaved_keys.into_iter().map(Bytes::from);
                 restored.outdated.extend(keys);
-                restored.tables.insert(saved.name, table);
+                restored
+                    .tables
+                    .insert(saved.name, table_of(&chunks, bytes_max)?);
             }
         }
         Some(restored)
     }
+}
+
+/// Decodes `chunks` on several threads, because parsing takes most of the time of a restart.
+fn table_of(chunks: &[Piece<'_>], bytes_max: usize) -> Option<Table> {
+    let mut table = Table::default();
+    for round in chunks.chunks(THREADS * CHUNKS_PER_THREAD) {
+        thread::scope(|scope| {
+            let mut decoders = Vec::new();
+            for share in round.chunks(CHUNKS_PER_THREAD) {
+                let decoder = thread::Builder::new().spawn_scoped(scope, || rows_of(share));
+                decoders.push(decoder.ok()?);
+            }
+            for decoder in decoders {
+                for row in decoder.join().ok()?? {
+                    table.insert(row, bytes_max);
+                }
+            }
+            Some(())
+        })?;
+    }
+    Some(table)
+}
+
+fn rows_of(chunks: &[Piece<'_>]) -> Option<Vec<Arc<Row>>> {
+    let mut rows = Vec::new();
+    for chunk in chunks {
+        for row in chunk.open::<Vec<SavedRow>>()? {
+            rows.push(row.into_row()?);
+        }
+    }
+    Some(rows)
 }
 
 /// Returns whether `row` is text that only a write or a reload can change. Any other row is read
@@ -197,14 +235,16 @@ fn is_final(row: &Row) -> bool {
 
 impl SavedRow {
     fn of(row: &Row) -> Self {
+        let value = match &row.body {
+            Body::Fields(fields) => RawValue::from_string(fields.to_string()),
+            Body::Text(text) => to_raw_value(&text_of(text)),
+            Body::Lacking(_) => unreachable!("only a row with a value is saved"),
+        };
+
         let hidden = row.hidden_fields.iter();
         Self {
             key: text_of(&row.key),
-            value: match &row.body {
-                Body::Fields(fields) => fields.to_string(),
-                Body::Text(text) => text_of(text),
-                Body::Lacking(_) => unreachable!("only a row with a value is saved"),
-            },
+            value: value.expect("a row should serialize to JSON"),
             height: row.height,
             time_us: row.time_us,
             signers: row.signers.clone(),
@@ -213,9 +253,15 @@ impl SavedRow {
         }
     }
 
-    fn into_row(self, space: &Space) -> Row {
+    fn into_row(self) -> Option<Arc<Row>> {
+        let body = match Json::parse_own(self.value.get().as_bytes())? {
+            Json::String(text) => Body::Text(text.into_string().into()),
+            fields @ Json::Object(_) => Body::Fields(fields),
+            Json::Null | Json::Bool(_) | Json::Number(_) | Json::Array(_) => return None,
+        };
+
         let hidden = self.hidden.iter();
-        Row {
+        Some(Arc::new(Row {
             height: self.height,
             time_us: self.time_us,
             signers: self.signers,
@@ -223,8 +269,8 @@ impl SavedRow {
             hidden_fields: hidden
                 .map(|name| HiddenField::new(name, Hidden::NotParty))
                 .collect(),
-            ..Row::new(self.key.into(), Body::of(self.value.as_bytes(), space))
-        }
+            ..Row::new(self.key.into(), body)
+        }))
     }
 }
 
@@ -250,13 +296,23 @@ impl<'a> Pieces<'a> {
         file.extend(piece);
     }
 
-    fn read<T: DeserializeOwned>(&mut self, file: &mut &[u8]) -> Option<T> {
+    fn take(&mut self, file: &mut &'a [u8]) -> Option<Piece<'a>> {
         let (length, rest) = file.split_first_chunk()?;
         let length = usize::try_from(u64::from_be_bytes(*length)).ok()?;
-        let piece;
-        (piece, *file) = rest.split_at_checked(length)?;
+        let bytes;
+        (bytes, *file) = rest.split_at_checked(length)?;
 
-        match self.store.decode(&self.next_key(), piece) {
+        Some(Piece {
+            store: self.store,
+            key: self.next_key(),
+            bytes,
+        })
+    }
+}
+
+impl Piece<'_> {
+    fn open<T: DeserializeOwned>(&self) -> Option<T> {
+        match self.store.decode(&self.key, self.bytes) {
             Found::Value(value) => Some(value),
             Found::Nothing | Found::Unreadable => None,
         }
@@ -270,7 +326,6 @@ mod tests {
 
     use super::*;
     use crate::api::RecordState;
-    use crate::json::Json;
 
     const RULEBOOK: &str = r#"
         [spaces.notes]
@@ -337,6 +392,7 @@ mod tests {
             Row::new("notes/4".into(), Body::Lacking(RecordState::Unreadable)),
             row("people/1"),
             erasable("_private/alice/claims/1"),
+            Row::new("notes/5".into(), Body::Text(r#"{"a":1,"a":2}"#.into())),
         ];
         assert_eq!(book(RULEBOOK).name_for(&rows[5].key), "claims");
 
@@ -347,7 +403,9 @@ mod tests {
         assert_eq!(outdated, ["notes/2", "notes/3", "notes/4"]);
 
         let notes = &restored.tables["notes"];
-        assert_eq!(notes.len(), 1);
+        assert_eq!(notes.len(), 2);
+        let text = &notes.get(b"notes/5").unwrap().body;
+        assert!(matches!(text, Body::Text(text) if text == r#"{"a":1,"a":2}"#));
         let saved = notes.get(b"notes/1").unwrap();
         assert_eq!(saved.fields(), rows[0].fields());
         assert_eq!(saved.hidden_fields, rows[0].hidden_fields);

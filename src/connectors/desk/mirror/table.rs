@@ -2,7 +2,7 @@
 //!
 //! Every page of a list has the totals of all rows that match. So that paging through a space does
 //! not add them up again each time, the keys are divided into *sections*, each of which remembers
-//! its totals until one of its rows changes.
+//! its totals and its latest lists until one of its rows changes.
 //!
 //! Invariants:
 //! - The totals of a range equal those of its rows.
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use consortium_rulebook::Space;
 
 use super::row::Row;
+use super::section::SectionRows;
 use crate::totals::Totals;
 
 /// A longer section is split in two. A page adds up the rows of two sections and the totals of all
@@ -33,6 +34,14 @@ pub(crate) struct KeyRange {
 struct Section {
     rows_count: usize,
     totals: OnceLock<Totals>,
+    rows: OnceLock<Arc<SectionRows>>,
+}
+
+impl Section {
+    fn forget_results(&mut self) {
+        self.totals.take();
+        self.rows.take();
+    }
 }
 
 #[derive(Default)]
@@ -82,11 +91,36 @@ impl Table {
 
     /// Returns the totals of [`Table::rows`]. `space` must be the same in every call.
     pub(crate) fn totals(&self, range: &KeyRange, space: &Space) -> Totals {
+        let mut totals = Totals::of([], space);
+        self.visit_sections(range, |wanted, whole| {
+            let add_up = || Totals::of(self.rows(wanted).map(Arc::as_ref), space);
+            match whole {
+                Some(section) => totals.merge(section.totals.get_or_init(add_up)),
+                None => totals.merge(&add_up()),
+            }
+        });
+        totals
+    }
+
+    /// Returns [`Table::rows`] section by section, so that they can be read without a lock.
+    pub(crate) fn sections(&self, range: &KeyRange) -> Vec<Arc<SectionRows>> {
+        let mut found = Vec::new();
+        self.visit_sections(range, |wanted, whole| {
+            let collect = || SectionRows::new(self.rows(wanted));
+            found.push(match whole {
+                Some(section) => Arc::clone(section.rows.get_or_init(collect)),
+                None => collect(),
+            });
+        });
+        found
+    }
+
+    /// Calls `visit` with each section's part of `range`, and with the section if that is whole.
+    fn visit_sections(&self, range: &KeyRange, mut visit: impl FnMut(KeyRange, Option<&Section>)) {
         let before = self.sections.range::<Bytes, _>(..=&range.from).next_back();
         let first = before.map_or(&range.from, |(from, _)| from);
         let mut sections = self.sections.range::<Bytes, _>(first..).peekable();
 
-        let mut totals = Totals::of([], space);
         while let Some((from, section)) = sections.next()
             && range.ends_after(from)
         {
@@ -96,15 +130,8 @@ impl Table {
             };
             let wanted = whole.and(range);
             let is_whole = wanted == whole;
-
-            let add_up = || Totals::of(self.rows(wanted).map(Arc::as_ref), space);
-            if is_whole {
-                totals.merge(section.totals.get_or_init(add_up));
-            } else {
-                totals.merge(&add_up());
-            }
+            visit(wanted, is_whole.then_some(section));
         }
-        totals
     }
 
     /// Returns the closed prefixes that are not under another one.
@@ -153,24 +180,26 @@ impl Table {
 
     /// Stores `row`, unless a listing has already brought a later version.
     pub(crate) fn insert(&mut self, row: Arc<Row>, bytes_max: usize) {
-        if self.get(&row.key).is_some_and(|old| old.is_after(&row)) {
-            return;
+        match self.get(&row.key) {
+            Some(old) if old.is_after(&row) => return,
+            Some(_) => self.remove(&row.key),
+            None => {}
         }
-
-        self.remove(&row.key);
         if row.is_absent() {
             return;
         }
-        if self.bytes + row.bytes() > bytes_max {
+
+        let bytes = row.bytes();
+        if self.bytes + bytes > bytes_max {
             self.is_cut = true;
             return;
         }
 
-        self.bytes += row.bytes();
+        self.bytes += bytes;
         self.escaped_keys_count += usize::from(str::from_utf8(&row.key).is_err());
         if row.is_closed_prefix() {
             self.closed.insert(row.key.clone());
-            self.forget_totals();
+            self.forget_all_results();
         }
 
         let (from, section) = Self::change_section(&mut self.sections, &row.key);
@@ -179,7 +208,7 @@ impl Table {
         if section.rows_count > SECTION_ROWS_MAX {
             let upper = Section {
                 rows_count: section.rows_count / 2,
-                totals: OnceLock::new(),
+                ..Section::default()
             };
             section.rows_count -= upper.rows_count;
             let middle = self.rows.range(from.clone()..).nth(section.rows_count);
@@ -214,7 +243,7 @@ impl Table {
         self.bytes -= old.bytes();
         self.escaped_keys_count -= usize::from(str::from_utf8(key).is_err());
         if self.closed.remove(key) {
-            self.forget_totals();
+            self.forget_all_results();
         }
 
         let (from, section) = Self::change_section(&mut self.sections, key);
@@ -225,22 +254,24 @@ impl Table {
         }
     }
 
-    /// Returns the section of `key` with its lowest key, and discards its totals.
+    /// Returns the section of `key` with its lowest key, and discards what it remembers.
     fn change_section<'a>(
         sections: &'a mut BTreeMap<Bytes, Section>,
         key: &[u8],
     ) -> (&'a Bytes, &'a mut Section) {
-        sections.entry(Bytes::new()).or_default();
+        if sections.is_empty() {
+            sections.insert(Bytes::new(), Section::default());
+        }
         let mut before = sections.range_mut::<[u8], _>((Unbounded, Included(key)));
         let (from, section) = before.next_back().expect("the first section has any key");
-        section.totals.take();
+        section.forget_results();
         (from, section)
     }
 
-    /// Discards all totals, because a closed prefix hides the rows of any number of sections.
-    fn forget_totals(&mut self) {
+    /// Discards what all sections remember, because a closed prefix can hide rows in any of them.
+    fn forget_all_results(&mut self) {
         for section in self.sections.values_mut() {
-            section.totals.take();
+            section.forget_results();
         }
     }
 }
