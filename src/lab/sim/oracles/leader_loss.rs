@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn the_eighth_leader_that_dies_on_a_quiet_ledger_is_missed_no_longer_than_the_first() {
-        for seed in 100..104 {
+        for seed in 100..consortium_testing::tiered(101, 104) {
             let (missed, most) = eight_deaths(seed);
             assert!(
                 missed.iter().all(|us| *us <= most),

@@ -53,7 +53,7 @@ fn members_join_leave_and_come_back_where_nothing_else_goes_wrong() {
 
 #[test]
 fn members_come_and_go_where_everything_else_fails_too() {
-    for seed in 100..106 {
+    for seed in 100..consortium_testing::tiered(103, 106) {
         assert_clean(&Options {
             members: [4, 7][usize::from(seed % 3 == 0)],
             steps: 8_000,

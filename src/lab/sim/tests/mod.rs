@@ -429,7 +429,7 @@ fn outcome_of_lone_work(seed: u64, in_silence: bool, is_origin_cut: bool) -> u64
 
 #[test]
 fn work_that_one_member_alone_admitted_beside_a_leader_that_stands_still_is_committed() {
-    for seed in 70..74 {
+    for seed in 70..consortium_testing::tiered(71, 74) {
         for (in_silence, is_origin_cut) in [(false, false), (false, true), (true, true)] {
             let took = outcome_of_lone_work(seed, in_silence, is_origin_cut);
             println!("{seed} {in_silence} {is_origin_cut}: {took}");
