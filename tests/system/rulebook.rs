@@ -56,6 +56,19 @@ fn the_supply_chain_runs_and_its_three_abuses_are_rejected_by_their_rules() {
     assert_contains(&run_example("supply-chain"), &expected);
 }
 
+/// The figures are worked out in `examples/construction/README.md`.
+#[test]
+fn the_building_project_computes_its_certificates_and_keeps_within_its_order() {
+    let expected = [
+        "\"sum\":10000.00",
+        "\"increase\":7777.77,\"retention\":233.33,\"net_due\":7544.44",
+        "\"increase\":3222.23,\"retention\":96.67,\"net_due\":3125.56",
+        "rule \"no more is certified than was ordered\" is not met",
+        "only its payer or payee can write a record",
+    ];
+    assert_contains(&run_example("construction"), &expected);
+}
+
 #[test]
 fn the_recall_finds_every_pack_and_proves_who_had_it() {
     // Each pack was created and handed over twice, and 100 of them changed twice more.

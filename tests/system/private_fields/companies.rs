@@ -56,10 +56,14 @@ pub(super) struct Company {
 
 impl Companies {
     pub(super) fn start() -> Self {
+        Self::with_rulebook(RULEBOOK)
+    }
+
+    pub(super) fn with_rulebook(text: &str) -> Self {
         let place = Place::new();
         let _dev = Dev::start(&place, &["--names", &NAMES.join(",")]);
         let companies = Self { place, _dev };
-        companies.adopt(str::to_owned);
+        companies.adopt(|_| text.to_owned());
         companies
     }
 

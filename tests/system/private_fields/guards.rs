@@ -41,7 +41,11 @@ async fn agreement(party: &Company, result: Option<consortium::client::api::Outc
     page.answer.agreements[0].clone()
 }
 
-async fn propose(proposer: &Company, parties: &[&str], update: Update) -> Result<Agreement, Error> {
+pub(super) async fn propose(
+    proposer: &Company,
+    parties: &[&str],
+    update: Update,
+) -> Result<Agreement, Error> {
     let parties = parties.iter().map(|name| name.parse().expect("a name"));
     let proposal = Proposal::of_update(parties.collect(), 600, update).with_title("Terms");
     let proposal = proposal.expect("a valid title");

@@ -124,8 +124,10 @@ impl Step<'_, '_> {
             self.meter.touch(self.draft, row, true)?;
             paid.amount += (row.len() + body.len()) as u64;
         }
+        let numbers = self.plan_numbers(agreement.ordinary_terms())?;
         self.take_paid(std::slice::from_ref(&paid))?;
 
+        self.reserve_numbers(&numbers, &agreement.proposer);
         self.draft.set_paid(&paid);
         if let Some((row, body)) = update_row {
             self.draft.set(row, Some(body));

@@ -18,8 +18,10 @@ use bytes::Bytes;
 use super::step::{Growth, Step};
 use crate::records::encoding::closing::marker;
 use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::paid::Stamp;
 use crate::records::encoding::rows::{self, ENTRY, Head, Version};
 use crate::records::encoding::totals::{Measure, Progress, Total};
+use crate::records::encoding::transaction::Transaction;
 use crate::records::state::draft::Draft;
 use crate::records::state::totals::{Kept, Shifts, Totals};
 use crate::tree::LEAF_BYTES_MAX;
@@ -104,6 +106,39 @@ impl Step<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns how the keys that `terms` would write raise the highest numbers, and counts that work.
+    pub(super) fn plan_numbers(&mut self, terms: &Transaction) -> Result<Shifts, Outcome> {
+        let mut shifts = Shifts::default();
+        for (key, _) in terms.changes.iter().filter(|(_, new)| new.is_some()) {
+            for kept in self.spaces.totals.over(key) {
+                let is_cleared =
+                    self.spaces.totals.progress(&kept.prefix) == Some(&Progress::Clearing);
+                if kept.total.measure == Measure::Highest
+                    && !is_cleared
+                    && let Some((group, number)) = kept.total.contribution(key, &[])
+                {
+                    shifts.add(kept, &group, number);
+                }
+            }
+        }
+
+        self.meter.keys(shifts.0.len())?;
+        self.charge_totals(&shifts, &mut Growth::default())?;
+        Ok(shifts)
+    }
+
+    /// Takes the numbers of a proposal at once, so that the next proposal gets other ones.
+    pub(super) fn reserve_numbers(&mut self, numbers: &Shifts, proposer: &Stamp) {
+        for (key, shift) in &numbers.0 {
+            let by = Version {
+                client: proposer.client,
+                signer: proposer.signer.clone(),
+                ..Version::voted(self.block)
+            };
+            self.draft.shift_total(key, shift, &by);
+        }
     }
 
     /// Checks that the members can keep the `declared` totals of a proposal.
