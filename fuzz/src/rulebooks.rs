@@ -90,5 +90,11 @@ fn seeds() -> Vec<Vec<u8>> {
     let packs = include_bytes!("../../src/apps/rulebook/tests/packs.toml");
     let everything = include_bytes!("../../src/apps/rulebook/tests/everything.toml");
     let inline = b"spaces = { a = { owner = 'a' }, b = { owner = 'b', fields.x = 'member' } }";
-    vec![packs.to_vec(), everything.to_vec(), inline.to_vec()]
+    let computing = include_bytes!("../../examples/construction/rulebook.toml");
+    vec![
+        packs.to_vec(),
+        everything.to_vec(),
+        inline.to_vec(),
+        computing.to_vec(),
+    ]
 }

@@ -1,5 +1,7 @@
 //! Compiles the expressions that give derived fields their values, and orders them.
 
+use std::collections::BTreeSet;
+
 use consortium_application::records::Mode;
 use consortium_application::records::unstable::{Measure, Total};
 
@@ -16,8 +18,10 @@ pub(crate) struct Formula {
     pub(crate) field: String,
     /// The expression, which a constant does not need.
     pub(crate) value: Option<PrivateRule>,
-    pub(crate) inputs: Vec<Input>,
-    /// Whether it has a reader who cannot read all its inputs, because the rulebook says so.
+    pub(crate) inputs: BTreeSet<Input>,
+    /// Whether it is computed from fields of its record that never change.
+    has_kept_inputs: bool,
+    /// An input that one of its readers cannot read, if the rulebook states such a reader.
     pub(crate) discloses: Option<String>,
 }
 
@@ -25,10 +29,7 @@ impl Formula {
     /// Returns the fields of its own record that it uses. It is computed again if one changes.
     pub(crate) fn own_inputs(&self) -> Vec<&str> {
         let own = self.inputs.iter().filter(|input| input.via.is_empty());
-        let mut names = Vec::from_iter(own.map(|input| input.name.as_str()));
-        names.sort_unstable();
-        names.dedup();
-        names
+        own.map(|input| input.name.as_str()).collect()
     }
 }
 
@@ -49,14 +50,10 @@ impl Space {
         let Some(field) = self.field(name) else {
             return false;
         };
-        if self.settings.mode == Mode::Once || field.is_fixed && !field.is_optional {
-            return true;
-        }
-
-        // The formulas are ordered, so this recursion ends.
-        let formula = self.formulas.iter().find(|formula| formula.field == name);
-        field.is_computed()
-            && formula.is_some_and(|formula| formula.own_inputs().iter().all(|own| self.keeps(own)))
+        let mut formulas = self.formulas.iter();
+        self.settings.mode == Mode::Once
+            || field.is_fixed && !field.is_optional
+            || formulas.any(|formula| formula.field == name && formula.has_kept_inputs)
     }
 }
 
@@ -71,7 +68,7 @@ impl<'a> Names<'a> {
             }
         }
 
-        let mut ordered = Vec::new();
+        let mut ordered: Vec<Formula> = Vec::new();
         while let Some(first) = waiting.first() {
             let is_waiting = |name: &&str| waiting.iter().any(|other| other.field == *name);
             let is_ready = |formula: &Formula| !formula.own_inputs().iter().any(is_waiting);
@@ -80,7 +77,16 @@ impl<'a> Names<'a> {
                 let message = format!("the definitions of {} are circular", names.join(", "));
                 return Err(Flaw::new(space, &first.field, message));
             };
-            ordered.push(waiting.remove(index));
+
+            let mut formula = waiting.remove(index);
+            let is_kept = |name: &&str| {
+                let mut earlier = ordered.iter();
+                space.keeps(name)
+                    || earlier.any(|other| other.field == *name && other.has_kept_inputs)
+            };
+            formula.has_kept_inputs = space.field(&formula.field).is_some_and(Field::is_computed)
+                && formula.own_inputs().iter().all(is_kept);
+            ordered.push(formula);
         }
         Ok(ordered)
     }
@@ -94,7 +100,8 @@ impl<'a> Names<'a> {
         let mut formula = Formula {
             field: field.name.clone(),
             value: None,
-            inputs: Vec::new(),
+            inputs: BTreeSet::new(),
+            has_kept_inputs: false,
             discloses: None,
         };
         let expanded = match derivation {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use consortium_rules::LARGE_RULES_BYTES_MAX;
 use consortium_rules::unstable::{FreeName, free_names};
 
 use super::SpaceTotal;
@@ -18,6 +19,9 @@ const BUILT_IN: [&str; 9] = [
 ];
 /// The functions whose results do not follow from their arguments.
 const LOOKUPS: [&str; 4] = ["get", "after", "written", "signed"];
+
+/// The most references in one path. Each is a lookup for every member.
+const REFERENCES_MAX: usize = 4;
 
 /// What the short names of one rulebook can stand for.
 #[derive(Clone, Copy)]
@@ -43,13 +47,13 @@ pub(crate) enum Purpose<'a> {
 pub(crate) struct Expanded {
     pub(crate) text: String,
     /// The fields and totals that it names, including the references that it follows.
-    pub(crate) inputs: Vec<Input>,
+    pub(crate) inputs: BTreeSet<Input>,
     /// The built-in names and the lookups that its author has used.
     pub(crate) built_in: BTreeSet<String>,
 }
 
 /// A field or total that an expression uses.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Input {
     /// The references that lead to its record. There are none if that is the record itself.
     pub(crate) via: Vec<String>,
@@ -131,6 +135,9 @@ impl<'a> Names<'a> {
             expanded.text += &source[copied..range.start];
             expanded.text += &text;
             copied = range.end;
+            if expanded.text.len() > LARGE_RULES_BYTES_MAX {
+                return Err("with its short names replaced, this has over 16,384 bytes".into());
+            }
         }
 
         expanded.text += &source[copied..];
@@ -219,7 +226,7 @@ impl<'a> Names<'a> {
                 };
             }
 
-            found.inputs.push(Input {
+            found.inputs.insert(Input {
                 via: via.clone(),
                 space: place.space.name.clone(),
                 name: (*word).into(),
@@ -240,6 +247,9 @@ impl<'a> Names<'a> {
                     "the members cannot see the records of {}",
                     target.name
                 ));
+            }
+            if via.len() == REFERENCES_MAX {
+                return Err("a name can follow at most four references".into());
             }
             place = Place::named(target, &value, records);
             via.push((*word).into());

@@ -9,23 +9,38 @@ use std::collections::{BTreeSet, VecDeque};
 use super::names::{Input, Names};
 use super::{Flaw, Formula, SpaceTotal, separator_after};
 use crate::compile::is_in_key;
-use crate::field::{Derivation, Field, Kind};
+use crate::field::{Derivation, Kind};
 use crate::space::Space;
 
 /// The most fields that are looked up to resolve one path. Copies can form a circle across spaces.
-const PATH_STEPS_MAX: usize = 64;
+const PATH_STEPS_MAX: usize = 32;
+/// The most passes over the spaces, which bounds the work for a hostile rulebook.
+const ROUNDS_MAX: usize = 16;
+
+/// Fields that name a company, each with the path from which it is copied.
+type Origins = Vec<(String, Vec<String>)>;
 
 /// The readers of a value, or `None` if it is public.
 type Readers = Option<BTreeSet<String>>;
 
 /// Gives the computed fields and the totals of `spaces` their readers.
 pub(crate) fn infer_readers(spaces: &mut [Space]) -> Result<(), Flaw> {
-    // Each round can only take readers away, so the rounds end.
-    let mut has_changed = true;
-    while has_changed {
-        has_changed = false;
+    // A value's readers can depend on those of a later space. Each round can only take some away.
+    for round in 1.. {
+        let mut changed = None;
         for index in 0..spaces.len() {
-            has_changed |= narrow(spaces, index)?;
+            if narrow(spaces, index)? {
+                changed = Some(index);
+            }
+        }
+
+        match changed {
+            None => break,
+            Some(index) if round == ROUNDS_MAX => {
+                let message = "private values pass through too many spaces to get here".into();
+                return Err(Flaw::new(&spaces[index], "", message));
+            }
+            Some(_) => {}
         }
     }
 
@@ -41,49 +56,66 @@ fn names_in(spaces: &[Space]) -> Names<'_> {
 
 /// Infers the readers in the space at `index` from the present ones. Returns whether they changed.
 fn narrow(spaces: &mut [Space], index: usize) -> Result<bool, Flaw> {
-    let names = names_in(spaces);
-    let space = &spaces[index];
-    let mut fields = space.fields.clone();
-    let mut totals = space.totals.clone();
-    let mut formulas = space.formulas.clone();
-
-    for total in &mut totals {
-        let readers = readers_of_total(names, space, total);
+    let mut has_changed = false;
+    for position in 0..spaces[index].totals.len() {
+        let space = &spaces[index];
+        let total = &space.totals[position];
+        let readers = readers_of_total(names_in(spaces), space, total);
         let readers = readers.map_err(|flaw| Flaw::new(space, &total.name, flaw))?;
+
+        let total = &mut spaces[index].totals[position];
         total.is_private = readers.is_some();
-        total.readers = readers.into_iter().flatten().collect();
+        has_changed |= replace(&mut total.readers, readers);
     }
 
-    for formula in &mut formulas {
-        let field = fields.iter_mut().find(|field| field.name == formula.field);
-        let field = field.expect("a formula must have a field");
-        infer_field(names, space, field, formula)
-            .map_err(|flaw| Flaw::new(space, &formula.field, flaw))?;
-    }
+    let origins = origins(names_in(spaces), &spaces[index]);
+    for position in 0..spaces[index].formulas.len() {
+        let space = &spaces[index];
+        let formula = &space.formulas[position];
+        let inferred = infer_field(names_in(spaces), space, &origins, formula);
+        let (readers, discloses) =
+            inferred.map_err(|flaw| Flaw::new(space, &formula.field, flaw))?;
 
-    let has_changed = fields != space.fields || totals != space.totals;
-    spaces[index].fields = fields;
-    spaces[index].totals = totals;
-    spaces[index].formulas = formulas;
+        let Space {
+            fields, formulas, ..
+        } = &mut spaces[index];
+        formulas[position].discloses = discloses;
+        for field in fields {
+            if field.name == formulas[position].field && !field.states_readers {
+                has_changed |= replace(&mut field.readers, readers.clone());
+            }
+        }
+    }
     Ok(has_changed)
 }
 
+/// Returns whether the `new` readers differ from the `present` ones, which they replace.
+fn replace(present: &mut Vec<String>, new: Readers) -> bool {
+    let new = Vec::from_iter(new.into_iter().flatten());
+    std::mem::replace(present, new) != *present
+}
+
+/// Returns who can read all inputs of `formula`, and an input that its stated readers cannot read.
 fn infer_field(
     names: Names<'_>,
     space: &Space,
-    field: &mut Field,
-    formula: &mut Formula,
-) -> Result<(), String> {
+    origins: &Origins,
+    formula: &Formula,
+) -> Result<(Readers, Option<String>), String> {
+    let field = space
+        .field(&formula.field)
+        .expect("a formula must have a field");
+    let mut discloses = None;
     let mut allowed: Readers = None;
     for input in &formula.inputs {
-        let Some(readers) = readers_of_input(names, space, input)? else {
+        let Some(readers) = readers_of_input(names, space, origins, input)? else {
             continue;
         };
 
         let path = Vec::from_iter(input.via.iter().chain([&input.name]).cloned()).join(".");
         let has_further_reader = field.readers.iter().any(|own| !readers.contains(own));
         if field.states_readers && (has_further_reader || !field.is_private()) {
-            formula.discloses = Some(path.clone());
+            discloses = Some(path.clone());
         }
 
         let common = intersect(&mut allowed, readers);
@@ -96,11 +128,7 @@ fn infer_field(
             ));
         }
     }
-
-    if !field.states_readers {
-        field.readers = allowed.into_iter().flatten().collect();
-    }
-    Ok(())
+    Ok((allowed, discloses))
 }
 
 /// Removes from `allowed` those who are not among `readers`, and returns the rest.
@@ -111,7 +139,12 @@ fn intersect(allowed: &mut Readers, readers: BTreeSet<String>) -> &BTreeSet<Stri
 }
 
 /// Returns the readers of `input` in terms of the fields of `space`.
-fn readers_of_input(names: Names<'_>, space: &Space, input: &Input) -> Result<Readers, String> {
+fn readers_of_input(
+    names: Names<'_>,
+    space: &Space,
+    origins: &Origins,
+    input: &Input,
+) -> Result<Readers, String> {
     let other = names.space(&input.space);
     let readers = match names.total(input) {
         Some(total) => &total.readers,
@@ -125,10 +158,8 @@ fn readers_of_input(names: Names<'_>, space: &Space, input: &Input) -> Result<Re
     }
 
     let mut own = companies(readers, other, space);
-    for (here, there) in same_parties(names, space, &input.via, other) {
-        if readers.contains(there) {
-            own.insert(here.clone());
-        }
+    for reader in readers {
+        own.extend(copies_of(names, space, origins, &input.via, reader));
     }
     Ok(Some(own))
 }
@@ -140,6 +171,7 @@ fn readers_of_total(
     total: &SpaceTotal,
 ) -> Result<Readers, String> {
     let source = names.space(&total.source);
+    let origins = origins(names, source);
     let mut allowed: Readers = None;
     for name in &total.inputs {
         let readers = lasting_readers(source, name)?;
@@ -149,9 +181,14 @@ fn readers_of_total(
 
         let mut own = companies(readers, source, space);
         let via = std::slice::from_ref(&total.reference);
-        for (there, here) in same_parties(names, source, via, space) {
-            if readers.contains(there) {
-                own.insert(here.clone());
+        for field in space
+            .fields
+            .iter()
+            .filter(|field| field.kind == Kind::Member)
+        {
+            let copies = copies_of(names, source, &origins, via, &field.name);
+            if copies.iter().any(|copy| readers.contains(copy)) {
+                own.insert(field.name.clone());
             }
         }
 
@@ -183,32 +220,35 @@ fn companies(readers: &[String], one: &Space, other: &Space) -> BTreeSet<String>
     readers.iter().filter(is_company).cloned().collect()
 }
 
-/// Returns the pairs of a field of `space` and one of `other` that always name the same company, if
-/// the references in `via` lead from the one record to the other.
-fn same_parties<'a>(
-    names: Names<'a>,
-    space: &'a Space,
-    via: &[String],
-    other: &'a Space,
-) -> Vec<(&'a String, &'a String)> {
-    let members = |space: &'a Space| {
-        let fields = space.fields.iter();
-        fields.filter(|field| field.kind == Kind::Member)
-    };
-
-    let mut pairs = Vec::new();
-    for there in members(other) {
-        let path = via.iter().chain([&there.name]).map(String::as_str);
-        let Some(wanted) = origin(names, space, path.collect()) else {
-            continue;
-        };
-        for here in members(space) {
-            if origin(names, space, [here.name.as_str()].into()).as_ref() == Some(&wanted) {
-                pairs.push((&here.name, &there.name));
-            }
-        }
+/// Returns each field of `space` that names a company, with the path from which it is copied.
+fn origins(names: Names<'_>, space: &Space) -> Origins {
+    let mut origins = Origins::new();
+    for field in space
+        .fields
+        .iter()
+        .filter(|field| field.kind == Kind::Member)
+    {
+        let path = origin(names, space, [field.name.as_str()].into());
+        origins.extend(path.map(|path| (field.name.clone(), path)));
     }
-    pairs
+    origins
+}
+
+/// Returns the fields of `space` that always name the same company as the field `name` of the record
+/// to which the references in `via` lead.
+fn copies_of(
+    names: Names<'_>,
+    space: &Space,
+    origins: &Origins,
+    via: &[String],
+    name: &str,
+) -> Vec<String> {
+    let path = via.iter().map(String::as_str).chain([name]);
+    let wanted = origin(names, space, path.collect());
+    let copies = origins
+        .iter()
+        .filter(|(_, path)| Some(path) == wanted.as_ref());
+    copies.map(|(field, _)| field.clone()).collect()
 }
 
 /// Returns the path from which the value at `path` was first copied. Returns `None` if a field of

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use consortium_application::records::Mode;
 use consortium_application::records::unstable::Total;
+use consortium_rules::LARGE_RULES_BYTES_MAX;
 
 use super::names::{Expanded, Names, Purpose};
 use super::{Formula, SpaceTotal};
@@ -83,6 +84,14 @@ impl<'a> Names<'a> {
         rules.extend(self.sequence_rule(space)?);
         for limit in limits {
             rules.extend(self.limit_rule(space, limit)?);
+            if rules
+                .iter()
+                .map(|rule| rule.expression.len())
+                .sum::<usize>()
+                > LARGE_RULES_BYTES_MAX
+            {
+                return Err("this space feeds too many rules about totals".into());
+            }
         }
         Ok(rules)
     }

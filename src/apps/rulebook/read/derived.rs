@@ -2,10 +2,11 @@
 //! writers that follow a reference.
 
 use consortium_application::records::Who;
+use consortium_application::records::unstable::TOTALS_MAX;
 
 use super::cases::json;
 use super::item::{Item, Table};
-use super::{totals, writers};
+use super::{rules, totals, writers};
 use crate::book::Edition;
 use crate::derive::privacy::infer_readers;
 use crate::derive::{Flaw, Names};
@@ -74,9 +75,15 @@ pub(super) fn link(
 
     for (item, space) in items.iter().zip(&mut *spaces) {
         follow_references(space).map_err(|flaw| item.key_error(&flaw))?;
+        rules::check_field_count(space, *item)?;
     }
+    let mut totals_count = 0;
     for (index, item) in items.iter().enumerate() {
         for entry in item.table()?.entries("totals")? {
+            totals_count += 1;
+            if totals_count > TOTALS_MAX {
+                return Err(entry.key_error("a rulebook can have at most 64 totals"));
+            }
             let total = totals::total(entry, &spaces[index], spaces)?;
             spaces[index].totals.push(total);
         }

@@ -128,6 +128,7 @@ fn declared_spaces(items: &[Item<'_>]) -> Result<Vec<Space>, Error> {
     for item in items {
         let mut space = settings::space(*item)?;
         fields::add_fields(&mut space, &item.table()?, items)?;
+        rules::check_field_count(&space, *item)?;
         space.is_deletable = rules::is_deletable(&space, &item.table()?)?;
 
         let overlaps = |other: &&Space| {

@@ -64,11 +64,6 @@ pub(super) fn add_rules<'a>(
         check_separators(space, compiler).map_err(|flaw| key.error(&flaw))?;
     }
 
-    // Each field needs a rule. Generating thousands of them would take much memory.
-    if field_count(&space.fields) > LARGE_RULES_MAX {
-        return Err(item.key_error("this space has more fields than its 128 rules can check"));
-    }
-
     let add = |set: &mut RuleSet, rule: &Generated| {
         set.add(&rule.message, &rule.expression).map_err(|error| {
             let why = error.message;
@@ -148,6 +143,14 @@ fn check_defaults(space: &Space, table: &Table<'_>) -> Result<(), Error> {
             let checked = space.check_partly(&space.prefix, record.as_bytes(), &|_| true);
             checked.map_err(|mismatch| entry.error(&format!("the default of {mismatch}")))?;
         }
+    }
+    Ok(())
+}
+
+/// Each field needs a rule. Generating or analysing thousands of them would take much memory.
+pub(super) fn check_field_count(space: &Space, item: Item<'_>) -> Result<(), Error> {
+    if field_count(&space.fields) > LARGE_RULES_MAX {
+        return Err(item.key_error("this space has more fields than its 128 rules can check"));
     }
     Ok(())
 }

@@ -136,6 +136,14 @@ fn a_definition_that_cannot_work_or_would_leak_is_refused() {
         (computed("order.prize"), "did you mean 'price'?"),
         (computed("order.note"), "erasable"),
         (computed("now"), "cannot use now"),
+        (
+            computed("s.s.s.s.s.x") + "\nfields.s.refers_to = 's'",
+            "at most four references",
+        ),
+        (
+            computed(&["order.price"; 1000].join("+")),
+            "over 16,384 bytes",
+        ),
         (computed("get(order).price"), "cannot use get()"),
         // The holder can change, so its copy may name a company that cannot read the bid.
         (
