@@ -64,7 +64,7 @@ fn the_building_project_computes_its_certificates_and_keeps_within_its_order() {
         "\"increase\":7777.77,\"retention\":233.33,\"net_due\":7544.44",
         "\"increase\":3222.23,\"retention\":96.67,\"net_due\":3125.56",
         "rule \"no more is certified than was ordered\" is not met",
-        "only its payer or payee can write a record",
+        "only its payee or its payer can write a record",
     ];
     assert_contains(&run_example("construction"), &expected);
 }
