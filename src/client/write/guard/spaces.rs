@@ -26,7 +26,8 @@ pub(crate) const PAGE_SPACES: u16 = 16;
 const NARROW_PAGES_MAX: usize = 16;
 /// More spaces than a ledger can have. Without proofs, a faulty member could list them forever.
 const SPACES_MAX: usize = 100_000;
-/// The most prefixes that are remembered as public. Keys under others are checked one by one.
+/// The most prefixes that are remembered as public, and the most keys as unmatched. Others are
+/// checked each time.
 const PUBLIC_MAX: usize = 1024;
 
 /// The properties of a space that the check uses.
@@ -67,6 +68,8 @@ pub(super) struct Spaces<S> {
     known: BTreeMap<Bytes, Space>,
     parts: Vec<Part>,
     public: BTreeSet<Vec<u8>>,
+    /// The keys that nearly match no space, each with the number of `parts` that were searched.
+    unmatched: BTreeMap<Vec<u8>, usize>,
     is_scoped: bool,
 }
 
@@ -77,6 +80,7 @@ impl<S: SpaceSource> Spaces<S> {
             known: BTreeMap::new(),
             parts: Vec::new(),
             public: BTreeSet::new(),
+            unmatched: BTreeMap::new(),
             is_scoped: false,
         }
     }
@@ -153,6 +157,22 @@ impl<S: SpaceSource> Spaces<S> {
         below
             .next_back()
             .is_some_and(|prefix| key.starts_with(prefix))
+    }
+
+    /// Returns how many pages have been read. What is known of the spaces changes only with that.
+    pub(super) fn pages_count(&self) -> usize {
+        self.parts.len()
+    }
+
+    /// Records that `key` nearly matches none of the spaces on the first `pages_count` pages.
+    pub(super) fn note_unmatched(&mut self, key: &[u8], pages_count: usize) {
+        if self.unmatched.len() < PUBLIC_MAX {
+            self.unmatched.insert(key.to_vec(), pages_count);
+        }
+    }
+
+    pub(super) fn is_unmatched(&self, key: &[u8]) -> bool {
+        self.unmatched.get(key) == Some(&self.pages_count())
     }
 
     /// Returns the space with exactly this prefix, if it has been read.

@@ -7,7 +7,7 @@ use consortium_blocks::testing::full_genesis;
 use rand::rngs::ChaCha12Rng;
 use rand::{Rng, SeedableRng};
 
-use super::first_edition::near_miss::matches;
+use super::first_edition::near_miss::{known_matches, matches};
 use super::source::can_vouch_for_empty;
 use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use crate::AskError;
@@ -136,6 +136,20 @@ async fn no_key_under_a_public_prefix_is_in_a_space_or_near_one() {
             }
         }
         assert!(public > 0);
+    }
+}
+
+#[tokio::test]
+async fn a_key_without_a_near_miss_is_searched_again_after_a_further_page() {
+    let first_page = (0..=PAGE_SPACES).map(|number| format!("!{number}/"));
+    let spaces = &mut spaces(first_page.chain(["people/".into()]), false);
+    spaces.read(b"").await.unwrap();
+    assert!(known_matches(spaces, b"People/1").await.unwrap().is_empty());
+    assert!(spaces.is_unmatched(b"People/1"));
+
+    spaces.read(b"p").await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(known_matches(spaces, b"People/1").await.unwrap().len(), 1);
     }
 }
 

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use consortium_application::records::{Operation, raw_fields};
 use consortium_confidential::PRIVATE;
 
-use self::near_miss::{Match, NEAR_MISS_CODE, Slip, as_private, looks_private, matches, search};
+use self::near_miss::{
+    Match, NEAR_MISS_CODE, Slip, as_private, known_matches, looks_private, matches,
+};
 use super::checks::{Checker, refusal, steps};
 use super::quoted;
 use super::spaces::Space;
@@ -44,7 +46,7 @@ impl Checker<'_> {
                 if own.is_forgettable {
                     return Ok(());
                 }
-                search(self.spaces, key, 0).await?
+                known_matches(self.spaces, key).await?
             }
             Some(_) | None => matches(self.spaces, key).await?,
         };

@@ -161,8 +161,26 @@ pub(in crate::write::guard) async fn matches<S: SpaceSource>(
     search(spaces, key, pages).await
 }
 
+/// Like [`matches()`], among the spaces that have been read. A write with private fields passes the
+/// guard at each of its steps, so a key without a match is searched only once.
+pub(in crate::write::guard) async fn known_matches<S: SpaceSource>(
+    spaces: &mut Spaces<S>,
+    key: &[u8],
+) -> Result<Vec<Match>, AskError> {
+    if spaces.is_unmatched(key) {
+        return Ok(Vec::new());
+    }
+
+    let pages_count = spaces.pages_count();
+    let found = search(spaces, key, 0).await?;
+    if found.is_empty() {
+        spaces.note_unmatched(key, pages_count);
+    }
+    Ok(found)
+}
+
 /// Like [`matches()`], among the spaces that have been read and on `pages_left` further pages.
-pub(in crate::write::guard) async fn search<S: SpaceSource>(
+async fn search<S: SpaceSource>(
     spaces: &mut Spaces<S>,
     key: &[u8],
     mut pages_left: usize,
