@@ -30,6 +30,13 @@ fn event(changes: Value, code: u16, effects: &str) -> DetailedEvent {
 }
 
 #[test]
+fn a_total_belongs_to_no_member_even_if_its_group_has_a_slash() {
+    let key = format!("_tables/total,{:032},2026/orders/1", 0);
+    assert_eq!(owner_of(key.as_bytes()), None);
+    assert_eq!(owner_of(b"_tables/total/orders/1"), Some("total"));
+}
+
+#[test]
 fn a_type_is_a_known_name_and_numbers() {
     for kind in [
         "integer",

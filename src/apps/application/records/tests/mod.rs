@@ -19,6 +19,7 @@ mod rulebooks;
 mod ruled;
 mod saved;
 mod state;
+mod totals;
 mod transcripts;
 mod updates;
 mod workload;

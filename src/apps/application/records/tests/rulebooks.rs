@@ -90,7 +90,7 @@ impl Ledger {
         format!("{code}: {}", outcome.bytes.escape_ascii())
     }
 
-    fn newest(&self, key: &str) -> Option<Version> {
+    pub(super) fn newest(&self, key: &str) -> Option<Version> {
         let query = Query::Get(key.to_owned().into(), None);
         self.ask(query).entries.pop()?.version
     }

@@ -5,7 +5,9 @@
 use std::path::Path;
 use std::{env, fs};
 
+use super::rulebooks::{ruled, terms};
 use super::*;
+use crate::records::unstable::{Measure, TOTALS, Total};
 
 #[test]
 fn transcripts_have_their_recorded_output() {
@@ -59,6 +61,7 @@ fn replay(transcript: &str) -> String {
         variables: NAMED
             .map(|who| (format!("<{who}>"), key_of(who).to_string()))
             .into(),
+        totals: BTreeMap::new(),
     };
     let (mut lines, mut replayed) = (transcript.lines().peekable(), Vec::new());
     while let Some(line) = lines.next() {
@@ -83,6 +86,7 @@ struct Scenario {
     ledger: Ledger,
     /// The names that stand for public keys and for the ids of agreements, with their hex digits.
     variables: Vec<(String, String)>,
+    totals: BTreeMap<String, Total>,
 }
 
 impl Scenario {
@@ -109,6 +113,8 @@ impl Scenario {
             (signer, _) if signer.ends_with(':') => return self.block(command),
             ("query", rest) => return self.query(rest),
             ("access", rest) => return self.access(&operation(rest)),
+            ("total", rest) => self.define_total(rest),
+            ("rulebook", rest) => return vec![self.rulebook(rest)],
             ("usage", account) => {
                 let all = ledger.records.limits.0.map(|(resource, _)| {
                     format!("{}={}", resource.name(), ledger.used(resource, account))
@@ -146,6 +152,55 @@ impl Scenario {
         Vec::new()
     }
 
+    fn define_total(&mut self, text: &str) {
+        let (name, definition) = first_word(text);
+        let definition: Value = definition.parse().expect("valid JSON");
+        let text_of = |name: &str| definition[name].as_str().map(str::to_owned);
+        let condition = serde_json::from_value(definition["where"].clone()).expect("a pair");
+
+        let measure = match (text_of("by"), text_of("sum")) {
+            (None, _) => Measure::Highest,
+            (Some(reference), _) if definition["writes"] == true => Measure::Writes { reference },
+            (Some(reference), None) => Measure::Count {
+                reference,
+                condition,
+            },
+            (Some(reference), Some(field)) => Measure::Sum {
+                reference,
+                field,
+                places: definition["places"].as_u64().unwrap_or(0) as u8,
+                condition,
+            },
+        };
+        let source = text_of("source").expect("a source").into();
+        let total = Total { source, measure };
+
+        let id = total.key_prefix().replace(TOTALS, "").replace(',', "");
+        self.variables.push((format!("<{name}>"), id));
+        self.totals.insert(name.to_owned(), total);
+    }
+
+    fn rulebook(&mut self, text: &str) -> String {
+        #[derive(serde::Deserialize)]
+        struct Rulebook {
+            spaces: BTreeMap<String, Vec<String>>,
+            totals: Vec<String>,
+        }
+        let book: Rulebook = serde_json::from_str(text).expect("spaces and totals");
+
+        let mut spaces = Vec::new();
+        for (prefix, rules) in book.spaces {
+            let mut space = terms("", "alice", &["alice", "bob"]);
+            space.prefix = prefix.into();
+            if !rules.is_empty() {
+                space = ruled(space, &Vec::from_iter(rules.iter().map(String::as_str)));
+            }
+            spaces.push(space);
+        }
+        let totals = book.totals.iter().map(|name| self.totals[name].clone());
+        self.ledger.declare_totals(&spaces, totals.collect())
+    }
+
     fn block(&mut self, command: &str) -> Vec<String> {
         let operations = Vec::from_iter(command.split("\n+ ").map(|line| {
             let (who, text) = line.split_once(": ").expect("SIGNER: OPERATION");
@@ -163,7 +218,8 @@ impl Scenario {
             };
             if let (Ok(Operation::Propose(_)), 0) = (Operation::from_bytes(operation), outcome.code)
             {
-                let name = format!("<agreement-{}>", self.variables.len() - NAMED.len() + 1);
+                let others = NAMED.len() + self.totals.len();
+                let name = format!("<agreement-{}>", self.variables.len() - others + 1);
                 self.variables.push((name, text.clone()));
             }
             let postponed = outcome.is_postponed().then_some("postponed");

@@ -19,7 +19,7 @@ impl Ledger {
         Source::of(&*self.records.reader()).expect("it is a state of records")
     }
 
-    fn closing(&self, prefix: &[u8]) -> Closing {
+    pub(super) fn closing(&self, prefix: &[u8]) -> Closing {
         self.source().closing_of(prefix).expect("it is closed")
     }
 
@@ -33,7 +33,7 @@ impl Ledger {
         })
     }
 
-    fn reach(&mut self, prefix: &[u8], phase: Phase) {
+    pub(super) fn reach(&mut self, prefix: &[u8], phase: Phase) {
         for _ in 0..10_000 {
             if self.closing(prefix).phase >= phase {
                 return;
@@ -46,6 +46,11 @@ impl Ledger {
     /// Has alice close `prefix` and both members confirm it. Returns their copy.
     pub(super) fn close_and_confirm(&mut self, prefix: &str) -> Archive {
         assert_eq!(self.says("alice", close(prefix)), "done");
+        self.confirm_at_both(prefix)
+    }
+
+    /// Has both members confirm the closing of `prefix`. Returns their copy.
+    pub(super) fn confirm_at_both(&mut self, prefix: &str) -> Archive {
         self.reach(prefix.as_bytes(), Phase::Copying);
         let archive = self.copy(prefix.as_bytes(), 1 << 20);
         let both = ["alice", "bob"].map(|it| (it, self.confirmation(prefix.as_bytes(), Some(it))));
