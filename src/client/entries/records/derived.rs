@@ -205,7 +205,11 @@ impl Opening {
         };
 
         // The condition that the new key is free is all that its number needs.
-        let (stored, _) = self.kept_total(key).await?;
+        let Some(stored) = self.complete_total(key).await? else {
+            return Err(Error::unsupported(
+                "the members are still looking for the highest number: try again later",
+            ));
+        };
         let mut highest = numbering.from_value(&stored).unwrap_or_default();
         for other in pending.changes.keys() {
             if let Some((own_group, number)) = numbering.contribution(other, &[])

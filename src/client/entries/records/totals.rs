@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_application::records::Moment;
-use consortium_application::records::unstable::ZERO_TOTAL;
+use consortium_application::records::unstable::{ZERO_TOTAL, incomplete_key_of};
 use consortium_rulebook::{PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal};
 use futures_util::future::BoxFuture;
 
@@ -147,7 +147,18 @@ impl Opening {
         })
     }
 
-    /// Returns the value and the version of a total that the members keep.
+    /// Returns the value of a total that the members keep, unless they are still counting it.
+    pub(super) async fn complete_total(&self, key: &Bytes) -> Result<Option<Bytes>, Error> {
+        // The mark is read first, because the count could end between the two reads.
+        let mark = incomplete_key_of(key).expect("the key must belong to a total");
+        if read_boxed(&self.ledger, mark).await?.value()?.is_some() {
+            return Ok(None);
+        }
+        Ok(Some(self.kept_total(key).await?.0))
+    }
+
+    /// Returns the value and the version of a total that the members keep. A write must be
+    /// conditional on that version, which the ledger rejects while the total is incomplete.
     pub(super) async fn kept_total(&self, key: &Bytes) -> Result<(Bytes, u64), Error> {
         let entry = read_boxed(&self.ledger, key.clone()).await?;
         let value = entry
@@ -166,7 +177,8 @@ impl Opening {
 
 impl Entries {
     /// Returns the name and the present value of each total of the record `key`, in the order of
-    /// the rulebook. A value is a JSON number, or `None` if the reader cannot see all its records.
+    /// the rulebook. A value is a JSON number, or `None` if the reader cannot see all its records
+    /// or the members are still counting them.
     ///
     /// # Errors
     ///
@@ -193,7 +205,7 @@ impl Entries {
                     let group = opening.group_of(&total, None).await?;
                     group.add_up(&total, &BTreeMap::new()).json().cloned()
                 }
-                None => Some(opening.kept_total(&total_key).await?.0),
+                None => opening.complete_total(&total_key).await?,
             };
 
             // A total without an entry has no decimal places yet.
