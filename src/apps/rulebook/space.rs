@@ -68,6 +68,8 @@ pub struct Space {
     pub(crate) line: usize,
     /// The line of each written rule.
     pub(crate) rule_lines: Vec<usize>,
+    /// Each written rule as the file has it, with its short names.
+    pub(crate) rule_sources: Vec<String>,
 }
 
 /// A value does not fit the fields of its space.
@@ -115,15 +117,27 @@ impl Space {
 
     /// Returns the expressions of all rules whose logic the author has chosen.
     pub fn authored_expressions(&self) -> impl Iterator<Item = &str> {
-        let derived = self
-            .generated
-            .iter()
-            .filter(|rule| rule.kind == RuleKind::Derived);
-        let written = self.written_rules.iter().map(|(_, expression)| expression);
-        derived
-            .map(|rule| &rule.expression)
-            .chain(written)
-            .map(String::as_str)
+        let derived = self.derived_rules().map(|(_, expression)| expression);
+        derived.chain(
+            self.written_rules
+                .iter()
+                .map(|(_, expression)| &**expression),
+        )
+    }
+
+    /// Returns the written rule with this `message` as the file has it, with its short names.
+    pub fn source_of_rule(&self, message: &str) -> Option<&str> {
+        let mut rules = self.written_rules.iter().zip(&self.rule_sources);
+        let (_, source) = rules.find(|((own, _), _)| own == message)?;
+        Some(source)
+    }
+
+    /// Returns the message and the expression of each rule that checks a computed field, or that
+    /// guards a total which the records feed.
+    pub fn derived_rules(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = self.generated.iter();
+        all.filter(|rule| rule.kind == RuleKind::Derived)
+            .map(|rule| (&*rule.message, &*rule.expression))
     }
 
     /// Returns the field with this name.

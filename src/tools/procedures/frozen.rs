@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{Closing, Entry, LIMIT_MAX, Next, Phase, Query, Range};
 use consortium_client::Page;
 use consortium_client::confidential::PRIVATE;
@@ -35,6 +36,8 @@ pub struct Rewrite {
     known: BTreeMap<Bytes, Option<Bytes>>,
     /// A key that a rule has asked for, but that has not been fetched.
     missing: Option<Bytes>,
+    /// Whether a rule has asked for a total, which may not exist yet, or for the time of a write.
+    is_undecided: bool,
 }
 
 impl Rewrite {
@@ -119,11 +122,20 @@ impl Context for Rewrite {
         if key == self.key {
             return Ok(self.old_value());
         }
+        if is_total_key(key) {
+            self.is_undecided = true;
+            return Err(Stopped);
+        }
         let Some(value) = self.known.get(key) else {
             self.missing = Some(Bytes::copy_from_slice(key));
             return Err(Stopped);
         };
         Ok(stored(key, value.as_deref()))
+    }
+
+    fn written(&mut self, _: &[u8]) -> Result<Option<i64>, Stopped> {
+        self.is_undecided = true;
+        Err(Stopped)
     }
 
     fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
@@ -148,6 +160,8 @@ pub enum Gap {
     Large,
     #[error("for some of them, the rules read too many other keys")]
     TooManyLookups,
+    #[error("for the others, the rules read a total or the time of a write")]
+    Undecided,
     #[error(transparent)]
     Request(#[from] RequestError),
 }
@@ -241,7 +255,11 @@ impl Report {
 
         for _ in 0..=ENTRY_LOOKUPS_MAX {
             let obstacle = write.obstacle(rules);
-            let Some(missing) = write.missing.take() else {
+            let missing = write.missing.take();
+            if std::mem::take(&mut write.is_undecided) {
+                return Err(Gap::Undecided);
+            }
+            let Some(missing) = missing else {
                 self.tried += 1;
                 self.frozen += usize::from(obstacle.is_some());
                 return Ok(obstacle);

@@ -152,7 +152,10 @@ fn changes_by_strangers(book: &Rulebook, space: &Space) -> Option<String> {
 
     // The generated rules already reserve private fields for their readers.
     let public = space.fields.iter().filter(|field| !field.is_private());
-    if public.clone().all(|field| field.is_fixed) {
+    if public
+        .clone()
+        .all(|field| field.is_fixed || field.is_computed())
+    {
         return None;
     }
     let parties = public.filter(|field| field.kind == Kind::Member);

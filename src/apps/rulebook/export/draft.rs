@@ -68,7 +68,7 @@ impl<'a> Draft<'a> {
                         |rule: &&Rule| private.iter().any(|own| own.message == rule.message());
                     let kept = space.whole_rules.rules()[space.generated_count()..].iter();
                     let all = rules.iter().chain(kept.filter(is_private));
-                    write_rules(table, &Vec::from_iter(all.cloned()));
+                    write_rules(table, &Vec::from_iter(all.cloned()), &space.written_rules);
                 }
                 Some(_) | None => self.remove_types(existing),
             }
@@ -102,7 +102,7 @@ impl<'a> Draft<'a> {
         for setting in ["key", "deletable", "fields", "totals"] {
             table.remove(setting);
         }
-        write_rules(table, existing.rule_set.rules());
+        write_rules(table, existing.rule_set.rules(), &[]);
 
         // The cases can no longer derive their keys.
         for (table, test) in cases(table).into_iter().zip(&space.cases) {
@@ -133,7 +133,7 @@ impl<'a> Draft<'a> {
 
         let table = self.space(&name);
         write_settings(table, &name, existing, None);
-        write_rules(table, existing.rule_set.rules());
+        write_rules(table, existing.rule_set.rules(), &[]);
     }
 
     /// Removes a space, and its entries from the test cases of the others.
@@ -310,8 +310,9 @@ fn write_prefix(table: &mut dyn TableLike, name: &str, existing: &ExistingSpace)
     }
 }
 
-/// Makes `rules` the written rules of a space. Those that it already has keep their comments.
-fn write_rules(space: &mut dyn TableLike, rules: &[Rule]) {
+/// Makes `rules` the written rules of a space. Those that it already has keep their comments,
+/// and their short names if they were `compiled` to the same expression.
+fn write_rules(space: &mut dyn TableLike, rules: &[Rule], compiled: &[(String, String)]) {
     if rules.is_empty() {
         space.remove("rules");
         return;
@@ -320,7 +321,9 @@ fn write_rules(space: &mut dyn TableLike, rules: &[Rule]) {
     let table = subtable(space, "rules");
     let mut entries = Vec::new();
     for rule in rules {
-        let is_same = |item: &Item| item.as_str().map(str::trim_ascii) == Some(rule.expression());
+        let is_known = compiled.contains(&(rule.message().into(), rule.expression().into()));
+        let is_same =
+            |item: &Item| is_known || item.as_str().map(str::trim_ascii) == Some(rule.expression());
         let expression = Item::Value(values::expression(rule.expression()));
         entries.push(match table.get_key_value(rule.message()) {
             Some((key, item)) if is_same(item) => (key.clone(), item.clone()),

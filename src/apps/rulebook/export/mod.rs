@@ -74,6 +74,12 @@ impl ExistingSpace {
         declared.is_some_and(|space| space.prefix == self.prefix && space.has_private_fields())
     }
 
+    /// Without its totals, the members would stop keeping figures that the ledger's rules read.
+    fn has_totals_in(&self, book: &Rulebook) -> bool {
+        let declared = book.space_of(&self.prefix);
+        declared.is_some_and(|space| !space.totals.is_empty())
+    }
+
     /// Returns whether the ledger or the rulebook `before` gives the space private fields.
     fn has_private_fields(&self, before: Option<&Rulebook>) -> bool {
         self.settings.has_private_fields() || before.is_some_and(|book| self.is_private_in(book))
@@ -163,8 +169,10 @@ fn updated(previous: &str, spaces: &[ExistingSpace]) -> Result<String, ExportErr
     loop {
         let text = draft.to_text();
         let after = parse(&text)?;
-        let has_lost_them =
-            |space: &&ExistingSpace| space.is_private_in(&before) && !space.is_private_in(&after);
+        let has_lost_them = |space: &&ExistingSpace| {
+            space.is_private_in(&before) && !space.is_private_in(&after)
+                || space.has_totals_in(&before) && !space.has_totals_in(&after)
+        };
         let found = spaces.iter().find(has_lost_them);
         let Some(existing) = found.or(drifted(&after, spaces)) else {
             return Ok(text);

@@ -283,3 +283,38 @@ fn an_edited_text_that_is_too_long_is_an_error() {
     let error = export(Some(&previous), &spaces).unwrap_err();
     assert!(error.to_string().contains("65,536 bytes"), "{error}");
 }
+
+#[test]
+fn formulas_and_totals_are_kept_or_the_export_fails() {
+    let text = "edition = 2
+time_zone = 'Europe/London'
+[spaces.accounts]
+owner = 'alice'
+fields = { limit = { type = 'integer', default = 5 } }
+totals = { spent = { sum = 'payments.gross' } }
+rules = { covered = 'spent <= limit' }
+[spaces.payments]
+owner = 'alice'
+fields.account.refers_to = 'accounts'
+fields.net = 'integer'
+fields.gross = { type = 'integer', computed = 'net * 2' }
+";
+    let mut spaces = ledger_of(text);
+    spaces[0].settings.writers.insert(who("bob"));
+    spaces[0].rule_set.add("added", "true").unwrap();
+    let drifted = exported(Some(text), &spaces);
+    for kept in [
+        "Europe/London",
+        "default = 5",
+        "'spent <= limit'",
+        "net * 2",
+    ] {
+        assert!(drifted.contains(kept), "{drifted}");
+    }
+
+    for index in 0..2 {
+        let mut spaces = ledger_of(text);
+        spaces[index].rule_set = RuleSet::default();
+        assert!(export(Some(text), &spaces).is_err(), "{index}");
+    }
+}

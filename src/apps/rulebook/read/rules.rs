@@ -104,6 +104,7 @@ pub(super) fn add_rules<'a>(
     for entry in table.entries("rules")? {
         add_written_rule(&mut space.rule_set, entry, declared, compiler)?;
         space.rule_lines.push(entry.line());
+        space.rule_sources.push(entry.string()?.trim_ascii().into());
     }
     for rule in &space.rule_set.rules()[generated_count..] {
         let written = (rule.message().to_owned(), rule.expression().to_owned());

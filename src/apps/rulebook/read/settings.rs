@@ -105,6 +105,7 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         cases: Vec::new(),
         line: item.key_error("").line,
         rule_lines: Vec::new(),
+        rule_sources: Vec::new(),
     })
 }
 

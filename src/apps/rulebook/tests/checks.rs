@@ -330,6 +330,7 @@ fn a_writer_that_can_change_the_records_of_others_is_pointed_out() {
 #[test]
 fn the_examples_let_no_stranger_change_a_record() {
     for text in [
+        include_str!("../../../../examples/construction/rulebook.toml"),
         include_str!("../../../../examples/recall/rulebook.toml"),
         include_str!("../../../../examples/supply-chain/rulebook.toml"),
     ] {

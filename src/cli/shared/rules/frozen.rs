@@ -44,7 +44,7 @@ pub(crate) async fn warn(
     if let Some(gap) = &report.gap {
         let why = match gap {
             Gap::Large => "--dry-run tries all of them".to_owned(),
-            Gap::TooManyLookups | Gap::Request(_) => gap.to_string(),
+            Gap::TooManyLookups | Gap::Undecided | Gap::Request(_) => gap.to_string(),
         };
         say(format!(
             "note: the rules were tried on only {tried} of the existing entries: {why}"

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_api::CLOSED_CODE;
+use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{
     Agreement, AgreementState, Mode, Query, Range, SpaceTransition, Who, record_of_part,
 };
@@ -32,6 +33,8 @@ const NEIGHBOURS: u16 = 250;
 enum Untried {
     #[error("there are too many to try")]
     TooMany,
+    #[error("a rule reads a total or the time of a write")]
+    Undecided,
     #[error(transparent)]
     Request(#[from] RequestError),
 }
@@ -96,6 +99,7 @@ impl<'a> Trials<'a> {
                         })) if problem.code == CLOSED_CODE => {
                             "was not tried, because it uses a closed key".to_owned()
                         }
+                        Err(why @ Untried::Undecided) => format!("was not tried, because {why}"),
                         Err(error) => return Err(error),
                     };
                     let text = format!("The agreement {} of {proposer} {verdict}.", agreement.id);
@@ -241,11 +245,15 @@ impl<'a> Trials<'a> {
                 signers: &signers,
                 page,
                 missing: None,
+                is_undecided: false,
             };
             let bytes = key.len() + changes[key].as_ref().map_or(0, Bytes::len);
             let steps = &mut Steps::for_operation(bytes);
             let verdict = rules.check(&mut write, steps, &mut Scratch::default());
 
+            if write.is_undecided {
+                return Err(Untried::Undecided);
+            }
             match write.missing {
                 Some(missing) => _ = self.value(&missing).await?,
                 None => return Ok(verdict.err().map(|rejection| rejection.to_string())),
@@ -312,6 +320,8 @@ struct AgreedWrite<'a> {
     page: &'a Page,
     /// A key that a rule has asked for, but that has not been fetched.
     missing: Option<Bytes>,
+    /// Whether a rule has asked for a total, which may not exist yet, or for the time of a write.
+    is_undecided: bool,
 }
 
 impl Context for AgreedWrite<'_> {
@@ -344,11 +354,20 @@ impl Context for AgreedWrite<'_> {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
+        if is_total_key(key) {
+            self.is_undecided = true;
+            return Err(Stopped);
+        }
         let Some(value) = self.known.get(key) else {
             self.missing = Some(Bytes::copy_from_slice(key));
             return Err(Stopped);
         };
         Ok(stored(key, value.as_deref()))
+    }
+
+    fn written(&mut self, _: &[u8]) -> Result<Option<i64>, Stopped> {
+        self.is_undecided = true;
+        Err(Stopped)
     }
 
     fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {

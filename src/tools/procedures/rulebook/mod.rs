@@ -8,6 +8,7 @@
 
 mod agreements;
 mod approval;
+mod derived;
 mod documents;
 mod edition;
 mod export;

@@ -12,7 +12,7 @@ use consortium_rules::RuleSet;
 use super::edition;
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
-use super::{Error, agreements, declared_at, documents, private_fields};
+use super::{Error, agreements, declared_at, derived, documents, private_fields};
 use crate::frozen;
 
 /// The entries of one space that a plan names. It counts the others.
@@ -130,6 +130,7 @@ impl Plan {
         sections.push(private_fields::unannounced(records, &book).await?);
         let edition_before = previous.as_ref().map(Rulebook::edition).unwrap_or_default();
         sections.push(edition::section(records, &book, edition_before).await?);
+        sections.push(derived::time_zone(&book, previous.as_ref()));
         sections.retain(|section| !section.sentences.is_empty());
 
         let voters = records.voters();

@@ -193,14 +193,18 @@ fn add_written_rules(section: &mut Section, space: &Space, before: Option<&Space
             "It {verb} the rule \"{message}\", which only the readers' clients check, and not the \
              ledger:"
         );
-        add(text, &rule.expression);
+        add(
+            text,
+            space.source_of_rule(message).unwrap_or(&rule.expression),
+        );
     }
 
     for rule in old.iter().filter(|rule| rule.is_written) {
         let mut written = space.written_rules.iter();
         if written.all(|(message, _)| *message != rule.message) {
             let text = format!("It loses the rule \"{}\":", rule.message);
-            add(text, &rule.expression);
+            let source = before.and_then(|before| before.source_of_rule(&rule.message));
+            add(text, source.unwrap_or(&rule.expression));
         }
     }
 }

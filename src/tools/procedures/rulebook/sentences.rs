@@ -13,7 +13,7 @@ use consortium_rulebook::{Edition, Field, Kind, Rulebook, Space, has_kind};
 use consortium_rules::{Rule, RuleSet};
 use serde::Serialize;
 
-use super::{declared_at, terms_of};
+use super::{declared_at, derived, terms_of};
 
 const BY_LEDGER: &str = ", which the ledger enforces";
 
@@ -77,10 +77,12 @@ impl Section {
         self.sentences.extend(sentences);
     }
 
-    fn add_rule(&mut self, what: &str, rule: &Rule, remark: &str) {
+    /// Quotes `rule` as its author wrote it, if `space` has declared it.
+    fn add_rule(&mut self, what: &str, rule: &Rule, space: Option<&Space>, remark: &str) {
         let text = format!("{what} \"{}\"{remark}:", rule.message());
+        let source = space.and_then(|space| space.source_of_rule(rule.message()));
         self.sentences.push(Sentence {
-            expression: Some(rule.expression().to_owned()),
+            expression: Some(source.unwrap_or(rule.expression()).to_owned()),
             ..Sentence::new(Topic::Change, text)
         });
     }
@@ -100,6 +102,8 @@ pub(super) fn of_space(
         Some(current) if !transition.declared.replaces(current) => {
             let verb = if transition.is_change()
                 || have_private_rules_changed(space, before)
+                || before
+                    .is_some_and(|old| old.fields != space.fields || old.totals != space.totals)
                 || have_unenforced_fields_changed(space, before)
             {
                 "Change"
@@ -292,8 +296,9 @@ fn new_space(heading: String, space: &Space) -> Section {
 
     add_fields(&mut section, space, None);
     for rule in &own_rules(space) {
-        section.add_rule("It has the rule", rule, BY_LEDGER);
+        section.add_rule("It has the rule", rule, Some(space), BY_LEDGER);
     }
+    derived::add_rules(&mut section, space, None);
 
     if settings.is_forgettable {
         section.add(Topic::Change, "Its owner can have values erased.");
@@ -351,6 +356,7 @@ fn add_changes(
     add_retention(section, transition, current);
     add_fields(section, space, before);
     add_rules(section, space, before, current);
+    derived::add_rules(section, space, before);
 
     let stricter = RuleSet::from_any_bytes(&current.rule_set).unwrap_or_default();
     let is_stricter =
@@ -483,6 +489,8 @@ fn add_fields(section: &mut Section, space: &Space, before: Option<&Space>) {
         }
     }
 
+    derived::add_totals(section, space, before);
+
     let position = |field: &Field| old_fields.iter().position(|old| old.name == field.name);
     if !space.fields.iter().filter_map(position).is_sorted() {
         let names = list(space.fields.iter().map(|field| &field.name), "and");
@@ -516,10 +524,19 @@ fn add_rules(section: &mut Section, space: &Space, before: Option<&Space>, curre
 
     // Without drift, the sentences about fields stand for the rules that they compile into.
     let before = before.filter(|before| before.rule_set.to_bytes() == current.rule_set);
-    let (new, old) = match before {
+    let (mut new, mut old) = match before {
         Some(before) if before.fields != space.fields => (own_rules(space), own_rules(before)),
         Some(_) | None => (space.rule_set.rules().to_vec(), old_set.rules().to_vec()),
     };
+    if let Some(before) = before {
+        for (rules, space) in [(&mut new, space), (&mut old, before)] {
+            rules.retain(|rule| {
+                space
+                    .derived_rules()
+                    .all(|(message, _)| message != rule.message())
+            });
+        }
+    }
 
     for rule in new.iter().filter(|rule| !old.contains(rule)) {
         let is_replaced = old.iter().any(|other| other.message() == rule.message());
@@ -528,19 +545,20 @@ fn add_rules(section: &mut Section, space: &Space, before: Option<&Space>, curre
         } else {
             "It gets the rule"
         };
-        section.add_rule(what, rule, BY_LEDGER);
+        section.add_rule(what, rule, Some(space), BY_LEDGER);
     }
     for rule in &old {
         let mut private = space.private_rules.iter();
         if private.any(|other| other.is_written && other.message == rule.message()) {
-            section.add_rule("The ledger no longer enforces the rule", rule, "");
+            section.add_rule("The ledger no longer enforces the rule", rule, before, "");
         } else if new.iter().all(|other| other.message() != rule.message()) {
-            section.add_rule("It loses the rule", rule, "");
+            section.add_rule("It loses the rule", rule, before, "");
         }
     }
 
     let is_reordered = old_set.includes(&space.rule_set) && space.rule_set.includes(&old_set);
-    if section.sentences.len() == count && is_reordered {
+    if section.sentences.len() == count && is_reordered && old_set.rules() != space.rule_set.rules()
+    {
         section.add(Topic::Change, "Its rules are checked in another order.");
     }
 }
@@ -662,6 +680,7 @@ fn field_in_words(field: &Field) -> String {
     if field.is_private() {
         words += " (private)";
     }
+    words.extend(field.derivation.iter().map(derived::in_words));
     words
 }
 

@@ -220,6 +220,73 @@ fn a_plan_states_every_difference() {
 }
 
 #[test]
+fn a_plan_describes_only_the_formulas_and_totals_that_change() {
+    let text = "edition = 2
+        [spaces.accounts]
+        owner = 'x'
+        fields = { limit = { type = 'integer', default = 5 } }
+        totals = { spent = { sum = 'payments.gross' } }
+        rules = { covered = 'spent <= limit' }
+        [spaces.payments]
+        owner = 'x'
+        fields.account.refers_to = 'accounts'
+        fields.net = 'integer'
+        fields.gross = { type = 'integer', computed = 'net * 2' }";
+    let plan = |from, to| {
+        let old = Rulebook::parse(text).unwrap();
+        let new = Rulebook::parse(&text.replace(from, to)).unwrap();
+        let mut all = derived::time_zone(&new, Some(&old)).sentences;
+        for (old, new) in old.spaces().iter().zip(new.spaces()) {
+            let transition = SpaceTransition::new(terms_of(new), Some(terms_of(old)));
+            all.extend(sentences::of_space(new, Some(old), &transition).sentences);
+        }
+        all.retain(|sentence| sentence.topic == Topic::Change);
+        let line = |sentence: Sentence| sentence.text + &sentence.expression.unwrap_or_default();
+        Vec::from_iter(all.into_iter().map(line))
+    };
+
+    let cases: [(&str, &str, &[&str]); 5] = [
+        (
+            "default = 5",
+            "default = 6",
+            &[
+                "The field limit becomes a whole number, by default 6. It was a whole number, by default 5.",
+            ],
+        ),
+        (
+            "net * 2",
+            "net * 3",
+            &[
+                "The field gross becomes a whole number, computed as `net * 3`. It was a whole number, computed as `net * 2`.",
+            ],
+        ),
+        (
+            "<= limit",
+            "< limit",
+            &[
+                "It changes the rule \"covered\", which the ledger enforces:spent < limit",
+                "Its writes must meet a changed form of the rule \"covered\", which the ledger enforces.",
+            ],
+        ),
+        (
+            "totals = {",
+            "totals = { n.count = 'payments',",
+            &[
+                "The total n is the number of payments whose account is the record. The members keep it.",
+            ],
+        ),
+        (
+            "edition = 2",
+            "edition = 2\ntime_zone = 'Europe/London'",
+            &["The dates that it works out are those of Europe/London, instead of UTC."],
+        ),
+    ];
+    for (from, to, expected) in cases {
+        assert_eq!(plan(from, to), expected, "{to}");
+    }
+}
+
+#[test]
 fn a_plan_states_a_new_order_of_fields() {
     let with = |fields: &str| format!("owner = 'x'\nfields = {{ {fields} }}");
     let old = with("m = 'text', n = 'text'");
