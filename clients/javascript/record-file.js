@@ -24,13 +24,15 @@ import { momentOf } from "./queries.js";
 /**
  * @typedef {object} Space What a rulebook declares about a space that has private fields.
  * @property {Uint8Array} prefix
- * @property {{name: string, group: string | null}[]} fields A public field has no group.
+ * @property {{name: string, group: string | null}[]} fields A public field has no group, and a
+ *   computed one has `INFERRED` unless the rulebook states its readers.
  */
 /**
  * @typedef {object} Part Private fields that were encrypted together, and that a file discloses.
  * @property {ProvedDisclosure} disclosure
  * @property {Version} version The part's own writer and time.
  * @property {string[]} names The fields of its group.
+ * @property {string[]} computed The fields in it whose group only the program can work out.
  * @property {Fields | null} fields All that it contains, or null if it is not a JSON object.
  * @property {number} rulebook The number of the rulebook under which it was written.
  */
@@ -50,6 +52,7 @@ import { momentOf } from "./queries.js";
 export const RECORD = "consortium record 1";
 export const RULEBOOK = bytes("_tables/rulebook");
 const PARTS_FIELD = "_private";
+const INFERRED = "/inferred";
 const PARTS_MAX = 512;
 const STATES_MAX = 64;
 const NAME_BYTES_MAX = 64;
@@ -227,7 +230,10 @@ class Evidence {
 
     // A missing part can be older than the rulebook, and then have any private field.
     const mayBeMissing = missingGroups.length > 0 ? space.fields.filter(({ group }) => group) : [];
-    const unknown = mayBeMissing.map(({ name }) => name).filter((name) => !known.has(name));
+    const computed = parts.flatMap((part) => part.computed);
+    const unknown = mayBeMissing
+      .map(({ name }) => name)
+      .filter((name) => !known.has(name) && !computed.includes(name));
     const contained = parts.flatMap(({ names, fields }) =>
       fields ? [...names, ...fields.keys()] : [],
     );
@@ -270,7 +276,7 @@ class Evidence {
 
     for (let book = this.rulebookOf(record); book; book = this.rulebookOf(book)) {
       if (book.version <= since) return names;
-      names.push(...namesIn(this.spaceOf(record.key, book), groups));
+      names.push(...namesIn(this.spaceOf(record.key, book), [...groups, INFERRED]));
     }
     return null;
   }
@@ -288,11 +294,14 @@ class Evidence {
     const version = versionOf(disclosure);
     const rulebook = this.rulebookOf(version);
     if (!rulebook) return null;
-    const names = namesIn(this.spaceOf(record.key, rulebook), [group]);
-    if (names.length === 0) return null;
+    const space = this.spaceOf(record.key, rulebook);
+    const names = namesIn(space, [group]);
+    const inferred = namesIn(space, [INFERRED]);
+    if (names.length === 0 && inferred.length === 0) return null;
 
     const fields = fieldsIn(text(disclosure.value));
-    return { disclosure, version, names, fields, rulebook: rulebook.version };
+    const computed = inferred.filter((name) => fields?.has(name));
+    return { disclosure, version, names, computed, fields, rulebook: rulebook.version };
   }
 }
 
@@ -306,8 +315,9 @@ function spacesIn({ value }, parseToml) {
     const spaces = Object.entries(parseToml(toml).spaces ?? {}).map(([name, space]) => {
       const digits = space.prefix_hex?.toLowerCase();
       const prefix = digits ? unhex(digits) : bytes(space.prefix ?? `${name}/`);
-      const declared = Object.entries(space.fields ?? {});
-      return { prefix, fields: declared.map(([name, field]) => ({ name, group: groupOf(field) })) };
+      const declared = space.fields ?? {};
+      const names = Object.keys(declared);
+      return { prefix, fields: names.map((name) => ({ name, group: groupOf(name, declared) })) };
     });
     return spaces.filter(({ fields }) => fields.some(({ group }) => group));
   } catch {
@@ -315,10 +325,21 @@ function spacesIn({ value }, parseToml) {
   }
 }
 
-/** @param {{readers?: string[], erasable?: boolean}} field */
-function groupOf({ readers, erasable }) {
-  if (!readers) return null;
-  return [...readers].sort(byBytes).join(",") + (erasable ? ",erasable" : "");
+/**
+ * @param {string} name
+ * @param {Record<string, {readers?: string[], erasable?: boolean, computed?: string,
+ *   public?: boolean}>} declared
+ */
+function groupOf(name, declared) {
+  const field = declared[name];
+  if (!field.readers) return field.computed && !field.public ? INFERRED : null;
+
+  // A reader such as `order.payer` stands for the field `payer`.
+  const readers = field.readers.map((reader) => {
+    const path = reader.split(".");
+    return Object.hasOwn(declared, path[0]) ? path[path.length - 1] : reader;
+  });
+  return [...new Set(readers)].sort(byBytes).join(",") + (field.erasable ? ",erasable" : "");
 }
 
 /** @param {Space | undefined} space @param {string[]} groups */

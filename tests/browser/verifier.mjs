@@ -41,10 +41,17 @@ total = { type = "decimal", readers = ["seller", "buyer"] }
 terms = { type = "text", readers = ["seller", "buyer"] }
 scan = { type = "document", readers = ["seller"], erasable = true }
 
+[spaces.invoices.totals]
+discounted.sum = "discounts.amount"
+
 [spaces.discounts]
 owner = "alice"
+key = "{invoice}/{number}"
+mode = "once"
+fields.number = "integer"
 fields.invoice.refers_to = "invoices"
-fields.amount = { type = "decimal", readers = ["alice"] }
+fields.amount = { type = "integer", readers = ["invoice.seller", "invoice.buyer"] }
+fields.earlier = { type = "decimal", computed = "invoice.discounted" }
 rules.small = 'new.amount < get("invoices/" + new.invoice).total'
 
 [spaces.people]
@@ -251,10 +258,12 @@ test("another genesis file ends a verdict, and a breach is not called a clean re
 });
 
 test("a file with the inputs of rules shows the other records, and names the command", async () => {
-  await run("submit --as alice put discounts/1", '{"invoice":"1","amount":5}');
-  await run("disclose discounts/1 --as alice --with-inputs --proof inputs.proof");
+  await run("submit --as alice put discounts/", '{"invoice":"1","number":1,"amount":5}');
+  await run("submit --as alice put discounts/", '{"invoice":"1","number":2,"amount":7}');
+  await run("disclose discounts/1/2 --as alice --with-inputs --proof inputs.proof");
   await choose("genesis", GENESIS);
-  await assertProof("inputs.proof", /consortium verify.*Other records.*invoices\/1.*net 30/s);
+  const shown = await assertProof("inputs.proof", /consortium verify.*Computed fields/s);
+  assert.match(shown, /Other records.*invoices\/1.*net 30.*discounts\/1\/1/s);
 });
 
 test("the client joins a record's parts as the program does", async () => {

@@ -104,6 +104,13 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
         ));
     }
 
+    for prefix in &shown.listed_prefixes {
+        notes.push(format!(
+            "note: for a total, the file also has the public fields of every version under {}",
+            terminal::bytes(prefix),
+        ));
+    }
+
     let unchecked = shown.rules.iter().filter(|rule| rule.is_met.is_none());
     if matches!(what, Disclose::WithInputs) {
         for rule in unchecked {

@@ -109,16 +109,16 @@ fn genesis(shell: &Shell) -> Genesis {
     Genesis::from_json(&shell.read("ledger/genesis.json")).expect("a genesis file")
 }
 
-/// Writes an invoice with this `part` as alice, without the checks of an honest client.
-fn write_unchecked(shell: &Shell, key: &str, id: u8, part: &str) {
+/// Writes a record with this `part` of a `group` as alice, without the checks of an honest client.
+fn write_unchecked(shell: &Shell, key: &str, group: &str, id: u8, part: &str) {
     let reference = format!("alice/alice,bob/{id:032x}");
-    let part_key = PartReference::parse("buyer,seller", &reference).expect("a reference");
+    let part_key = PartReference::parse(group, &reference).expect("a reference");
     let part_key = part_key.key(key.as_bytes());
 
     let stored = shell.json(&format!("space show {key} --for-version 1"), 0);
     let stored = stored["entries"][0]["value"].as_str().expect("a value");
     let mut record: Value = serde_json::from_str(stored).expect("JSON");
-    record["_private"]["buyer,seller"] = reference.into();
+    record["_private"][group] = reference.into();
     let transaction = Transaction::default()
         .put(key.to_owned(), record.to_string())
         .put(part_key, part.to_owned());
@@ -156,7 +156,13 @@ fn write_unchecked(shell: &Shell, key: &str, id: u8, part: &str) {
 
 fn a_breach_is_proved_with_the_previous_version(shell: &Shell) {
     shell.put(2, r#""total":100"#);
-    write_unchecked(shell, "invoices/2", 1, r#"{"total":900,"status":"paid"}"#);
+    write_unchecked(
+        shell,
+        "invoices/2",
+        "buyer,seller",
+        1,
+        r#"{"total":900,"status":"paid"}"#,
+    );
 
     let expected = [
         "proves a breach",
@@ -179,7 +185,7 @@ fn a_breach_is_proved_with_the_previous_version(shell: &Shell) {
     assert_eq!(verified(shell, "narrow")["breach"], false);
 
     shell.put(3, r#""total":100"#);
-    write_unchecked(shell, "invoices/3", 2, "no JSON");
+    write_unchecked(shell, "invoices/3", "buyer,seller", 2, "no JSON");
     shell.run("disclose invoices/3 --as bob --proof broken", 0);
     shell.says(
         "verify --proof broken",
@@ -316,4 +322,111 @@ fn archives_and_closed_books_give_the_same_proof(shell: &Shell) {
         "unsupported: add the blocks",
     );
     proves("books");
+}
+
+const ORDERS: &str = r#"
+edition = 2
+members = ["bob", "carol"]
+
+[spaces.orders]
+owner = "alice"
+writers = ["payer"]
+fields.payer = { type = "member", fixed = true }
+fields.payee = { type = "member", fixed = true }
+fields.sum = { type = "integer", readers = ["payer", "payee"] }
+
+[spaces.bills]
+owner = "alice"
+key = "{order}/{number}"
+deletable = false
+fields.order.refers_to = "orders"
+fields.number = "integer"
+fields.amount = { type = "integer", readers = ["order.payer", "order.payee"] }
+rules."at most the order" = 'amount <= order.sum && date(order.written) <= today'
+"#;
+
+const LIMIT: &str = r#"
+[spaces.orders.totals]
+billed.sum = "bills.amount"
+[spaces.orders.rules]
+"all within the order" = 'billed <= sum'
+"#;
+
+#[test]
+fn an_auditor_checks_the_rules_that_read_other_records_and_totals() {
+    let shell = Shell::start();
+    shell.adopt(ORDERS);
+    let order = r#"'{"payer":"alice","payee":"bob","sum":100}'"#;
+    shell.run(&format!("submit --as alice put orders/1 {order}"), 0);
+    let bill = |number: u8, amount: u8| {
+        let record = json!({"order": "1", "number": number, "amount": amount});
+        shell.run(
+            &format!("submit --as alice put bills/1/{number} '{record}'"),
+            0,
+        );
+    };
+    let result = |files: &str, message: &str| {
+        let record = verified(&shell, files);
+        let mut rules = record["rules"].as_array().expect("rules").iter();
+        let rule = rules.find(|rule| rule["message"] == message);
+        rule.expect(message)["result"].clone()
+    };
+
+    // The blocks of the two files are too far apart to be compared.
+    bill(1, 41);
+    shell.run("disclose bills/1/1 --as bob --proof bill", 0);
+    bill(2, 10);
+    bill(2, 20);
+    shell.run("disclose orders/1 --as bob --proof order", 0);
+    assert_eq!(result("bill", "at most the order"), "not_checked");
+    assert_eq!(result("bill --proof order", "at most the order"), "met");
+
+    // The total begins after its first records, and later writes do not count.
+    shell.write("limited", &format!("{ORDERS}{LIMIT}"));
+    let plan = shell.says(
+        "rulebook plan limited",
+        0,
+        &["only payee and payer can", "billed <= sum"],
+    );
+    assert_lacks(&plan, &["_tables", "can read", "does not fit"]);
+    shell.adopt(&format!("{ORDERS}{LIMIT}"));
+    bill(3, 30);
+    bill(2, 0);
+    bill(4, 29);
+
+    let line = "disclose bills/1/3 --as bob --with-inputs --proof all";
+    let printed = shell.says(
+        line,
+        0,
+        &["sum in version 1 of orders/1", "bills/1/1", "bills/1/2"],
+    );
+    assert_lacks(&printed, &["bills/1/4", "cannot be checked"]);
+    shell.says("verify --proof all", 0, &["meets the private rules"]);
+    assert_eq!(result("all", "all within the order"), "met");
+
+    // Whatever is left out, the file is invalid or leaves a rule open.
+    let trust = TrustRoot::of(&genesis(&shell)).expect("a genesis file");
+    let file = shell.read("all");
+    for list in ["parts", "states"] {
+        for index in 0..items(&file, list).len() {
+            let mut kept = items(&file, list);
+            kept.remove(index);
+            let less = RecordFile::from_json(&with_items(&file, list, &kept)).expect("the layout");
+            if let Ok(proved) = less.verify(&trust) {
+                let mut rules = proved.rules.iter().rev();
+                let total = rules.find(|rule| rule.message == "all within the order");
+                assert_eq!(total.expect("the rule").is_met, None, "{list} {index}");
+            }
+        }
+    }
+
+    // This is over the limit only together with the other bills.
+    bill(5, 0);
+    write_unchecked(&shell, "bills/1/5", "payee,payer", 1, r#"{"amount":1}"#);
+    shell.says(
+        "disclose bills/1/5 --as bob --proof over",
+        0,
+        &["proves a breach"],
+    );
+    assert_eq!(result("over", "all within the order"), "broken");
 }

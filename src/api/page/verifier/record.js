@@ -56,6 +56,7 @@ function malformed({ names, fields }) {
 /** @param {ShownRecord} record @returns {Content[]} */
 function details({ version, value, parts, hiddenFields, uncertainFields }) {
   const item = value && itemOf(version.key, value);
+  const computed = parts.flatMap((part) => part.computed);
   const merged = fieldsOf(text(value) ?? "");
   // Whoever passes the file on must know of every value in it.
   const unmerged = parts.filter(
@@ -64,10 +65,10 @@ function details({ version, value, parts, hiddenFields, uncertainFields }) {
 
   return [
     item && wholeValue(item),
-    ...parts.map(({ names, version: written }) =>
+    ...parts.map(({ names, computed, version: written }) =>
       remark(
         "A reader has disclosed ",
-        show.listed(names),
+        show.listed([...names, ...computed]),
         written.time < version.time && [", which ", show.signer(written), " had written at "],
         written.time < version.time && show.time(written.time),
         ".",
@@ -82,6 +83,14 @@ function details({ version, value, parts, hiddenFields, uncertainFields }) {
         "A part that the file lacks could have replaced ",
         show.listed(uncertainFields),
         ".",
+      ),
+    computed.length > 0 &&
+      note(
+        "open",
+        "Computed fields were not checked.",
+        "Only the program can tell whether the values of ",
+        show.listed(computed),
+        " below belong to the record.",
       ),
     ...unmerged.map(({ disclosure }) => [
       remark("The file also contains this. Only the fields above are proved to be the record's."),

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - The report is `ok`, and says what a proof shows, only if both sides have the same history,
-//!   or if they are combined as evidence and show no fork. Enforced by `conclude` and `with_proofs`.
+//!   or if they are combined as evidence and show no fork. Enforced by `with_proofs`.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

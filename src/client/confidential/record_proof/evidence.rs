@@ -96,7 +96,7 @@ impl State {
 }
 
 /// Returns the version that held at `time_us`, from a key's versions, which are newest first.
-fn newest_at(entries: &[Entry], time_us: u64) -> Option<&Version> {
+pub(super) fn newest_at(entries: &[Entry], time_us: u64) -> Option<&Version> {
     let mut later: Option<&Version> = None;
     for entry in entries {
         let version = entry.version.as_ref()?;
@@ -157,8 +157,11 @@ impl Evidence {
             None => View::Unknown,
         };
         write.signers = version.signers().map(str::to_owned).collect();
-        write.now = (version.time_us / 1_000_000) as i64;
+        write.now = seconds_of(version);
         write.height = version.height as i64;
+        write
+            .written
+            .extend(previous.map(|old| (key.clone(), seconds_of(old))));
 
         let mut rules = Vec::new();
         for part in record.parts.iter().filter(|part| !part.is_well_formed) {
@@ -169,14 +172,22 @@ impl Evidence {
             });
         }
         for rule in &space.private_rules {
-            let is_met = self.check(space, rule, &mut write, version, &mut context, lacks);
+            let is_met = self.check(book, rule, &mut write, version, &mut context, lacks);
             let message = rule.message.clone();
             rules.push(CheckedRule { message, is_met });
+        }
+
+        let mut listed_prefixes = Vec::new();
+        for state in &self.states {
+            if let Query::Histories { range, .. } = &state.page.query {
+                listed_prefixes.push(range.prefix.clone());
+            }
         }
 
         Ok(ProvedRecord {
             record,
             context,
+            listed_prefixes,
             rulebook: rulebook.clone(),
             rules,
             page: self.record.clone(),
@@ -184,7 +195,7 @@ impl Evidence {
     }
 
     /// Returns the key, the version, and the version before it if that is retained.
-    fn versions(&self) -> Option<(&Bytes, &Version, Option<&Version>)> {
+    pub(super) fn versions(&self) -> Option<(&Bytes, &Version, Option<&Version>)> {
         let Query::History { key, .. } = &self.record.query else {
             return None;
         };
@@ -198,9 +209,20 @@ impl Evidence {
 
     /// Returns the rulebook that governed the write of `version`, with its own version. No write
     /// follows a new rulebook in the same block.
-    fn rulebook(&self, version: &Version, lacks: &mut Vec<Lack>) -> Option<(&Rulebook, &Version)> {
-        let before_us = version.time_us.checked_sub(1)?;
-        let (state, version) = self.find(RULEBOOK.as_bytes(), before_us, lacks)?;
+    pub(super) fn rulebook(
+        &self,
+        version: &Version,
+        lacks: &mut Vec<Lack>,
+    ) -> Option<(&Rulebook, &Version)> {
+        self.rulebook_at(version.time_us.checked_sub(1)?, lacks)
+    }
+
+    pub(super) fn rulebook_at(
+        &self,
+        time_us: u64,
+        lacks: &mut Vec<Lack>,
+    ) -> Option<(&Rulebook, &Version)> {
+        let (state, version) = self.find(RULEBOOK.as_bytes(), time_us, lacks)?;
         Some((state.book.as_deref()?, version))
     }
 
@@ -218,7 +240,12 @@ impl Evidence {
 
     /// Joins a `version` of `key` with its disclosed parts. Returns `None` if even the names of its
     /// fields are unknown.
-    fn show(&self, key: &Bytes, version: &Version, lacks: &mut Vec<Lack>) -> Option<ShownRecord> {
+    pub(super) fn show(
+        &self,
+        key: &Bytes,
+        version: &Version,
+        lacks: &mut Vec<Lack>,
+    ) -> Option<ShownRecord> {
         let mut shown = ShownRecord {
             key: key.clone(),
             version: version.clone(),
@@ -366,13 +393,14 @@ impl Evidence {
     /// Checks `rule`, and adds the entries that it reads to `write` and to `context`.
     fn check(
         &self,
-        space: &Space,
+        book: &Rulebook,
         rule: &PrivateRule,
         write: &mut PrivateWrite,
         version: &Version,
         context: &mut Vec<ShownRecord>,
         lacks: &mut Vec<Lack>,
     ) -> Option<bool> {
+        let space = book.space_of(&write.key)?;
         loop {
             let key = match rule.decide(write)? {
                 Verdict::Met => return Some(true),
@@ -381,11 +409,22 @@ impl Evidence {
                 Verdict::Needs(_) | _ => return None,
             };
 
+            if let Some(total) = book.private_total(&key) {
+                let views = self.total(&total, context, lacks);
+                write.others.insert(key, views.unwrap_or_default());
+                continue;
+            }
+
             let other = self.other(&key, version.time_us, lacks);
+            if let Some(other) = &other {
+                write
+                    .written
+                    .insert(key.clone(), seconds_of(&other.version));
+            }
             let view = other.as_ref().map(|other| view_of(other, space));
             let view = view.unwrap_or(View::Unknown);
             write.others.insert(key, (view.clone(), view));
-            context.extend(other);
+            context.extend(other.filter(|other| !context.contains(other)));
         }
     }
 
@@ -402,6 +441,10 @@ impl Evidence {
         }
         self.show(key, version, lacks)
     }
+}
+
+fn seconds_of(version: &Version) -> i64 {
+    (version.time_us / 1_000_000) as i64
 }
 
 /// Returns what the private rules of `space` may see of `record`.

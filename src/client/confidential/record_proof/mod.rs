@@ -6,6 +6,7 @@
 //! `docs/reference/private-fields.md` specifies the format.
 
 mod evidence;
+mod totals;
 
 use std::collections::BTreeSet;
 
@@ -54,6 +55,8 @@ pub struct ProvedRecord {
     pub record: ShownRecord,
     /// The version before it, and the other entries that rules have read, as far as they are shown.
     pub context: Vec<ShownRecord>,
+    /// The prefixes of which the file has every public version, because rules read their totals.
+    pub listed_prefixes: Vec<Bytes>,
     /// The version of the rulebook that governed the write. Its value is the text.
     pub rulebook: Version,
     /// The types and rules that only readers check.

@@ -186,7 +186,7 @@ impl Plan {
     }
 
     /// Checks the text. A problem of a space that stays as it is counts only as a warning, so that
-    /// any ledger can adopt its own export. Warnings that the version in effect has too are left out.
+    /// any ledger can adopt its own export. It leaves out the warnings of the version in effect.
     pub fn check(&self) -> Report {
         let is_unchanged = |finding: &mut Finding| {
             let mut all = self.book.spaces().iter().zip(&self.transitions);

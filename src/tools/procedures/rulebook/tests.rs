@@ -250,14 +250,16 @@ fn a_plan_describes_only_the_formulas_and_totals_that_change() {
             "default = 5",
             "default = 6",
             &[
-                "The field limit becomes a whole number, by default 6. It was a whole number, by default 5.",
+                "The field limit becomes a whole number, by default 6. It was a \
+                 whole number, by default 5.",
             ],
         ),
         (
             "net * 2",
             "net * 3",
             &[
-                "The field gross becomes a whole number, computed as `net * 3`. It was a whole number, computed as `net * 2`.",
+                "The field gross becomes a whole number, computed as `net * 3`. It was a \
+                 whole number, computed as `net * 2`.",
             ],
         ),
         (
@@ -265,14 +267,16 @@ fn a_plan_describes_only_the_formulas_and_totals_that_change() {
             "< limit",
             &[
                 "It changes the rule \"covered\", which the ledger enforces:spent < limit",
-                "Its writes must meet a changed form of the rule \"covered\", which the ledger enforces.",
+                "Its writes must meet a changed form of the rule \"covered\", which the ledger \
+                 enforces.",
             ],
         ),
         (
             "totals = {",
             "totals = { n.count = 'payments',",
             &[
-                "The total n is the number of payments whose account is the record. The members keep it.",
+                "The total n is the number of payments whose account is the record. The \
+                 members keep it.",
             ],
         ),
         (

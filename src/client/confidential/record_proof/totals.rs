@@ -1,0 +1,172 @@
+//! Works out a private total from the proved history of the records that it adds up.
+//!
+//! A listing proves which records the ledger has now, but a vote or a closing may have removed one
+//! since the write. The members count every write and every removal by vote in the group, so
+//! nothing is missing if the listing has a version for each count, and no closing overlaps it.
+//!
+//! Invariants:
+//! - A total is known only if all its records are. Tested by
+//!   `an_auditor_checks_the_rules_that_read_other_records_and_totals`.
+
+use std::collections::BTreeSet;
+
+use consortium_application::records::unstable::{Measure, Total};
+use consortium_application::records::{Entry, LIMIT_MAX, Query, Range, Version};
+use consortium_rulebook::{PrivateTotal, Rulebook, View};
+
+use super::ShownRecord;
+use super::evidence::{Evidence, Lack, newest_at};
+use crate::Page;
+
+impl Evidence {
+    /// Returns `total` before and after the write, and adds its other records to `context`.
+    pub(super) fn total(
+        &self,
+        total: &PrivateTotal<'_>,
+        context: &mut Vec<ShownRecord>,
+        lacks: &mut Vec<Lack>,
+    ) -> Option<(View, View)> {
+        let (own_key, write, previous) = self.versions()?;
+        let query = Query::histories(total.prefix.clone(), None).limited(LIMIT_MAX);
+        let listing = self.whole_answer(query, write.time_us, lacks)?;
+
+        let mut before = Vec::new();
+        let mut after = Vec::new();
+        let mut times_us = Vec::new();
+        for entries in listing
+            .answer
+            .entries
+            .chunk_by(|one, next| one.key == next.key)
+        {
+            if !entries.iter().any(|entry| is_in_group(total, entry)) {
+                continue;
+            }
+            let key = &entries[0].key;
+            let versions = entries.iter().filter_map(|entry| entry.version.as_ref());
+            times_us.extend(versions.clone().map(|version| version.time_us));
+
+            if key == own_key {
+                let mut share_of = |version| share(total, &self.show(key, version, lacks)?);
+                after.push(share_of(write));
+                if write.number > 1 {
+                    before.push(previous.and_then(share_of));
+                }
+            } else if versions
+                .clone()
+                .any(|version| version.time_us <= write.time_us)
+            {
+                // No proof shows the order of the writes within a block.
+                let is_earlier = |version: &&Version| version.time_us < write.time_us;
+                let version = newest_at(entries, write.time_us).filter(is_earlier);
+                let record = version.and_then(|version| self.show(key, version, lacks));
+                let units = record.as_ref().and_then(|record| share(total, record));
+                before.push(units);
+                after.push(units);
+                context.extend(record.filter(|record| !context.contains(record)));
+            }
+        }
+
+        let (count, since_us) = self.write_count(total, listing.time_us, lacks)?;
+        times_us.retain(|time_us| *time_us > since_us);
+        if since_us >= write.time_us || count != times_us.len() as i128 {
+            return None;
+        }
+
+        let query = Query::Closings(Range::of(total.prefix.clone()));
+        let closings = self.whole_answer(query, listing.time_us, lacks)?;
+        if !closings.answer.closings.is_empty() {
+            return None;
+        }
+        Some((view_of_sum(total, before), view_of_sum(total, after)))
+    }
+
+    /// Returns the only page of `query`, from a state that is not older than `time_us`.
+    fn whole_answer(&self, query: Query, time_us: u64, lacks: &mut Vec<Lack>) -> Option<&Page> {
+        let mut pages = self.states.iter().map(|state| &state.page);
+        let found = pages.find(|page| {
+            page.query == query && page.answer.next.is_none() && page.time_us >= time_us
+        });
+        if found.is_none() {
+            lacks.push(Lack::State(query));
+        }
+        found
+    }
+
+    /// Returns the group's counter at `time_us` or later, and the time at which it began to count.
+    fn write_count(
+        &self,
+        total: &PrivateTotal<'_>,
+        time_us: u64,
+        lacks: &mut Vec<Lack>,
+    ) -> Option<(i128, u64)> {
+        let counter = total.declared.counter();
+        let query = Query::Get(total.counter_key.clone(), None);
+        let page = self.whole_answer(query, time_us, lacks)?;
+        let count = match page.answer.entries.first() {
+            Some(entry) => counter.from_value(entry.version.as_ref()?.value.as_ref()?)?,
+            None => 0,
+        };
+
+        // A counter starts again after a rulebook that lacks it.
+        let mut since_us = None;
+        let (mut book, mut version) = self.rulebook_at(page.time_us, lacks)?;
+        while has_counter(book, &counter) {
+            since_us = Some(version.time_us);
+            if version.number == 1 {
+                break;
+            }
+            (book, version) = self.rulebook(version, lacks)?;
+        }
+        Some((count, since_us?))
+    }
+}
+
+fn has_counter(book: &Rulebook, counter: &Total) -> bool {
+    let declarations = book.declarations();
+    declarations.is_some_and(|declared| declared.totals().contains(counter))
+}
+
+fn is_in_group(total: &PrivateTotal<'_>, entry: &Entry) -> bool {
+    let value = entry
+        .version
+        .as_ref()
+        .and_then(|version| version.value.as_ref());
+    let found = value.and_then(|value| total.declared.counter().contribution(&entry.key, value));
+    found.is_some_and(|(group, _)| group == total.group)
+}
+
+/// Returns what `record` adds to `total`, or `None` if a field that decides that is not shown.
+fn share(total: &PrivateTotal<'_>, record: &ShownRecord) -> Option<i128> {
+    let Some(json) = &record.value else {
+        return Some(0);
+    };
+    let is_shown = |name: &String| {
+        let certain = record.certain_fields.as_ref();
+        certain.is_none_or(|certain| certain.contains(name))
+    };
+
+    let declared = total.declared;
+    let found = declared.total.contribution(&record.key, json);
+    let units = found
+        .filter(|(group, _)| *group == total.group)
+        .map(|(_, units)| units);
+
+    // The amount of a record that does not meet the condition can stay secret.
+    let mut needed = declared.inputs.clone();
+    if units.is_none()
+        && let Measure::Sum { field, .. } = &declared.total.measure
+    {
+        needed.retain(|name| name != field);
+    }
+    needed.iter().all(is_shown).then_some(units.unwrap_or(0))
+}
+
+fn view_of_sum(total: &PrivateTotal<'_>, shares: Vec<Option<i128>>) -> View {
+    let Some(units) = shares.into_iter().sum::<Option<i128>>() else {
+        return View::Unknown;
+    };
+    View::Value {
+        json: total.declared.total.to_value(units),
+        hidden: BTreeSet::new(),
+    }
+}
