@@ -84,6 +84,8 @@ pub(super) struct Analysis<'a> {
     variables: Vec<Shapes<'a>>,
     /// The undeclared fields that the rule has tested with `has` so far.
     tested: BTreeSet<&'a str>,
+    /// How often `signed` has been taken for false in a [`Write::ChangeByStranger`].
+    refused_signatures: usize,
     notes: Notes,
 }
 
@@ -112,6 +114,7 @@ impl<'a> Analysis<'a> {
             write,
             variables: Vec::new(),
             tested: BTreeSet::new(),
+            refused_signatures: 0,
             notes: Notes::default(),
         }
     }
@@ -151,8 +154,20 @@ impl<'a> Analysis<'a> {
             Term::And(operands) => self.chain(operands, false),
             Term::Or(operands) => self.chain(operands, true),
             Term::Conditional(parts) => self.conditional(parts),
-            Term::Loop(parts) => self.each(parts),
-            Term::Signed(_) if self.write == Write::ChangeByStranger => truth(false, true),
+            Term::Loop(parts) => {
+                // The outline does not say which macro this is, so assume that it needs a signer.
+                let known = self.refused_signatures;
+                let shapes = self.each(parts);
+                if self.refused_signatures > known {
+                    truth(false, true)
+                } else {
+                    shapes
+                }
+            }
+            Term::Signed(_) if self.write == Write::ChangeByStranger => {
+                self.refused_signatures += 1;
+                truth(false, true)
+            }
             Term::Signed(name) => {
                 let names = self.contents(name);
                 let is_signer = |name: &Shape<'_>| {

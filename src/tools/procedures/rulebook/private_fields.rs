@@ -245,7 +245,7 @@ fn lone_writer(space: &Space, group: &Group) -> Option<Sentence> {
 fn handover_limit(space: &Space) -> Option<Sentence> {
     let can_change = |name: &String| {
         let mut fields = space.fields.iter();
-        fields.any(|field| field.name == *name && !field.is_fixed)
+        fields.any(|field| field.name == *name && !field.is_fixed && !space.keeps(name))
     };
     let groups = space.groups.iter();
     let moving = Vec::from_iter(groups.filter(|group| group.reader_fields.iter().any(can_change)));
