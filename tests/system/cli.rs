@@ -588,6 +588,26 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
 
 #[test]
 #[cfg(feature = "lab")]
+fn bench_makes_concurrent_transfers_without_a_conflict() {
+    let home = tempfile::tempdir().expect("a directory");
+    let members = consortium_testing::members();
+    let line = format!("bench --transfers --members {members} --seconds 0.2 -o json");
+    let report = json(&run(home.path(), &Vec::from_iter(line.split(' '))));
+
+    let number = |place| report.pointer(place).and_then(Value::as_f64).expect(place);
+    for none in [
+        "/lost",
+        "/failed",
+        "/transfers/failed",
+        "/transfers/conflicts",
+    ] {
+        assert_eq!(number(none), 0.0, "{report}");
+    }
+    assert!(number("/transfers/ratio") > 0.0, "{report}");
+}
+
+#[test]
+#[cfg(feature = "lab")]
 fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().expect("a directory");

@@ -15,6 +15,7 @@ use consortium_crypto::{PublicKey, SecretKey};
 use tokio::sync::mpsc;
 
 use crate::load::{IN_FLIGHT_MAX, Service};
+use crate::payments;
 use crate::workload::Workload;
 use crate::{BenchError, Load, Pace};
 
@@ -38,6 +39,8 @@ pub(crate) struct Shared {
     pub(crate) workload: Workload,
     /// The number of transactions whose execution the members have proved.
     pub(crate) executed: Arc<AtomicU64>,
+    /// How many of them were rejected.
+    pub(crate) rejected: Arc<AtomicU64>,
     /// Ends the measurement if the members reject the credentials.
     pub(crate) denials: mpsc::Sender<ClientError>,
 }
@@ -48,6 +51,8 @@ pub(crate) struct Clients {
     wait: Wait,
     /// Whether the application understands `put`, so that a result code other than 0 is a failure.
     has_put: bool,
+    /// The space to which the clients write payments, if they do not write the usual values.
+    payments_to: Option<&'static str>,
 }
 
 impl Clients {
@@ -89,7 +94,36 @@ impl Clients {
             shared: shared.clone(),
             wait: load.wait,
             has_put: ["kv", "records"].contains(&parameters.application_name()),
+            payments_to: None,
         })
+    }
+
+    /// Makes the clients write payments under `prefix`.
+    pub(crate) fn paying_to(self, prefix: &'static str) -> Self {
+        Self {
+            payments_to: Some(prefix),
+            ..self
+        }
+    }
+
+    /// Opens the accounts that payments refer to.
+    pub(crate) async fn open_accounts(&self) -> Result<(), BenchError> {
+        for operation in payments::openings() {
+            self.submit(0, operation).await.map_err(BenchError::Fill)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the next write of `writer`.
+    pub(crate) fn next_operation(&self, writer: usize) -> Vec<u8> {
+        let (key, value) = self.shared.workload.next();
+        let Some(prefix) = self.payments_to else {
+            return put(&key, value);
+        };
+
+        // The key ends with a digit that counts up, so about every second payment is a refund.
+        let payment = payments::payment(writer, key[key.len() - 1].is_multiple_of(2));
+        put(&[prefix.as_bytes(), &key].concat(), payment.as_bytes())
     }
 
     async fn submit(&self, writer: usize, operation: Vec<u8>) -> Result<Submitted, String> {
@@ -106,6 +140,7 @@ impl Clients {
         if let Some(result) = &submitted.result {
             self.shared.executed.fetch_add(1, Ordering::Relaxed);
             if self.has_put && result.code != 0 {
+                self.shared.rejected.fetch_add(1, Ordering::Relaxed);
                 let code = result.code;
                 let name = records::code_name(code).unwrap_or("unknown");
                 return Err(format!("a write had the result code {code} ({name})"));
@@ -120,8 +155,7 @@ impl Service for Clients {
     type Id = Acknowledged;
 
     async fn put(&self, writer: usize) -> Result<Acknowledged, String> {
-        let (key, value) = self.shared.workload.next();
-        let submitted = self.submit(writer, put(&key, value)).await?;
+        let submitted = self.submit(writer, self.next_operation(writer)).await?;
         Ok(Acknowledged {
             client: submitted.client,
             sequence: submitted.sequence,

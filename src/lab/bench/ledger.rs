@@ -19,7 +19,8 @@ use crate::audit::{STATUS_TIMEOUT, audit, newest_status};
 use crate::clients::{Acknowledged, Clients, Shared};
 use crate::cold::ColdPages;
 use crate::load::{FILL_WRITERS, Measured, drive, fill, measure};
-use crate::report::{Figures, Flooded, Report, ratio};
+use crate::payments::{NOTES, TRANSFERS};
+use crate::report::{Figures, Flooded, Report, Transfers, ratio};
 use crate::resource_usage::Gauge;
 use crate::workload::Workload;
 use crate::{BenchError, Load, Pace, Profile, Progress, block_on};
@@ -38,6 +39,9 @@ pub struct LedgerTarget<'a> {
     /// The members to which the clients submit.
     pub submit_to: SubmitTo,
     pub flood: Option<Flood>,
+    /// Whether to measure typed puts and then transfers. The ledger must have adopted
+    /// [`PAYMENTS_RULEBOOK`](crate::PAYMENTS_RULEBOOK).
+    pub has_transfers: bool,
 }
 
 /// The members whose addresses the clients get.
@@ -73,6 +77,7 @@ impl<'a> LedgerTarget<'a> {
                 genesis: Arc::new(self.genesis.ok_or(BenchError::NoGenesis)?.clone()),
                 workload: Workload::new(&load)?,
                 executed: Arc::default(),
+                rejected: Arc::default(),
                 denials,
             };
 
@@ -96,7 +101,16 @@ impl<'a> LedgerTarget<'a> {
         shared.executed.store(0, Ordering::Relaxed);
 
         let chosen = self.chosen_members().await?;
-        let clients = Arc::new(Clients::new(shared, load, &self.apis[chosen.clone()])?);
+        let new_clients = || Clients::new(shared, load, &self.apis[chosen.clone()]);
+        let mut clients = new_clients()?;
+        let mut size_bytes = load.size_bytes;
+        if self.has_transfers {
+            clients.open_accounts().await?;
+            clients = clients.paying_to(NOTES);
+            size_bytes = clients.next_operation(0).len();
+        }
+
+        let clients = Arc::new(clients);
         let gauge = Gauge::of(self);
         let _cold = if load.is_cold {
             Some(ColdPages::start(&gauge.dirs).map_err(BenchError::Cold)?)
@@ -110,11 +124,33 @@ impl<'a> LedgerTarget<'a> {
             never = self.watch_checkpoints(&mut checkpoints) => match never {},
         };
 
-        let mut report = Report::of(self.apis.len(), load, &measured);
+        let mut report = Report::of(
+            self.apis.len(),
+            &Load {
+                size_bytes,
+                ..*load
+            },
+            &measured,
+        );
         report.fill_seconds = fill_seconds;
         let is_measured = |height: &&Height| Some(height.0 as f64) > measured.before.height;
         report.checkpoints = checkpoints.iter().filter(is_measured).count();
         let mut committed = measured.outcome.committed;
+
+        if self.has_transfers {
+            let clients = Arc::new(new_clients()?.paying_to(TRANSFERS));
+            shared.rejected.store(0, Ordering::Relaxed);
+            let measured = measure(&clients, load, &gauge, None, Box::new(|_, _| {})).await?;
+
+            let figures = Figures::of(&measured);
+            let rates = [&figures, &report.figures].map(|each| Some(each.committed_per_second));
+            report.transfers = Some(Transfers {
+                ratio: ratio(rates[0], rates[1]),
+                conflicts: shared.rejected.load(Ordering::Relaxed),
+                figures,
+            });
+            committed.extend(measured.outcome.committed);
+        }
 
         if let Some(flood) = &self.flood {
             let apis = flood.apis[chosen].to_vec();

@@ -45,6 +45,8 @@ pub struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flooded: Option<Flooded>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub transfers: Option<Transfers>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Box<Baseline>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub beside: Option<Beside>,
@@ -83,6 +85,17 @@ pub struct Flooded {
     pub latency_ms: Latency,
     /// The p99 latency divided by that without the flood.
     pub latency_p99_ratio: Option<f64>,
+}
+
+/// The results of transfers into and out of one account.
+#[derive(Clone, Debug, Serialize)]
+pub struct Transfers {
+    #[serde(flatten)]
+    pub figures: Figures,
+    /// The rate divided by that of the typed puts.
+    pub ratio: Option<f64>,
+    /// The transfers that the ledger has rejected for any reason, including during the warm-up.
+    pub conflicts: u64,
 }
 
 /// The results of the same load on members that run another program.

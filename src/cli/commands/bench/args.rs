@@ -46,6 +46,12 @@ pub(crate) struct BenchArgs {
     /// Measure the load again while other clients keep this many transactions in flight.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) flood: Option<u32>,
+    /// Measure typed puts, and then transfers into and out of one account that has a balance.
+    #[arg(
+        long,
+        conflicts_with_all = ["application", "size", "keys", "fill", "flood", "beside", "baseline", "compare_tls"]
+    )]
+    pub(crate) transfers: bool,
     /// Program that the members run [default: this program].
     #[arg(long, value_name = "FILE")]
     pub(crate) program: Option<PathBuf>,

@@ -8,6 +8,7 @@ mod other_program;
 mod tables;
 mod tls;
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,10 +17,13 @@ use consortium_api::Role;
 use consortium_bench::etcd::{self, Etcd};
 use consortium_bench::report::{Baseline, Beside, Delay, Figures, Ratios, Report};
 use consortium_bench::{
-    BenchError, Flood, Keys, LedgerTarget, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step,
-    SubmitTo, TempDir, limit_cache,
+    BenchError, Flood, Keys, LedgerTarget, Load, PAYMENTS_RULEBOOK, Pace, Profile, Relay,
+    SIZE_BYTES_MIN, Step, SubmitTo, TempDir, limit_cache,
 };
 use consortium_datadir::config::CONFIG_FILE;
+use consortium_procedures::home::Home;
+use consortium_procedures::rulebook::{Approval, Depth, Outcome, Plan, Records};
+use consortium_procedures::votes;
 
 use self::args::{BenchArgs, BenchMode, KeyOrder, Receiver, Store};
 use self::tls::Link;
@@ -189,6 +193,7 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
     let options = [
         ("--checkpoint-mib", args.checkpoint_mib.is_some()),
         ("--cold", args.cold),
+        ("--transfers", args.transfers),
         ("--round-trip-ms", args.round_trip_ms.is_some()),
         ("--program", args.program.is_some()),
         ("--baseline", args.baseline.is_some()),
@@ -223,6 +228,27 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
         other_program::ledger_format(program)?;
     }
 
+    Ok(())
+}
+
+/// Has the members of a new ledger approve the rulebook of `--transfers`.
+async fn adopt_payments_rulebook(targets: &Targets, cluster: &Cluster) -> Result<(), Failure> {
+    let records = Records::open(targets).await?;
+    let plan = Plan::of_text(&records, PAYMENTS_RULEBOOK, None, Depth::Quick).await?;
+
+    // The rulebook has no private fields, so nothing is stored there.
+    let home = Home::from_environment(None);
+    let mut proposal = None;
+    for member in cluster.all() {
+        let identity = votes::identity(&member.dir)?;
+        let approval = Approval::new(&records, &home, identity, &plan, proposal)?;
+
+        let mut ignore = |event: Infallible| match event {};
+        match consortium_procedures::run(approval, &mut ignore).await? {
+            Outcome::Waiting { id, .. } | Outcome::Deferred { id, .. } => proposal = Some(id),
+            Outcome::InEffect { .. } => break,
+        }
+    }
     Ok(())
 }
 
@@ -282,7 +308,12 @@ impl Bench<'_> {
         if let Some(program) = program {
             options.founding.version = other_program::ledger_format(program)?;
         }
-        options.parameters.application = plugins::known_application(&self.args.application)?;
+        let application = if self.args.transfers {
+            "records"
+        } else {
+            &self.args.application
+        };
+        options.parameters.application = plugins::known_application(application)?;
         let engines = &self.args.engines;
         engines.apply_to(&mut options.parameters, members.into())?;
         if let Some(mib) = self.args.checkpoint_mib {
@@ -343,6 +374,9 @@ impl Bench<'_> {
                 }
                 Ok(targets)
             };
+            if self.args.transfers {
+                Box::pin(adopt_payments_rulebook(&connect()?, &cluster)).await?;
+            }
             self.ledger(connect).await
         });
         let measured = measured.await;
@@ -385,6 +419,7 @@ impl Bench<'_> {
                 .collect(),
             submit_to: self.submit_to(),
             flood,
+            has_transfers: self.args.transfers,
         };
 
         let progress = Box::new(progress(self.common, "bench"));

@@ -161,6 +161,25 @@ fn summary(report: &Report) -> String {
             ("flooded failed", flooded.failed.to_string()),
         ]);
     }
+    if let Some(transfers) = &report.transfers {
+        let figures = &transfers.figures;
+        let rate = figures.committed_per_second;
+        let ratio = transfers.ratio;
+        let ratio = ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"));
+        rows.extend([
+            ("transfers per_second", format!("{rate:.0}")),
+            ("transfers ratio", ratio),
+            ("transfers conflicts", transfers.conflicts.to_string()),
+            ("transfers failed", figures.failed.to_string()),
+            ("transfers latency_ms", latency(&figures.latency_ms)),
+            (
+                "transfers cpu_us members",
+                number(figures.cpu_us_per_tx.members),
+            ),
+        ]);
+        let failure = figures.first_failure.clone();
+        rows.extend(failure.map(|failure| ("transfers first_failure", failure)));
+    }
     if let Some(failure) = &figures.first_failure {
         rows.push(("first_failure", failure.clone()));
     }
