@@ -18,6 +18,7 @@ mod closing;
 mod confidential;
 mod configuration;
 mod credentials;
+mod credits;
 mod deliver;
 mod desk;
 mod docs;
