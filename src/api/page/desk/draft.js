@@ -7,11 +7,11 @@
 // If a change names other readers, the person decides what happens to each private value, because
 // the desk never shows a value to another company unless the change states it.
 
-import { el, nodes } from "../dom.js";
+import { el, nodes, soft } from "../dom.js";
 import { icon } from "../icons.js";
 import { count, words } from "../shown.js";
 import { ApiError, readRecord } from "./api.js";
-import { isSame, joined, labelOf, shownField, valueIn } from "./cells.js";
+import { isSame, joined, labelOf, shownField, shownValue, valueIn } from "./cells.js";
 import { choice, uniqueId } from "./controls.js";
 import { inputFor, longText, newKeyInput } from "./inputs.js";
 import { inTurns } from "./waiting.js";
@@ -45,6 +45,15 @@ function readersInWords({ fields }, name) {
   return names.length > 0 ? `Only ${joined(names)} can read this.` : "";
 }
 
+/** Says what a new record gets if a field stays blank. @param {Field} field */
+function defaultInWords({ derivation, type, default_value: value = "" }) {
+  if (!derivation) return "";
+  const yesOrNo = value === "true" ? "Yes" : "No";
+  const constant = `“${type === "boolean" ? yesOrNo : value}”`;
+  const meaning = { today: "today's date", next: "the next number", constant, computed: "computed" };
+  return `If you leave this blank, it is ${meaning[derivation]}.`;
+}
+
 /** One labelled control, with room for a problem. */
 class FormField {
   #problem = el("div", { class: "problem", id: uniqueId(), "aria-live": "polite" });
@@ -52,8 +61,11 @@ class FormField {
   /** Whether the person has entered anything. */
   isTouched = false;
 
-  /** @param {Field} field @param {string} label @param {Input} input @param {boolean} isOptional */
-  constructor(field, label, input, isOptional) {
+  /**
+   * @param {Field} field @param {string} label @param {Input} input @param {boolean} isOptional
+   * @param {string} [note] Precedes the field's description.
+   */
+  constructor(field, label, input, isOptional, note) {
     this.field = field;
     this.input = input;
     this.initial = input.read();
@@ -62,6 +74,7 @@ class FormField {
       "div",
       { class: "hint", id: uniqueId() },
       this.#readers,
+      note ? [words(note), " "] : null,
       field.description && words(field.description),
     );
     const optional = isOptional && el("span", { class: "soft" }, " optional");
@@ -196,6 +209,8 @@ export class Draft {
   handovers = [];
   /** The versions of rows from a list, once they have been read. @type {Map<Row, number>} */
   #versions = new Map();
+  /** The places of the computed values. @type {Map<Field, HTMLElement>} */
+  #computed = new Map();
   /** The declaration of the space whose readers the form shows. */
   #shown;
   element = el("div", { class: "fields" });
@@ -221,6 +236,7 @@ export class Draft {
       this.#addHandover(field);
     }
     for (const name of this.leftovers) this.#addLeftover(name);
+    this.showComputed({});
 
     this.element.addEventListener("input", () => {
       for (const it of this.handovers) it.update(this.#hasNewReaders(it.subject));
@@ -245,8 +261,8 @@ export class Draft {
   /** The fields that need a value and have none. */
   get missing() {
     if (this.rows.length > 0) return this.handovers.flatMap((it) => it.missing);
-    const isRequired = (/** @type {Field} */ { name, type, is_optional: isOptional }) =>
-      name === KEY || (!isOptional && type !== "text" && type !== "lines");
+    const isRequired = (/** @type {Field} */ { name, type, derivation, is_optional: isOptional }) =>
+      name === KEY || (!isOptional && !derivation && type !== "text" && type !== "lines");
     return this.fields.filter((it) => isRequired(it.field) && it.input.read() === undefined);
   }
 
@@ -263,9 +279,21 @@ export class Draft {
     return changed.map(({ field }) => labelOf(field.name));
   }
 
+  /** Shows the values that the desk has computed for the form's entries. @param {Values} filled */
+  showComputed(filled) {
+    const [row] = this.rows;
+    for (const [field, place] of this.#computed) {
+      const value = valueIn(filled, field.name);
+      const present = row ? shownField(row, field.name, field, {}) : soft("Computed");
+      place.replaceChildren(...nodes([value === undefined ? present : shownValue(field, value)]));
+    }
+  }
+
   /** @param {Field} field @param {string} label @param {Input} input */
   #add(field, label, input) {
-    const added = new FormField(field, label, input, field.is_optional && this.rows.length <= 1);
+    const note = this.rows.length === 0 ? defaultInWords(field) : "";
+    const isOptional = (field.is_optional || note !== "") && this.rows.length <= 1;
+    const added = new FormField(field, label, input, isOptional, note);
     added.showReaders(readersInWords(this.space, field.name));
     this.fields.push(added);
     this.element.append(added.element);
@@ -279,7 +307,12 @@ export class Draft {
     const hasValue = isHidden || rows.some((row) => hasVisibleValue(row, name));
     const isSettled = hasValue && (field.is_fixed || space.key_fields.includes(name));
 
-    if (isSettled && rows.length === 1) {
+    if (field.derivation === "computed") {
+      if (rows.length > 1) return;
+      const value = el("div", { class: "settled", "aria-live": "polite" });
+      this.#computed.set(field, value);
+      this.element.append(el("div", { class: "field" }, el("span", {}, labelOf(name)), value));
+    } else if (isSettled && rows.length === 1) {
       const value = el("div", { class: "settled" }, shownField(rows[0], name, field, {}));
       this.element.append(el("div", { class: "field" }, el("span", {}, labelOf(name)), value));
     } else if (rows.length > 1) {
@@ -334,7 +367,8 @@ export class Draft {
       const decision = this.handovers.find((it) => it.subject === field)?.decision;
 
       if (this.rows.length === 0) {
-        if ((value ?? blank) !== undefined) values[field.name] = value ?? blank;
+        const stated = field.derivation ? value : (value ?? blank);
+        if (stated !== undefined) values[field.name] = stated;
       } else if (decision === "clear") {
         values[field.name] = null;
       } else if (decision === "set" || (formField.isChanged && decision !== "pass")) {

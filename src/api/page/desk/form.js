@@ -8,7 +8,7 @@ import { el, link, note } from "../dom.js";
 import { listed, words } from "../shown.js";
 import { folded } from "../values.js";
 import { ApiError, request } from "./api.js";
-import { labelOf, recordAddress } from "./cells.js";
+import { isSame, labelOf, recordAddress } from "./cells.js";
 import { action, choice, Dialog, messageOf, warning } from "./controls.js";
 import { Draft, termOf } from "./draft.js";
 import { approvalNote, showReview } from "./review.js";
@@ -17,10 +17,11 @@ import { withStoredFiles } from "./uploads.js";
 import { inTurns, Latest, TYPING_MS } from "./waiting.js";
 
 /** @import { Planned } from "./draft.js" */
-/** @import { Problem, Row, Space, Trial } from "./types.js" */
+/** @import { Problem, Row, Space, Trial, Values } from "./types.js" */
 /**
  * @typedef {object} Tried
- * @property {(Planned & {draft: Draft, key: string})[]} planned `key` is the change's first key.
+ * @property {(Planned & {draft: Draft, key: string, filled: Values})[]} planned `key` is the
+ *   change's first key, and `filled` has its computed fields and defaults.
  * @property {Problem} [problem]
  */
 
@@ -49,6 +50,10 @@ function rulesOf({ name, rules }) {
 
 /** A written rule says what must be true, so it is quoted. @param {Problem} problem */
 function explanationOf(problem) {
+  if (problem.field && problem.computed_value !== undefined) {
+    return `${labelOf(problem.field)} is now ${problem.computed_value}, so review it again.`;
+  }
+
   const rules = session.rulebook.spaces.flatMap((space) => space.rules);
   if (!rules.some((rule) => rule.message === problem.message)) return messageOf(problem);
   return ["It breaks the rule ", el("q", {}, messageOf(problem)), "."];
@@ -65,8 +70,9 @@ async function dryRun(drafts, signal, rows) {
     const planned = all.flatMap((changes, i) => changes.map((it) => ({ ...it, draft: drafts[i] })));
     const body = { changes: planned.map((it) => it.change) };
     /** @type {Trial} */
-    const { problem, keys } = await request("POST", "v1/dry-runs", { body, signal });
-    return { planned: planned.map((it, i) => ({ ...it, key: keys[i] })), problem };
+    const { problem, keys, filled } = await request("POST", "v1/dry-runs", { body, signal });
+    const tried = planned.map((it, i) => ({ ...it, key: keys[i], filled: filled?.[i] ?? {} }));
+    return { planned: tried, problem };
   } catch (error) {
     signal?.throwIfAborted();
     const isVerdict =
@@ -93,6 +99,21 @@ async function tryDrafts(drafts, signal) {
   const alone = (await dryRun(drafts, signal, [row])).problem;
   if (!alone?.partners?.length || !problem.message.includes(alone.message)) return tried;
   return { ...tried, problem: { ...problem, code: "too_large" } };
+}
+
+/**
+ * Returns a change that states its computed values, so that the desk signs no others. It leaves out
+ * the next number, which a colleague may take first, unless its files belong to that key.
+ * @param {Tried["planned"][number]} planned
+ */
+async function toSign({ change, key, filled, draft }) {
+  const stored = await withStoredFiles(change, key);
+  const hasFiles = !isSame(stored.fields, change.fields);
+  const fields = { ...stored.fields, ...filled };
+  for (const { name, derivation } of draft.space.fields) {
+    if (derivation === "next" && !hasFiles && Object.hasOwn(filled, name)) delete fields[name];
+  }
+  return Object.keys(filled).length > 0 ? { ...stored, fields } : stored;
 }
 
 class Form {
@@ -215,6 +236,9 @@ class Form {
 
       const trial = await tryDrafts([...this.#drafts], signal);
       this.#clearProblems();
+      for (const draft of this.#drafts) {
+        draft.showComputed(trial.planned.find((it) => it.draft === draft)?.filled ?? {});
+      }
       if (!trial.problem) return;
 
       // Nobody wants to hear about fields that they have not reached yet.
@@ -314,11 +338,15 @@ class Form {
       return;
     }
 
-    const changes = await inTurns(planned, ({ change, key }) => withStoredFiles(change, key));
+    const changes = await inTurns(planned, toSign);
     this.#trials.cancel();
     showReview(this.#dialog, {
       changes,
-      terms: changes.map((change, i) => termOf(change, planned[i].rows, planned[i].key)),
+      terms: changes.map((change, i) => {
+        const { rows, key, filled } = planned[i];
+        const isNumberOpen = Object.keys(filled).some((name) => !Object.hasOwn(change.fields, name));
+        return termOf(change, rows, isNumberOpen ? "" : key);
+      }),
       partners: problem?.partners ?? [],
       needsApproval,
       onBack: (refusal) => {

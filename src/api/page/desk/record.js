@@ -5,7 +5,7 @@ import { el, link, note, soft, tag } from "../dom.js";
 import { to } from "../places.js";
 import { number, words } from "../shown.js";
 import { download, inSpace, request } from "./api.js";
-import { columnsFor, isSame, labelOf, moment, replacement } from "./cells.js";
+import { amount, columnsFor, isSame, labelOf, moment, replacement } from "./cells.js";
 import { isUnchecked, shownField, shownValue, signer, valueIn } from "./cells.js";
 import { action, Dialog, toast, warning } from "./controls.js";
 import { termOf } from "./draft.js";
@@ -56,6 +56,15 @@ function fieldsOf(space, row) {
     el("dd", {}, shownField(row, name, field, { download: documentsOf(space, row) })),
   ]);
   return el("dl", { class: "facts card" }, pairs);
+}
+
+/** @param {Row} row */
+function totalsOf({ totals = [] }) {
+  const pairs = totals.map(({ name, value }) => [
+    el("dt", {}, labelOf(name)),
+    el("dd", {}, value === undefined ? soft("Your company cannot work this out.") : amount(value)),
+  ]);
+  return pairs.length > 0 && [el("h2", {}, "Totals"), el("dl", { class: "facts card" }, pairs)];
 }
 
 /** Shows what a version changed. @param {Space} space @param {Row} row @param {Row} [before] */
@@ -198,6 +207,7 @@ function page(space, row, history, isDeletable, reload) {
       ),
     history.is_closed && note("plain", "This record is closed, so it can no longer be changed."),
     fieldsOf(space, row),
+    totalsOf(row),
     versions.length > 0 && [el("h2", {}, "History"), el("ol", { class: "timeline" }, versions)],
   );
   const details = el(
@@ -226,6 +236,7 @@ export async function record({ subject, signal }) {
   const element = el("div", {});
   const latest = new Latest(signal);
   let drawn = "";
+  let hasTotals = false;
   const load = async (/** @type {AbortSignal} */ signal) => {
     const options = { query: { key: rest.join("/") }, signal };
     /** @type {[Row, History]} */
@@ -240,12 +251,17 @@ export async function record({ subject, signal }) {
     const isDeletable = !history.is_closed && (await mayDelete(space, row));
     signal.throwIfAborted();
     drawn = current;
+    hasTotals = row.totals !== undefined;
     redraw(element, page(space, row, history, isDeletable, reload));
   };
   // The side bar reports it if the desk cannot be reached.
   const reload = () => void latest.run(0, load).catch(() => {});
 
   await latest.run(0, load);
-  onChange(`space ${space.name}`, signal, reload);
+  // The totals change with the records that refer to this one.
+  for (const other of session.rulebook.spaces) {
+    const mayFeed = hasTotals && other.fields.some((field) => field.refers_to === space.name);
+    if (other.name === space.name || mayFeed) onChange(`space ${other.name}`, signal, reload);
+  }
   return [element];
 }

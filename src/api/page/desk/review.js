@@ -110,7 +110,8 @@ export function showReview(dialog, { changes, terms, partners, needsApproval, on
 
       if (isProposal && result.state !== "executed") showProposal(result, changes);
       else {
-        toast("You have signed and saved it.");
+        const numbered = result.keys?.[terms.findIndex((term) => term.keys[0] === "")];
+        toast(["You have signed and saved it", numbered ? [" as ", words(numbered)] : null, "."]);
         onDone();
       }
       dialog.close();

@@ -32,6 +32,9 @@ const namesIn = (term) => [
   ...term.hidden_fields.map((hidden) => hidden.name),
 ];
 
+/** A record has no key until it is signed, if that key has the next number. @param {string} key */
+const keyInWords = (key) => words(key || "the next number");
+
 /** @param {Term[]} terms They have the same action and space. */
 function caption(terms) {
   const [{ action, space }] = terms;
@@ -41,7 +44,7 @@ function caption(terms) {
     set: tag("open", "Change"),
     delete: tag("bad", "Delete"),
   };
-  const what = keys.length === 1 ? words(keys[0]) : count(keys.length, "record");
+  const what = keys.length === 1 ? keyInWords(keys[0]) : count(keys.length, "record");
   const where = space ? ["in ", words(labelOf(space))] : "outside the rulebook";
   return el("h3", {}, verbs[action], " ", el("span", {}, what), " ", soft(where));
 }
@@ -137,7 +140,7 @@ function tableCard(terms, showing) {
       el("td", look(field), names.has(name) && fieldTerm(term, name, field, showing)),
     );
     const text = hasText && el("td", {}, textTerm(term));
-    return el("tr", {}, el("td", {}, words(term.keys[0])), cells, text);
+    return el("tr", {}, el("td", {}, keyInWords(term.keys[0])), cells, text);
   });
 
   const table = el("table", {}, el("thead", {}, head), el("tbody", {}, rows));

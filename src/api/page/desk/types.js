@@ -9,6 +9,7 @@
  * @property {string} [space]
  * @property {string} [key]
  * @property {string} [field]
+ * @property {string} [computed_value]
  * @property {string[]} [partners]
  */
 /** @typedef {{company: string, has_provider: boolean}} Status */
@@ -52,6 +53,8 @@
  * @property {string} [refers_to]
  * @property {Field[]} [lines]
  * @property {string[]} readers
+ * @property {"computed" | "constant" | "today" | "next"} [derivation]
+ * @property {string} [default_value]
  */
 /** @typedef {{name: string, person?: string, person_name?: string}} Signer */
 /** @typedef {{name: string, reason: string}} HiddenField */
@@ -67,6 +70,7 @@
  * @property {Signer[]} signers
  * @property {HiddenField[]} hidden_fields
  * @property {string} [breach]
+ * @property {{name: string, value?: string}[]} [totals]
  * @property {number} [erasures]
  */
 /** @typedef {{value?: string, count: number, totals: Record<string, string>}} Group */
@@ -93,7 +97,7 @@
  * @property {Values} [expected]
  * @property {number} [erasures]
  */
-/** @typedef {{is_accepted: boolean, problem?: Problem, keys: string[]}} Trial */
+/** @typedef {{is_accepted: boolean, problem?: Problem, keys: string[], filled?: Values[]}} Trial */
 /** @typedef {"draft" | "open" | "executed" | "rejected" | "expired"} State */
 /** @typedef {{id: string, state: State, approvals_missing: number}} Decided */
 /**
