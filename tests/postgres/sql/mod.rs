@@ -2,6 +2,7 @@
 //!
 //! Most tests have the single member bob, whose named clients play the other parties.
 
+mod computed;
 mod drivers;
 mod editions;
 mod exactly_once;

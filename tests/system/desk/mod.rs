@@ -6,6 +6,7 @@
 )]
 
 mod agreements;
+mod computed;
 mod events;
 mod once;
 mod programs;

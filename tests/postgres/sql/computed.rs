@@ -1,0 +1,59 @@
+//! The outbox fills in computed fields, defaults and keys.
+
+use std::fs;
+
+use crate::destination_of;
+
+const RULEBOOK: &str = r#"
+edition = 2
+
+[spaces.orders]
+owner = "bob"
+fields = { percent = { type = "integer", default = 5 } }
+totals = { certified = { sum = "certificates.gross" } }
+rules = { "at most 1,000 are certified" = 'certified <= 1000' }
+
+[spaces.certificates]
+owner = "bob"
+key = "{order}/{number}"
+
+[spaces.certificates.fields]
+order = { refers_to = "orders", fixed = true }
+number = { type = "integer", default = "next" }
+gross = { type = "decimal", places = 2, readers = ["bob"] }
+retention = { type = "decimal", places = 2, computed = "round(gross * order.percent / 100, 2)" }
+"#;
+
+#[test]
+fn requests_get_their_figures_and_keys_in_order() {
+    let Some(mut rig) = destination_of(&["bob"]) else {
+        return;
+    };
+    fs::write(rig.path("rulebook.toml"), RULEBOOK).expect("the file is written");
+    rig.cli("rulebook propose rulebook.toml --as bob");
+    rig.apply(&["--outbox", "--rulebook"]);
+    rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
+
+    rig.local(
+        r#"BEGIN;
+        SELECT ledger.put('a', 'orders/A', '{}');
+        SELECT ledger.put('b', 'certificates/', '{"order":"A","gross":777.77}');
+        SELECT ledger.put('c', 'certificates/', '{"order":"A","gross":100}');
+        SELECT ledger.put('d', 'certificates/', '{"order":"A","gross":77.77,"retention":3.88}');
+        SELECT ledger.put('e', 'certificates/', '{"order":"A","gross":200}');
+        SELECT ledger.set('f', 'certificates/A/2', '{"gross":120}');
+        COMMIT"#,
+    );
+    let outcomes = "a|executed|\nb|executed|\nc|executed|\nd|rejected|invalid_record\n\
+                    e|rejected|invalid_record\nf|executed|";
+    assert_eq!(rig.settled(), outcomes);
+
+    let keys = rig.local("SELECT key FROM ledger.outbox WHERE id IN ('b', 'c') ORDER BY id");
+    assert_eq!(keys, "certificates/A/1\ncertificates/A/2");
+    let figures = "SELECT string_agg(retention::text, ' ' ORDER BY key) FROM ledger.certificates";
+    rig.shows(figures, "38.89 6.00");
+
+    let message = rig.local("SELECT message FROM ledger.outbox WHERE id = 'd'");
+    assert!(message.contains("retention"), "{message}");
+    assert!(!message.contains("3.89"), "{message}");
+}
