@@ -111,7 +111,8 @@ export function showReview(dialog, { changes, terms, partners, needsApproval, on
       if (isProposal && result.state !== "executed") showProposal(result, changes);
       else {
         const numbered = result.keys?.[terms.findIndex((term) => term.keys[0] === "")];
-        toast(["You have signed and saved it", numbered ? [" as ", words(numbered)] : null, "."]);
+        const suffix = numbered ? [" as ", words(numbered)] : [];
+        toast(["You have signed and saved it", ...suffix, "."]);
         onDone();
       }
       dialog.close();
