@@ -12,6 +12,8 @@ pub use crate::entries::followed::open_changed_record;
 #[cfg(feature = "confidential")]
 pub use crate::entries::opened_change::step_opened;
 #[cfg(feature = "confidential")]
+pub use crate::entries::preview::{DerivedRecord, derived_records};
+#[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
 #[cfg(feature = "confidential")]
 pub use crate::entries::read_ahead::{plan_for_id, read_ahead};

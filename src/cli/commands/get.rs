@@ -1,12 +1,68 @@
-//! The `get` command, which prints the value of a key.
+//! The `get` command, which prints the value or the totals of a key.
 
+use serde_json::json;
+
+use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shared::value::{GetArgs, Lookup, look_up};
-use crate::cli::shell::failure::Failure;
+use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
+use crate::cli::shell::output::{Output, or_dash, pairs, say};
+use crate::cli::shell::terminal;
+use crate::cli::shell::values::key_of;
+use crate::client::entries::Content;
 
 pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
+    if args.totals {
+        return Box::pin(totals(common, args)).await;
+    }
+
     match look_up(common, args).await? {
         Lookup::Found => Ok(()),
         Lookup::Absent(failure) => Err(failure),
     }
+}
+
+async fn totals(common: &Common, args: &GetArgs) -> Result<(), Failure> {
+    let key = key_of(&args.key, args.hex)?;
+    let source = ReadSource::find(common, &args.source, true).await?;
+    // The records that are added up lie in other spaces.
+    let reader = args.reader.of(common, &source, b"").await?;
+    let explain = |error| reader.failure(error);
+
+    // Every total of a mistyped key would be zero.
+    if reader.entries.read(&key).await.map_err(explain)?.content == Content::Absent {
+        let what = format!("'{}' is absent", terminal::bytes(&key));
+        return Err(Failure::refused(
+            ErrorName::Absent,
+            what,
+            "check the spelling",
+        ));
+    }
+
+    let totals = reader.entries.totals(&key).await.map_err(explain)?;
+    if totals.is_empty() {
+        let what = format!(
+            "the rulebook declares no totals for '{}'",
+            terminal::bytes(&key)
+        );
+        let next = next!["see its spaces with ", on_ledger("rulebook show")];
+        return Err(Failure::refused(ErrorName::InvalidKey, what, next));
+    }
+
+    let values = totals
+        .iter()
+        .map(|(name, value)| (name.clone(), json!(value)));
+    let document = json!({"key": args.key, "totals": serde_json::Map::from_iter(values)});
+    Output::new(common).document(&document, |_| {
+        let rows = totals
+            .iter()
+            .map(|(name, value)| (name.as_str(), or_dash(value.as_ref())));
+        pairs(&Vec::from_iter(rows))
+    })?;
+
+    if totals.iter().any(|(_, value)| value.is_none()) {
+        say("note: a private total needs --as MEMBER or --key NAME of a reader of all its records");
+    }
+    Ok(())
 }

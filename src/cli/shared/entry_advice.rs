@@ -99,6 +99,20 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
                  docs/use/rules.md#change-the-rules"
             ],
         ),
+        // The client could compute the value only because this key reads its inputs.
+        Error::WrongValue {
+            key,
+            field,
+            expected,
+            ..
+        } => Failure::refused(
+            ErrorName::InvalidRecord,
+            terminal::line(&format!(
+                "the record '{}' was refused, so nothing was sent: {field} must be {expected}",
+                key.escape_ascii()
+            )),
+            "leave that field out, so that it is computed, or correct the others",
+        ),
         Error::NeedsGenesis => Failure::usage(
             ErrorName::NeedsGenesis,
             "this command needs the genesis file",

@@ -71,6 +71,9 @@ pub(crate) struct GetArgs {
     /// Write a proof that can be verified offline to FILE (implies --certified).
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Option<PathBuf>,
+    /// Print the totals that the rulebook declares for the record, instead of its value.
+    #[arg(long, conflicts_with_all = ["at", "proof"])]
+    pub(crate) totals: bool,
     #[command(flatten)]
     pub(crate) source: ArchiveOption,
     #[command(flatten)]

@@ -1,18 +1,22 @@
 //! Writes entries with the key that a command signs with, and explains the errors.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
 use consortium_client::unstable::unless_attempted;
+use serde::Serialize;
 
 use crate::api::{Submitted, Wait};
+use crate::application::Application;
+use crate::application::records::Records;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::source::open_archive;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::{Common, Signing};
-use crate::cli::shell::packaged;
 use crate::cli::shell::target::Targets;
+use crate::cli::shell::{packaged, terminal};
 use crate::client::entries::{Checked, Entries, Error};
 use crate::client::{Client, Keystore};
 
@@ -30,6 +34,34 @@ pub(crate) struct Writer {
     targets: Targets,
     /// The name of the signing key.
     signer: String,
+}
+
+/// The result of a write.
+#[derive(Serialize)]
+pub(crate) struct Answer {
+    #[serde(flatten)]
+    pub(crate) submitted: Submitted,
+    /// The keys of the records for which the write had only a prefix.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) new_keys: Vec<String>,
+}
+
+impl From<Submitted> for Answer {
+    fn from(submitted: Submitted) -> Self {
+        Self {
+            submitted,
+            new_keys: Vec::new(),
+        }
+    }
+}
+
+impl Answer {
+    /// Returns each new key after `label`.
+    pub(crate) fn list_keys(&self, label: &str) -> String {
+        let keys = self.new_keys.iter();
+        keys.map(|key| format!("{label}{}", terminal::line(key)))
+            .collect()
+    }
 }
 
 impl Writer {
@@ -83,6 +115,26 @@ impl Writer {
     ) -> Result<Submitted, Failure> {
         let submitted = self.entries.submit(checked, id, wait).await;
         submitted.map_err(|error| self.failure(error))
+    }
+
+    /// Like [`Writer::submit`], but also returns the keys that the rulebook has given to records.
+    pub(crate) async fn submit_new(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Answer, Failure> {
+        let submitted = self.entries.submit_naming_keys(checked, id, wait).await;
+        let (submitted, keys) = submitted.map_err(|error| self.failure(error))?;
+
+        let mut answer = Answer::from(submitted);
+        let result = answer.submitted.result.as_ref();
+        if checked.needs_plan() && result.is_some_and(|result| result.code == 0) {
+            let given = BTreeSet::from_iter(Records::new().keys(checked.operation()));
+            let new = keys.iter().filter(|key| !given.contains(*key));
+            answer.new_keys = new.map(|key| String::from_utf8_lossy(key).into()).collect();
+        }
+        Ok(answer)
     }
 
     /// Returns `operation` with its confidential keys and values encrypted, for a dry run.

@@ -12,8 +12,11 @@ use bytes::Bytes;
 use consortium_api::CLOSED_CODE;
 use consortium_application::records::{Condition, Transaction, Update};
 use consortium_client::ClientError;
+use consortium_client::unstable::derived_records;
 use consortium_crypto::{Digest, sha256};
-use consortium_procedures::import::{self as procedure, Decision, Existing, Judge, Plan, Refusal};
+use consortium_procedures::import::{
+    self as procedure, Decision, Existing, Judge, Numbering, Plan, Refusal,
+};
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, Locale, OffsetChanges, Options, Reader, UtcOffset};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -104,6 +107,8 @@ impl Desk {
             }
         }
 
+        let mut rows = Box::pin(with_keys(rows, &judge, &mut problems)).await?;
+
         // Reading every key is slow, so we first assume that a key which our copy lacks is new.
         // If it was deleted, or if the copy lags, the condition of its write fails.
         let mut trial = Box::pin(self.try_rows(&rows, &judge, Some(space), &book)).await?;
@@ -116,10 +121,22 @@ impl Desk {
         }
 
         let Trial {
-            decisions,
+            mut decisions,
             batches,
             rejections,
         } = trial;
+
+        // The preview shows whole records, whose readers can be computed too.
+        let mut whole = Box::pin(self.derived_values(&batches, space)).await?;
+        for (row, decision) in rows.iter_mut().zip(&mut decisions) {
+            if let Some(value) = whole.remove(&row.key[..]) {
+                row.value = value.into();
+                if !decision.has_value {
+                    decision.new_readers = judge.assume_new(row).new_readers;
+                }
+            }
+        }
+
         for (row, decision) in rows.iter().zip(&decisions) {
             if let Some(message) = obstacle(decision) {
                 let key = short_key(space, &row.key);
@@ -195,6 +212,33 @@ impl Desk {
             digest,
             is_written,
         })
+    }
+
+    /// Returns the records that `batches` would store, if the rulebook fills in fields of `space`.
+    async fn derived_values(
+        &self,
+        batches: &[Update],
+        space: &Space,
+    ) -> Result<BTreeMap<Bytes, Bytes>, Problem> {
+        let mut values = BTreeMap::new();
+        if !space.has_derived_fields() {
+            return Ok(values);
+        }
+
+        for batch in batches {
+            match derived_records(&self.entries, batch)
+                .await
+                .map_err(Problem::from)
+            {
+                Ok(records) => {
+                    values.extend(records.into_iter().map(|record| (record.key, record.json)))
+                }
+                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
+                // The trial has reported it.
+                Err(_) => {}
+            }
+        }
+        Ok(values)
     }
 
     /// Returns a problem if the rows together need two people, because an import has no draft.
@@ -328,6 +372,39 @@ impl Desk {
         }
         Ok(())
     }
+}
+
+/// Gives each row its key, and replaces those that get none or a repeated one with `problems`.
+async fn with_keys(
+    rows: Vec<Entry>,
+    judge: &Judge,
+    problems: &mut Vec<RowProblem>,
+) -> Result<Vec<Entry>, Problem> {
+    let mut numbering = Numbering::default();
+    let mut first_lines = BTreeMap::new();
+    let mut valid = Vec::new();
+    for mut row in rows {
+        let given = judge.give_key(&mut row, &mut numbering).await;
+        let message = match given.map_err(problem_of)? {
+            Some(reason) => reason,
+            None => match first_lines.insert(row.key.clone(), row.line) {
+                Some(first) => format!("line {first} has the same key"),
+                None => {
+                    valid.push(row);
+                    continue;
+                }
+            },
+        };
+
+        problems.push(RowProblem {
+            line: Some(row.line),
+            message,
+            ..RowProblem::default()
+        });
+    }
+
+    problems.sort_by_key(|problem| problem.line);
+    Ok(valid)
 }
 
 fn batch_id(previewed: Digest, caller: &Caller, index: usize) -> Digest {
@@ -473,7 +550,6 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
 
     let mut problems = Vec::new();
     let mut rows = Vec::new();
-    let mut first_lines = BTreeMap::new();
     let mut bytes = 0;
     for found in reader {
         let (line, message) = match found {
@@ -482,20 +558,17 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
                 Some(row.line),
                 format!("the key is not in '{}'", space.name),
             ),
-            Ok(row) => match first_lines.insert(row.key.clone(), row.line) {
-                Some(first) => (Some(row.line), format!("line {first} has the same key")),
-                None => {
-                    bytes += row.key.len() + row.value.len();
-                    rows.push(row);
-                    if rows.len() > ROWS_MAX || bytes > VALUES_BYTES_MAX {
-                        return Err(Code::TooLarge.because(format!(
-                            "the desk imports at most {ROWS_MAX} rows, so split the file or use \
-                             `consortium import`"
-                        )));
-                    }
-                    continue;
+            Ok(row) => {
+                bytes += row.key.len() + row.value.len();
+                rows.push(row);
+                if rows.len() > ROWS_MAX || bytes > VALUES_BYTES_MAX {
+                    return Err(Code::TooLarge.because(format!(
+                        "the desk imports at most {ROWS_MAX} rows, so split the file or use \
+                         `consortium import`"
+                    )));
                 }
-            },
+                continue;
+            }
             Err(error) => (
                 error.line,
                 with_advice(&error.problem.to_string(), &error.problem),
@@ -562,6 +635,9 @@ fn batches(rows: &[Entry], decisions: &[Decision]) -> Vec<Update> {
 
 fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> RowProblem {
     let place = problem.place;
+    if let Some((field, value)) = place.field.as_ref().zip(place.computed_value) {
+        problem.message = format!("{field} must be {value}");
+    }
     if !place.partners.is_empty() {
         let partners = place.partners.join(" and ");
         problem.message += &format!(", so it must be proposed to {partners}");

@@ -58,6 +58,9 @@ pub(crate) struct Place {
     pub(crate) key: Option<String>,
     /// The field beside which a form should show the message.
     pub(crate) field: Option<String>,
+    /// The right value of `field`, if it is computed and has been given another one. The response
+    /// to a repeated request lacks it.
+    pub(crate) computed_value: Option<String>,
     /// Companies whose signatures would satisfy the rules. Propose the same changes to them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) partners: Vec<String>,

@@ -1,12 +1,14 @@
 //! Reads and proves single records, and shows records and spaces in the form of the API.
 
+use std::collections::BTreeMap;
+
 use consortium_application::records::{Condition, Mode, Query, Who};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_client::closing_query;
 use consortium_client::entries::{Entry, Hidden, HiddenField, QueryOptions};
 use consortium_client::unstable::erasure_condition;
-use consortium_rulebook::{Edition, Field, Form, Kind};
+use consortium_rulebook::{Derivation, Edition, Field, Form, Kind, Space};
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -14,9 +16,10 @@ use crate::access::view::{View, Visible};
 use crate::api::{self, FieldType, HiddenReason};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
+use crate::json::Json;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::{text_of, whole_key};
+use crate::spaces::{Book, text_of, whole_key};
 
 const HISTORY_VERSIONS_MAX: u16 = 100;
 
@@ -89,10 +92,36 @@ impl Desk {
         }
 
         let entry = self.read_current(&key).await?;
-        Ok(api::Record {
-            erasures,
-            ..self.show_entry(entry, &view)
-        })
+        let mut record = self.show_entry(entry, &view);
+        record.erasures = erasures;
+        if record.state == api::RecordState::Present && !space.totals.is_empty() {
+            record.totals = Some(Box::pin(self.totals_of(&key, space, caller, &book)).await?);
+        }
+        Ok(record)
+    }
+
+    /// Returns the totals of the record `key` whose inputs are all visible to `caller`.
+    async fn totals_of(
+        &self,
+        key: &[u8],
+        space: &Space,
+        caller: &Caller,
+        book: &Book,
+    ) -> Result<Vec<api::Total>, Problem> {
+        let mut values = BTreeMap::from_iter(self.entries.totals(key).await?);
+
+        let mut shown = Vec::new();
+        for total in &space.totals {
+            let mut inputs = total.inputs.iter().chain([&total.reference]);
+            let source = caller.view(Right::Read, book, &total.source);
+            if source.is_ok_and(|view| inputs.all(|name| view.shows(name))) {
+                shown.push(api::Total {
+                    name: total.name.clone(),
+                    value: values.remove(&total.name).flatten(),
+                });
+            }
+        }
+        Ok(shown)
     }
 
     /// Fails if the answer may be out of date, because a caller would overlook a mere note.
@@ -228,6 +257,7 @@ impl Desk {
             hidden_fields: row.unreadable_fields().map(show_hidden).collect(),
             breach: row.breach().cloned(),
             erasures: None,
+            totals: None,
         }
     }
 
@@ -268,6 +298,21 @@ fn show_mode(mode: Mode) -> api::Mode {
 }
 
 fn show_field(field: &Field) -> api::Field {
+    let mut default_value = None;
+    let derivation = field
+        .derivation
+        .as_ref()
+        .map(|derivation| match derivation {
+            Derivation::Constant(json) => {
+                let value = Json::parse(json.as_bytes()).unwrap_or(Json::Null);
+                default_value = value.text().map(str::to_owned);
+                api::Derivation::Constant
+            }
+            Derivation::Today => api::Derivation::Today,
+            Derivation::Next => api::Derivation::Next,
+            Derivation::Computed(_) | _ => api::Derivation::Computed,
+        });
+
     let mut shown = api::Field {
         name: field.name.clone(),
         kind: FieldType::Text,
@@ -276,6 +321,8 @@ fn show_field(field: &Field) -> api::Field {
         is_fixed: field.is_fixed,
         readers: field.readers.clone(),
         is_erasable: field.is_erasable,
+        derivation,
+        default_value,
         places: None,
         choices: None,
         refers_to: None,

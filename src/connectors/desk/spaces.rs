@@ -77,6 +77,12 @@ impl Book {
         sha256(&[text.as_bytes()])
     }
 
+    /// Returns `key` without the prefix of its space.
+    pub(crate) fn short_key(&self, key: &[u8]) -> String {
+        self.space_of(key)
+            .map_or_else(|| text_of(key), |space| short_key(space, key))
+    }
+
     /// Adds the space and the key of a record to `problem`.
     pub(crate) fn locate(&self, mut problem: Problem, key: &[u8]) -> Problem {
         if let Some(space) = self.space_of(key) {
@@ -95,6 +101,11 @@ pub(crate) fn overlap(space: &Space, prefix: &Bytes) -> Option<Bytes> {
 
 pub(crate) fn whole_key(space: &Space, key: &str) -> Bytes {
     [&space.prefix, key.as_bytes()].concat().into()
+}
+
+/// Returns whether `key` is only the prefix of `space`, so that the client derives the rest.
+pub(crate) fn is_keyless(space: &Space, key: &[u8]) -> bool {
+    space.prefix == key && space.key.is_some() && space.has_derived_fields()
 }
 
 pub(crate) fn short_key(space: &Space, key: &[u8]) -> String {

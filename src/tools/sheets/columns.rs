@@ -245,7 +245,8 @@ impl Columns {
         while has_next {
             std::mem::swap(&mut row, &mut next);
             if let Some(separator) = header.separator {
-                check_swallowed(&row, separator, self.keys[0])?;
+                // If the rulebook gives the whole key, the first column stands in for it.
+                check_swallowed(&row, separator, self.keys.first().copied().unwrap_or(0))?;
             }
             has_next = header.advance_below(rows, &mut next)?;
 

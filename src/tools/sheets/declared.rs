@@ -29,6 +29,12 @@ impl Options {
         }
         self.typed_space()?.key.as_ref()
     }
+
+    /// Returns whether a row can leave out the field `name`, because the rulebook fills it in.
+    pub(crate) fn is_derived(&self, name: &str) -> bool {
+        let field = self.typed_space().and_then(|space| space.field(name));
+        field.is_some_and(|field| field.derivation.is_some())
+    }
 }
 
 /// Returns whether `name`, from the column `key` of an export, already lies under the prefix. The
@@ -114,10 +120,14 @@ pub(crate) fn apply(
     }
 
     let index_of = |name: &str| fields.iter().find(|index| columns[**index].name == name);
-    let in_key = Vec::from_iter(options.template().into_iter().flat_map(KeyTemplate::fields));
+    let mut in_key = Vec::from_iter(options.template().into_iter().flat_map(KeyTemplate::fields));
+    in_key.retain(|name| !options.is_derived(name));
     let is_missing = |field: &&Field| {
         let is_needed = !options.allows_partial_rows || in_key.contains(&field.name.as_str());
-        is_needed && !field.is_optional && index_of(&field.name).is_none()
+        is_needed
+            && !field.is_optional
+            && field.derivation.is_none()
+            && index_of(&field.name).is_none()
     };
     if let Some(field) = space.fields.iter().find(is_missing) {
         return Err(header.lacks_field(&field.name).at(header.line));
@@ -148,7 +158,8 @@ pub(crate) fn column_kind(kind: &rulebook::Kind) -> Kind {
     }
 }
 
-/// Returns the key that the template of `options` gives to `value`.
+/// Returns the key that the template of `options` gives to `value`. It is only the space's prefix if
+/// the rulebook has yet to fill in a part of it.
 pub(crate) fn key(value: &[u8], options: &Options) -> Result<Vec<u8>, Problem> {
     let space = options.typed_space().expect("a template must have a space");
     let template = space.key.as_ref().expect("a template must apply");
@@ -169,9 +180,14 @@ pub(crate) fn key(value: &[u8], options: &Options) -> Result<Vec<u8>, Problem> {
     }
 
     // If a field of the key is unusable, the check of the value finds it and says what it must be.
-    let Some(key) = template.build(text_of) else {
+    let is_known = |field: &str| text_of(field).is_some() || options.is_derived(field);
+    let prefix = template
+        .fields()
+        .all(is_known)
+        .then(|| space.prefix.clone());
+    let Some(key) = template.build(text_of).or(prefix) else {
         if !options.allows_partial_rows {
-            let checked = space.check_value(&space.prefix, value);
+            let checked = space.check_input(&space.prefix, value);
             checked.map_err(|mismatch| problem(mismatch, value, space))?;
         }
         let column = template.to_string();
@@ -201,7 +217,7 @@ pub(crate) fn checked(entry: Entry, options: &Options) -> Outcome {
         return Ok(entry);
     }
 
-    match space.check_value(&entry.key, &entry.value) {
+    match space.check_input(&entry.key, &entry.value) {
         Ok(()) => Ok(entry),
         Err(mismatch) => Err(Error {
             key: Some(String::from_utf8_lossy(&entry.key).into_owned()),

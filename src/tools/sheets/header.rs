@@ -50,7 +50,7 @@ fn missing_key<'a>(cells: &[impl AsRef<str>], options: &'a Options) -> Option<&'
         if is_export(&names) {
             return None;
         }
-        let mut fields = template.fields();
+        let mut fields = template.fields().filter(|field| !options.is_derived(field));
         return fields.find(|field| !declared::has_column(&names, field, options));
     }
 

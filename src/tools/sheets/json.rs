@@ -83,15 +83,17 @@ pub(crate) fn of_object(object: &Object<'_>) -> Result<Vec<u8>, Problem> {
 /// Returns whether two values are equal, or are JSON objects that differ only in their spaces, the
 /// order of their fields and zeros at the end of fractions, which a spreadsheet drops.
 pub fn is_same_value(one: &[u8], other: &[u8]) -> bool {
-    let trimmed = |bytes| {
-        let object = object(str::from_utf8(bytes).ok()?).ok()?;
-        check_values(&object).ok()?;
-        let out = &mut Vec::new();
-        Canonical { out, trims: true }.object(&object).ok()?;
-        Some(std::mem::take(out))
-    };
+    one == other || comparable(one).is_some_and(|one| Some(one) == comparable(other))
+}
 
-    one == other || trimmed(one).is_some_and(|one| Some(one) == trimmed(other))
+/// Returns the bytes by which [`is_same_value`] compares `value`, if that is a JSON object.
+pub fn comparable(value: &[u8]) -> Option<Vec<u8>> {
+    let object = object(str::from_utf8(value).ok()?).ok()?;
+    check_values(&object).ok()?;
+
+    let out = &mut Vec::new();
+    Canonical { out, trims: true }.object(&object).ok()?;
+    Some(std::mem::take(out))
 }
 
 /// Writes values that have passed [`check`], which bounds the recursion.

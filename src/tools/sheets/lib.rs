@@ -50,7 +50,7 @@ pub use self::column::Kind;
 pub use self::declared::means;
 pub use self::error::{Error, Problem};
 pub use self::export::{Fields, HEADINGS, RECORD_HEADINGS};
-pub use self::json::is_same_value;
+pub use self::json::{comparable, is_same_value};
 pub use self::locale::Locale;
 pub use self::options::{Options, Totals};
 pub use self::reader::{Entry, Reader};

@@ -19,7 +19,7 @@ use crate::workbook::{self, Sheet};
 pub struct Entry {
     /// The line on which the row starts, or its number in a sheet, counted from 1.
     pub line: u64,
-    /// The key, with its prefix.
+    /// The key, with its prefix. It is only the prefix if the rulebook has yet to fill in a part.
     pub key: Vec<u8>,
     /// The key as the file spells it, if that looks like `key` but differs from it, for example
     /// because an accent is stored apart from its letter. A [`Spool`](crate::Spool) drops it.

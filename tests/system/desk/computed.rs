@@ -102,7 +102,10 @@ async fn a_computed_amount_needs_two_people(desk: &Desk<'_>, erp: &Caller) {
     };
     erp.write(&raise("1000", 1)).await.unwrap();
     assert_eq!(fields_of(erp, "A/1").await["retention"], "50.00");
-    assert_eq!(problem(erp.write(&raise("3000", 2)).await), "needs_approval");
+    assert_eq!(
+        problem(erp.write(&raise("3000", 2)).await),
+        "needs_approval"
+    );
 
     let request = json!({"changes": [certificate("A", "3000")], "parties": []});
     let id = erp.post("/v1/proposals", &request).await.unwrap()["id"].take();
@@ -194,7 +197,10 @@ async fn an_acceptance_that_loses_a_race_is_checked_again(world: &World) {
     let mut acceptances = Vec::new();
     for number in 1..=3 {
         let put = format!(r#"put certificates/C/{number} {{"order":"C","gross":4000}}"#);
-        let id = world.run("alice", &format!("agreement propose --as alice --with bob {put}"));
+        let id = world.run(
+            "alice",
+            &format!("agreement propose --as alice --with bob {put}"),
+        );
         let mut page = client.agreement(id.parse().unwrap()).await.unwrap();
         let agreement = page.answer.agreements.pop().unwrap();
         let opened = bob.open_agreement(&agreement).await.unwrap();

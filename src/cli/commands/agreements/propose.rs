@@ -73,15 +73,19 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     };
     let named = keystore.as_ref().zip(args.id.as_deref());
     let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
-    let submitted = match writer.submit(&checked, named, Wait::Durable).await {
+    let answer = match writer.submit_new(&checked, named, Wait::Durable).await {
         Err(failure) if has_sets => {
             let blamed = blame_format(&targets, Feature::Updates, "setting fields", failure);
             return Err(Box::pin(blamed).await);
         }
-        submitted => submitted?,
+        answer => answer?,
     };
-    finish_attachments(common, attachments.as_ref(), Some(&submitted)).await;
-    announce(common, &client, &args.with, &operation, &submitted).await?;
+    let submitted = &answer.submitted;
+    finish_attachments(common, attachments.as_ref(), Some(submitted)).await;
+    announce(common, &client, &args.with, &operation, submitted).await?;
+    if !answer.new_keys.is_empty() {
+        say(format!("note: it would create{}", answer.list_keys(" ")));
+    }
 
     if let Some(warning) = warning {
         warn(&warning);

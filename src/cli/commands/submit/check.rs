@@ -81,9 +81,8 @@ impl LineCheck {
         let has_secrets = is_confidential || !checked.forgettable_spaces().is_empty();
         let needs_value = has_secrets && expects_value(operation);
 
-        // A record with private fields is checked against what the earlier lines have written.
-        let is_alone =
-            is_mixed || self.follows_space_change || needs_value || checked.has_private_fields();
+        // A record with private or derived fields depends on what the earlier lines have written.
+        let is_alone = is_mixed || self.follows_space_change || needs_value || checked.needs_plan();
         Ok((checked, is_alone))
     }
 }

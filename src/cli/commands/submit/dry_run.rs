@@ -1,10 +1,16 @@
 //! `submit --dry-run`, which tells whether a write would pass now.
 
+use bytes::Bytes;
+use consortium_client::unstable::derived_records;
+use consortium_procedures::documents::attach::terms_of;
+
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shared::rejection::{at_key, rejection};
+use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, pairs, say};
+use crate::cli::shell::terminal;
 use crate::client::{Client, failed_key_of};
 
 /// Prints the result that `operation` would have, and fails if that is a rejection. `plain` is
@@ -33,5 +39,22 @@ pub(crate) async fn run(
     }
 
     say("note: nothing was submitted. The write would pass now, unless another one comes first");
+    Ok(())
+}
+
+/// Shows the records of `operation` with the values that the rulebook would fill in.
+pub(crate) async fn show_derived(writer: &Writer, operation: &Bytes) -> Result<(), Failure> {
+    if !writer.check(operation.clone(), None).await?.needs_plan() {
+        return Ok(());
+    }
+
+    let records = Box::pin(derived_records(&writer.entries, &terms_of(operation))).await;
+    for record in records.map_err(|error| writer.failure(error))? {
+        let key = terminal::bytes(&record.key);
+        say(format!(
+            "note: {key} would be {}",
+            terminal::bytes(&record.json)
+        ));
+    }
     Ok(())
 }

@@ -19,7 +19,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{FuturesOrdered, unfold};
 use tokio::sync::mpsc;
 
-use crate::api::{Outcome, Submitted, Wait};
+use crate::api::{Outcome, Wait};
 use crate::blocks::{Chance, WithChance, saved_text};
 use crate::cli::commands::submit::check::{LineCheck, keys_of};
 use crate::cli::commands::submit::line::operation_of_line;
@@ -27,7 +27,7 @@ use crate::cli::commands::submit::retry::{self, has_succeeded};
 use crate::cli::commands::submit::row;
 use crate::cli::shared::outcome::Kind;
 use crate::cli::shared::rejection::{at_key, rejection};
-use crate::cli::shared::writer::Writer;
+use crate::cli::shared::writer::{Answer, Writer};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
@@ -55,14 +55,14 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Submitted, Failure>) {
+    async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Answer, Failure>) {
         let id = self
             .named
             .as_ref()
             .map(|(_, prefix)| format!("{prefix}:{}", line.number));
         let keystore = self.named.as_ref().map(|(keystore, _)| keystore);
         let named = keystore.zip(id.as_deref());
-        let result = self.writer.submit(&line.checked, named, wait).await;
+        let result = self.writer.submit_new(&line.checked, named, wait).await;
         (line, result)
     }
 }
@@ -125,21 +125,22 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
         tokio::select! {
             biased;
             Some(result) = in_flight.next(), if !in_flight.is_empty() => {
-                let (line, result): (Line, Result<Submitted, Failure>) = result;
+                let (line, result): (Line, Result<Answer, Failure>) = result;
                 for key in &line.keys {
                     busy_keys.remove(key);
                 }
                 let operation = line.checked.operation();
                 match result {
-                    Ok(submitted) => {
-                        let answer = WithChance::new(&submitted, sender.chance);
-                        let kind = Kind::of(operation);
-                        output.line(&answer, |_| row(kind, &submitted, sender.chance))?;
+                    Ok(answer) => {
+                        let submitted = &answer.submitted;
+                        let text = || row(Kind::of(operation), submitted, sender.chance);
+                        let json = WithChance::new(&answer, sender.chance);
+                        output.line(&json, |_| text() + &answer.list_keys("  key "))?;
                         if let Some(outcome) = submitted.result.clone()
                             && outcome.code != 0
                         {
                             let rejected = rejections.explain(sender, &line, outcome).await;
-                            let key = sender.client.failed_key(operation, &submitted).await;
+                            let key = sender.client.failed_key(operation, submitted).await;
                             code = at_line(line.number, at_key(rejected, key)).report(common);
                         }
                     }

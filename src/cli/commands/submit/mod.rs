@@ -31,7 +31,7 @@ use crate::cli::shared::operations::{operation_of_json, operation_with};
 use crate::cli::shared::outcome::{Kind, describe, persistence, table_with};
 use crate::cli::shared::rejection::judge;
 use crate::cli::shared::rules::revision;
-use crate::cli::shared::writer::{Rewrite, Writer};
+use crate::cli::shared::writer::{Answer, Rewrite, Writer};
 use crate::cli::shared::{error_probability, quota};
 use crate::cli::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
 use crate::cli::shell::options::{Common, Signing, WaitFor};
@@ -194,6 +194,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
 
     if args.dry_run {
         let sealed = writer.seal_for_dry_run(operation.clone()).await?;
+        dry_run::show_derived(&writer, &operation).await?;
         dry_run::run(common, &client.without_lookups(), &sealed, &operation).await?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -210,20 +211,22 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let named = keystore.as_ref().zip(args.id.as_deref());
     let write = async {
         if let Some(update) = update {
-            return set::submit(&targets, &writer, update, args.id.as_deref()).await;
+            let submitted = set::submit(&targets, &writer, update, args.id.as_deref()).await?;
+            return Ok(submitted.map(Answer::from));
         }
 
         let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
         revision::warn_of_fractions(&targets, &operation).await;
-        writer.submit(&checked, named, wait).await.map(Some)
+        writer.submit_new(&checked, named, wait).await.map(Some)
     };
-    let submitted = match client.preparing(named.is_some(), Box::pin(write)).await {
+    let answer = match client.preparing(named.is_some(), Box::pin(write)).await {
         Err(failure) if args.proof.is_none() && retry::has_succeeded(&failure) => None,
         result => result?,
     };
-    finish_attachments(common, attachments.as_ref(), submitted.as_ref()).await;
+    let submitted = answer.as_ref().map(|answer| &answer.submitted);
+    finish_attachments(common, attachments.as_ref(), submitted).await;
 
-    let Some(submitted) = submitted else {
+    let Some(answer) = answer else {
         retry::print(Output::new(common))?;
         if args.proof.is_some() {
             let next = "prove the records with `consortium get KEY --proof FILE`";
@@ -236,20 +239,21 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         return Ok(ExitCode::SUCCESS);
     };
 
+    let submitted = &answer.submitted;
     if let Some(path) = &args.proof {
         let genesis = targets.genesis.as_ref();
-        let proof = client.prove(&submitted, genesis, targets.limit).await?;
+        let proof = client.prove(submitted, genesis, targets.limit).await?;
         if genesis.is_none() {
             say("note: the proof was not verified, because --genesis was not given");
         }
         let saved = error_probability::write_proof(path, &proof, &targets).await;
-        saved.map_err(|failure| proof_not_saved(failure, &submitted))?;
+        saved.map_err(|failure| proof_not_saved(failure, submitted))?;
     }
 
-    error_probability::print(common, &submitted, chance, || {
-        table(Kind::of(&operation), &submitted)
+    error_probability::print(common, &answer, chance, || {
+        table(Kind::of(&operation), submitted) + &answer.list_keys("\nkey          ")
     })?;
-    judge(&client, &operation, &submitted).await?;
+    judge(&client, &operation, submitted).await?;
 
     if let Some(records::Operation::ClaimSpace(..)) = creation {
         quota::finish(&targets, &client).await?;

@@ -16,6 +16,7 @@ pub(super) mod object;
 pub(super) mod open;
 mod pending;
 mod plan;
+pub(crate) mod preview;
 pub(crate) mod queued;
 pub(crate) mod read_ahead;
 mod request;

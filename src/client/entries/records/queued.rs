@@ -62,8 +62,9 @@ pub struct QueuedWrite<'a> {
 pub struct Dependencies {
     /// Whether it reads the records that it writes, or the counts of their erasures.
     pub reads_records: bool,
-    /// Whether it has fields that may be derived from other records, or a condition on another
-    /// value, which the client checks if that is secret.
+    /// Whether it fills in fields, which can depend on any record and on the keys that exist.
+    pub derives_fields: bool,
+    /// Whether it has a condition on another value, which the client checks if that is secret.
     pub compares_values: bool,
 }
 
@@ -75,21 +76,21 @@ impl QueuedWrite<'_> {
     pub async fn dependencies(&self) -> Result<Dependencies, Error> {
         // Sealing checks the spaces of confidential keys, so they are spared the guard's requests.
         let mut marked = BTreeSet::new();
-        let mut is_derived = false;
+        let mut derives_fields = false;
         if !is_private_write(&self.operation) {
             let client = &self.entries.writer()?.client;
             let inspected = client.inspect_fully(&self.operation).await?;
             marked = inspected.with_private_fields;
-            is_derived = inspected.has_derived_fields;
+            derives_fields = inspected.has_derived_fields;
         }
 
         let conditions = transaction_of(&self.operation).conditions;
         Ok(Dependencies {
             reads_records: !marked.is_empty() || self.rewrites_erased_before_us.is_some(),
-            compares_values: is_derived
-                || conditions.iter().any(|(key, condition)| {
-                    matches!(condition, Condition::Value(_)) && !is_marked(&marked, key)
-                }),
+            derives_fields,
+            compares_values: conditions.iter().any(|(key, condition)| {
+                matches!(condition, Condition::Value(_)) && !is_marked(&marked, key)
+            }),
         })
     }
 

@@ -15,7 +15,7 @@ use super::caller::Caller;
 use super::rights::{Denial, Right, split};
 use crate::api::RecordState;
 use crate::config::Grant;
-use crate::json::Json;
+use crate::json::{Json, is_numeric};
 use crate::mirror::row::{Body, Row};
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
@@ -98,9 +98,20 @@ impl<'b> View<'b> {
 
     /// Fails if setting `fields` could pass a hidden value to another company, or clear it.
     pub(crate) fn require_same_readers(&self, fields: &Json) -> Result<(), Problem> {
+        // A computed reader can follow any input of a formula, such as a reference, but no amount.
+        let is_input =
+            |field: &Field| self.space.affects_computed(&field.name) && !is_numeric(field);
+        let mut named = self
+            .fields()
+            .filter(|field| fields.get(&field.name).is_some());
+        let sets_input = named.any(is_input);
+        let may_change = |name: &&String| {
+            fields.get(name).is_some()
+                || sets_input && self.space.field(name).is_some_and(Field::is_computed)
+        };
+
         for group in &self.space.groups {
-            let mut readers = group.reader_fields.iter();
-            if let Some(reader) = readers.find(|name| fields.get(name).is_some())
+            if let Some(reader) = group.reader_fields.iter().find(may_change)
                 && !group.fields.iter().all(|name| self.shows(name))
             {
                 let message = format!("{reader} decides who reads a field that is hidden from you");

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_application::records::{Condition, Mode, Update};
 use consortium_client::entries::Content;
-use consortium_rulebook::Space;
+use consortium_rulebook::{Field, Space};
 
 use crate::decimal::Decimal;
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::Problem;
+use crate::spaces::is_keyless;
 
 /// A partner chooses how many records its terms name, so beyond this two people must approve.
 const READS_MAX: usize = 100;
@@ -51,6 +52,7 @@ impl Desk {
         for (key, given, expected) in changes {
             let old = match (conditions.get(key), expected) {
                 (Some(Condition::Absent | Condition::Version(0)), _) => Some(Decimal::default()),
+                (_, None) if is_keyless(space, key) => Some(Decimal::default()),
                 (Some(Condition::Version(number)), _) if reads < READS_MAX => {
                     reads += 1;
                     self.amount_at(key, *number, field).await?
@@ -59,8 +61,12 @@ impl Desk {
                 (_, None) => (space.settings.mode == Mode::Once).then(Decimal::default),
             };
 
+            let is_computed = space.field(field).is_some_and(Field::is_computed);
+            let may_change =
+                |name: &str| name == field || is_computed && space.affects_computed(name);
             let is_kept = expected.is_some()
-                && Json::parse(given).is_some_and(|fields| fields.get(field).is_none());
+                && Json::parse(given)
+                    .is_some_and(|set| !set.fields().iter().any(|(name, _)| may_change(name)));
             let new = if is_kept {
                 old
             } else {

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use consortium_application::records::{Operation, Proposal, Who};
+use bytes::Bytes;
+use consortium_application::records::{Operation, Update, Who};
 use consortium_crypto::{Digest, sha256};
 use tokio::time::sleep;
 
@@ -37,8 +38,14 @@ impl Desk {
         request: api::Proposal,
     ) -> Result<Decided, Problem> {
         let book = self.mirror.book();
-        let proposal = match self.proposal_for(&request, caller, &book).await {
-            Ok(proposal) => proposal,
+        let allowed = async {
+            let terms = self.plan(&request.changes, caller, &book).await?.terms;
+            // A malformed request must not use up its idempotency key.
+            encode_proposal(&request, terms.clone(), &self.company)?;
+            Ok(terms)
+        };
+        let terms = match allowed.await {
+            Ok(terms) => terms,
             Err(problem) => return self.refuse(ticket, problem).await,
         };
 
@@ -49,16 +56,19 @@ impl Desk {
                 return self.submit_draft(caller, draft, &book).await;
             }
 
-            let terms = proposed_terms(&proposal);
             let trial = async {
                 self.check_records(&terms, &book).await?;
                 self.try_terms(&terms, &request.parties, &book).await
             };
             self.heed(trial.await, attempt).await?;
 
+            // The approvers must see the figures that will be signed.
+            let terms = self.with_filled(terms, &book).await?;
+            let operation = encode_proposal(&request, terms.clone(), &self.company)?;
+
             let mut draft = Draft {
                 id,
-                operation: hex::encode(encode(&Operation::Propose(proposal))?),
+                operation: hex::encode(operation),
                 author: caller.identity.clone(),
                 created_s: attempt.begun_s,
                 stage: Stage::Waiting,
@@ -74,30 +84,6 @@ impl Desk {
             self.submit_draft(caller, draft, &book).await
         });
         Ok(proposed.await?)
-    }
-
-    async fn proposal_for(
-        &self,
-        request: &api::Proposal,
-        caller: &Caller,
-        book: &Book,
-    ) -> Result<Proposal, Problem> {
-        let terms = self.plan(&request.changes, caller, book).await?.terms;
-        let mut parties = request.parties.clone();
-        if parties.is_empty() {
-            parties.insert(Who::Member(self.company.clone()));
-        }
-
-        let seconds = request.lifetime_s.unwrap_or(LIFETIME_DEFAULT_S);
-        let mut proposal = proposal_of(terms, parties, seconds);
-        if let Some(title) = request.title.as_ref().filter(|title| !title.is_empty()) {
-            let titled = proposal.with_title(title);
-            proposal = titled.map_err(|error| Code::Invalid.because(error))?;
-        }
-
-        // A malformed request must not use up its idempotency key.
-        encode(&Operation::Propose(proposal.clone()))?;
-        Ok(proposal)
     }
 
     /// Saves a new draft with its author's approval, if they may give one.
@@ -236,6 +222,7 @@ impl Desk {
             request: id,
             ledger_id: draft.ledger_id(),
         };
+        let mut keys = Vec::new();
         let sent = self.once(ticket, async |attempt| {
             if !draft.is_write {
                 self.confirm_approvers(approvers)?;
@@ -249,7 +236,7 @@ impl Desk {
             self.heed(self.check_write(&terms, book).await, attempt)
                 .await?;
             self.confirm_approvers(approvers)?;
-            self.sign_write(&terms, &people, attempt, book).await?;
+            keys = self.sign_write(&terms, &people, attempt, book).await?.keys;
             Ok(None)
         });
 
@@ -264,7 +251,10 @@ impl Desk {
         };
         draft.stage = stage;
         self.save_draft(&draft).await?;
-        Ok(result)
+        Ok(Decided {
+            keys: keys.iter().map(|key| book.short_key(key)).collect(),
+            ..result
+        })
     }
 
     /// The refusal is final, so that the draft forgets these people.
@@ -315,4 +305,20 @@ impl Desk {
         self.save_draft(&draft).await?;
         Ok(failure)
     }
+}
+
+/// Returns the operation that proposes `terms`. Without parties, it names our `own` company.
+fn encode_proposal(request: &api::Proposal, terms: Update, own: &str) -> Result<Bytes, Problem> {
+    let mut parties = request.parties.clone();
+    if parties.is_empty() {
+        parties.insert(Who::Member(own.into()));
+    }
+
+    let seconds = request.lifetime_s.unwrap_or(LIFETIME_DEFAULT_S);
+    let mut proposal = proposal_of(terms, parties, seconds);
+    if let Some(title) = request.title.as_ref().filter(|title| !title.is_empty()) {
+        let titled = proposal.with_title(title);
+        proposal = titled.map_err(|error| Code::Invalid.because(error))?;
+    }
+    encode(&Operation::Propose(proposal))
 }

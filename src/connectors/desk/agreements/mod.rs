@@ -419,6 +419,7 @@ fn decided(id: Digest, state: State, approvals_missing: usize) -> Decided {
         id,
         state,
         approvals_missing,
+        keys: Vec::new(),
     }
 }
 

@@ -44,6 +44,9 @@ pub(crate) struct Decided {
     pub(crate) state: AgreementState,
     /// How many more colleagues must approve before the desk signs.
     pub(crate) approvals_missing: usize,
+    /// The keys of the records, if this request has written a draft without parties.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) keys: Vec<String>,
 }
 
 /// A `draft` is our own proposal, which the desk sends once enough people have approved it. It then

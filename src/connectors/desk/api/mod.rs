@@ -16,9 +16,9 @@ pub(crate) use self::agreements::{
 pub(crate) use self::callers::{Ledger, Link, Me, Session, Sessions, Status};
 pub(crate) use self::records::{
     Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
-    RecordState, Records, Signer,
+    RecordState, Records, Signer, Total,
 };
-pub(crate) use self::rulebook::{Field, FieldType, Mode, Rule, Rulebook, Space};
+pub(crate) use self::rulebook::{Derivation, Field, FieldType, Mode, Rule, Rulebook, Space};
 pub(crate) use self::writes::{
     Action, Change, Existing, Import, ImportRow, NewReader, Removal, RowProblem, Trial, Verdict,
     Write, Written,

@@ -33,6 +33,18 @@ pub(crate) struct Record {
     /// The private rule that the record breaks. If the text begins with `not checked: `, the rule
     /// needs a value that is closed, erased or missing, and may also be met.
     pub(crate) breach: Option<String>,
+    /// The rulebook's totals over the records that refer to this one, as far as the caller may read
+    /// those. Only a read of one record has them.
+    pub(crate) totals: Option<Vec<Total>>,
+}
+
+/// A sum or a count of the records that refer to a record.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Total {
+    pub(crate) name: String,
+    /// It is missing if the company cannot read all those records.
+    pub(crate) value: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]

@@ -68,6 +68,20 @@ pub(crate) struct Field {
     /// field.
     pub(crate) readers: Vec<String>,
     pub(crate) is_erasable: bool,
+    /// How the field gets its value if a change leaves it out. Only a `computed` one cannot be
+    /// given another value.
+    pub(crate) derivation: Option<Derivation>,
+    /// The default, if `derivation` is `constant`.
+    pub(crate) default_value: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Derivation {
+    Computed,
+    Constant,
+    Today,
+    Next,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]

@@ -27,7 +27,7 @@ pub(crate) struct Change {
     pub(crate) action: Action,
     pub(crate) space: String,
     /// The key without the space's prefix. A `put` can leave it out if the space has a key
-    /// template.
+    /// template. If the rulebook fills in a part of that key, the version must be 0.
     pub(crate) key: Option<String>,
     /// The keys of a `set` on several records.
     pub(crate) keys: Option<Vec<String>>,
@@ -73,6 +73,8 @@ pub(crate) struct Trial {
     pub(crate) problem: Option<Problem>,
     /// The first key of each change, as far as it is known.
     pub(crate) keys: Vec<String>,
+    /// For each change of one record, the computed fields and defaults that it would get now.
+    pub(crate) filled: Option<Vec<Fields>>,
 }
 
 /// What an import would do, or has done.

@@ -176,7 +176,12 @@ impl Desk {
                 self.store.remove(Shelf::Journal, &ticket.id).await?;
                 return outcome;
             }
-            Err(problem) => Err(problem.clone()),
+            Err(problem) => {
+                // The value can be private, and must not outlast an erasure here.
+                let mut saved = problem.clone();
+                saved.place.computed_value = None;
+                Err(saved)
+            }
         });
         self.save(ticket, &note).await?;
         outcome

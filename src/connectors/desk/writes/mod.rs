@@ -1,5 +1,6 @@
 //! Tries and writes the changes that need neither a partner nor a second person.
 
+pub(crate) mod derived;
 pub(crate) mod journal;
 pub(crate) mod plan;
 pub(crate) mod rejection;
@@ -12,11 +13,14 @@ use consortium_application::records::{Condition, Update};
 use consortium_client::unstable::{assume_new_id, plan_for_id, read_ahead};
 use consortium_rulebook::Space;
 
+use self::derived::final_key;
 use self::journal::{Failure, Ticket};
 use self::plan::{Plan, signed_by};
 use crate::access::caller::Caller;
+use crate::access::rights::Right;
 use crate::api::{Change, Trial, Written};
 use crate::desk::Desk;
+use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 
@@ -27,13 +31,13 @@ impl Desk {
         changes: &[Change],
     ) -> Result<Trial, Problem> {
         let book = self.mirror.book();
-        let mut keys = Vec::new();
+        let mut tried = Plan::default();
         let trial = async {
-            let plan = self.plan(changes, caller, &book).await?;
-            keys = plan.keys;
-            self.check_records(&plan.terms, &book).await?;
-            self.try_alone(&plan.terms, &book).await?;
-            self.require_one_person(&plan.terms, caller, &book).await
+            tried = self.plan(changes, caller, &book).await?;
+            self.check_records(&tried.terms, &book).await?;
+            self.try_alone(&tried.terms, &book).await?;
+            let terms = self.with_filled_amounts(tried.terms.clone(), &book).await?;
+            self.require_one_person(&terms, caller, &book).await
         };
 
         let verdicts = [
@@ -47,10 +51,33 @@ impl Desk {
             Err(problem) if verdicts.contains(&problem.code) => Some(problem),
             Err(problem) => return Err(problem),
         };
+
+        // If the figures cannot be computed, the verdict says why.
+        let mut all = match self.filled(&tried.terms, &book).await {
+            Err(problem) if problem.code.is_inconclusive() => return Err(problem),
+            all => all.unwrap_or_default(),
+        };
+        let mut keys = Vec::new();
+        let mut filled = Vec::new();
+        for (given_key, change) in tried.keys.iter().zip(changes) {
+            let view = caller.view(Right::Read, &book, &change.space)?;
+            let is_single = change.key.iter().count() + change.keys.iter().flatten().count() <= 1;
+            let found = all.remove(given_key);
+            keys.push(book.short_key(found.as_ref().map_or(given_key, |found| &found.key)));
+
+            let mut fields = found.map(|found| found.fields).unwrap_or_default();
+            fields.retain(|(name, _)| is_single && view.shows(name));
+            filled.extend(Json::Object(fields).to_fields());
+        }
+
         Ok(Trial {
             is_accepted: problem.is_none(),
             problem,
             keys,
+            filled: filled
+                .iter()
+                .any(|fields| !fields.is_empty())
+                .then_some(filled),
         })
     }
 
@@ -62,11 +89,17 @@ impl Desk {
     ) -> Result<Written, Problem> {
         let book = self.mirror.book();
         let allowed = async {
-            let plan = self.plan(changes, caller, &book).await?;
+            let mut plan = self.plan(changes, caller, &book).await?;
+            plan.terms = self.with_filled_amounts(plan.terms, &book).await?;
             self.require_one_person(&plan.terms, caller, &book).await?;
             Ok(plan)
         };
-        let Plan { terms, keys, .. } = match allowed.await {
+        let Plan {
+            terms,
+            keys,
+            all_keys,
+            ..
+        } = match allowed.await {
             Ok(plan) => plan,
             Err(problem) => return self.refuse(ticket, problem).await,
         };
@@ -88,7 +121,15 @@ impl Desk {
 
             self.confirm(caller)?;
             match self.sign_write(&terms, person, attempt, &book).await {
-                Ok(height) => Ok(Written { height, keys }),
+                Ok(written) => {
+                    let keys = keys
+                        .iter()
+                        .map(|key| final_key(key, &written.keys, &all_keys, &book));
+                    Ok(Written {
+                        height: written.height.map(|height| height.0),
+                        keys: keys.map(|key| book.short_key(key)).collect(),
+                    })
+                }
                 Err(failure) => Err(self.explain(failure, &terms, &book).await),
             }
         });

@@ -15,15 +15,17 @@ use crate::access::view::View;
 use crate::api::{Action, Change};
 use crate::json::Json;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, short_key, whole_key};
+use crate::spaces::{Book, is_keyless, whole_key};
 
 /// Changes that the caller may make, with plain keys and whole records.
 #[derive(Default)]
 pub(crate) struct Plan {
     /// It has no sets if it is an ordinary transaction.
     pub(crate) terms: Update,
-    /// The first key of each change, without its prefix.
-    pub(crate) keys: Vec<String>,
+    /// The first key of each change.
+    pub(crate) keys: Vec<Bytes>,
+    /// All keys of the changes, as the caller has given them.
+    pub(crate) all_keys: BTreeSet<Bytes>,
     /// The numbers of erasures that the caller has stated, by key.
     pub(crate) erasures: BTreeMap<Bytes, u64>,
 }
@@ -71,14 +73,24 @@ impl Plan {
         let Some(first) = keys.first().cloned() else {
             return Err(Code::Invalid.because("the change needs a key"));
         };
-        self.keys.push(short_key(space, &first));
+        let is_keyless = change.action == Action::Put && is_keyless(space, &first);
+        if is_keyless && self.keys.contains(&first) {
+            return Err(Code::Invalid.because(
+                "a request can leave only one key of a space to the rulebook, so send these \
+                 records separately",
+            ));
+        }
+        self.keys.push(first.clone());
+        self.all_keys.extend(keys.iter().cloned());
         if let Some(count) = change.erasures {
             self.erasures
                 .extend(keys.iter().map(|key| (key.clone(), count)));
         }
 
         match change.version {
-            Some(number) if keys.len() == 1 => {
+            // The client requires the key that it derives to be new.
+            Some(0) if is_keyless && keys.len() == 1 => {}
+            Some(number) if keys.len() == 1 && !is_keyless => {
                 let condition = (first.clone(), Condition::Version(number));
                 self.terms.transaction.conditions.push(condition);
             }
@@ -131,7 +143,7 @@ pub(crate) fn check_types(space: &Space, key: &[u8], value: &[u8]) -> Result<(),
         return Ok(());
     }
 
-    let checked = space.check_value(key, value);
+    let checked = space.check_input(key, value);
     checked.map_err(|mismatch| {
         Code::Rule
             .because(mismatch.message)
@@ -210,17 +222,24 @@ fn object(
     Ok(Some(object.into_sorted()))
 }
 
+/// Returns the key of a record, or only its prefix if the rulebook has yet to fill in a part.
 fn key_from_fields(space: &Space, fields: Option<&Json>) -> Result<Bytes, Problem> {
     let Some(template) = &space.key else {
         return Err(Code::Invalid.because("the change needs a key"));
     };
 
     let text = |name: &str| Some(fields?.get(name)?.text()?.to_owned());
-    template.build(text).ok_or_else(|| {
-        let missing = template.fields().find(|name| text(name).is_none());
-        let message = format!("{} must be given", missing.unwrap_or_default());
-        Code::Rule
-            .because(message)
-            .at_field(missing.map(str::to_owned))
-    })
+    let is_derived = |name: &str| {
+        space
+            .field(name)
+            .is_some_and(|field| field.derivation.is_some())
+    };
+    if let Some(name) = template
+        .fields()
+        .find(|name| text(name).is_none() && !is_derived(name))
+    {
+        let problem = Code::Rule.because(format!("{name} must be given"));
+        return Err(problem.at_field(Some(name.to_owned())));
+    }
+    Ok(template.build(text).unwrap_or_else(|| space.prefix.clone()))
 }

@@ -9,6 +9,7 @@ use consortium_client::entries::Error;
 use consortium_client::unstable::rejection_of;
 use consortium_membership::register::LimitRefusal;
 
+use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 
@@ -90,6 +91,24 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             message,
             ..
         } => book.locate(Code::Rule.because(message).at_field(field), &key),
+        // Whoever may write or approve in a space may also read all that its rules use.
+        Error::WrongValue {
+            key,
+            field,
+            expected,
+            is_private,
+            ..
+        } => {
+            let value = if is_private {
+                "its computed value"
+            } else {
+                &expected
+            };
+            let mut problem = Code::Rule.because(format!("{field} must be {value}"));
+            let expected = Json::parse(expected.as_bytes()).unwrap_or(Json::Null);
+            problem.place.computed_value = expected.text().map(str::to_owned);
+            book.locate(problem.at_field(Some(field)), &key)
+        }
         Error::Erased { key, field, .. } => book.locate(erased(&field).at_field(Some(field)), &key),
         Error::Fields { key, .. } => book.locate(changed_meanwhile(), &key),
         other => other.into(),

@@ -7,7 +7,7 @@ use consortium_api::{Submitted, Wait};
 use consortium_application::records::{Agreement, Operation, Proposal, Query, RULEBOOK, Update};
 use consortium_client::ClientError;
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::entries::Error;
+use consortium_client::entries::{Error, Written};
 use consortium_client::unstable::Acceptance;
 use consortium_crypto::Digest;
 use tokio::time::Instant;
@@ -37,14 +37,13 @@ impl Desk {
         })
     }
 
-    /// Returns the height of the write, unless the members have pruned its result.
     pub(crate) async fn sign_write(
         &self,
         terms: &Update,
         people: &str,
         attempt: Attempt,
         book: &Book,
-    ) -> Result<Option<u64>, Failure> {
+    ) -> Result<Written, Failure> {
         let named = signed_by(terms.clone(), people)?;
         let send = async || {
             let write = if named.sets.is_empty() {
@@ -57,9 +56,9 @@ impl Desk {
         };
 
         let written = self.resolve_conflict(attempt, send).await?;
-        let height = written.height.map(|height| height.0);
-        self.mirror.note_own_write(height.unwrap_or(0));
-        Ok(height)
+        self.mirror
+            .note_own_write(written.height.map_or(0, |height| height.0));
+        Ok(written)
     }
 
     /// Returns the agreement's id.

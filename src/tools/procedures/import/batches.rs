@@ -52,7 +52,7 @@ struct Row {
 /// Why a row is not written.
 enum Obstacle {
     Rejected(Box<Rejection>),
-    /// Our own client has found that it breaks a rule on private fields.
+    /// Our own client has found a wrong computed value, or a broken rule on private fields.
     Refused(String),
 }
 
@@ -66,13 +66,16 @@ impl Importer<'_> {
         report: Reporter<'_, Event>,
     ) -> Result<(), Error> {
         let fitting = (BATCH_CHANGES_MAX / (1 + rows.parts_max)).max(1);
-        let (rows_max, batches_max) = if rows.can_lose_values {
+        let (rows_max, mut batches_max) = if rows.can_lose_values {
             (1, LOSABLE_ROWS_MAX)
         } else if step == Step::Write {
             (fitting, WRITES_MAX)
         } else {
             (fitting, TRIALS_MAX)
         };
+        if rows.has_derived_fields && step == Step::Write {
+            batches_max = 1;
+        }
 
         // After a failure, the batches under way still finish, so that their values are uploaded.
         let is_stopped = Cell::new(false);
@@ -283,7 +286,13 @@ impl Row {
 }
 
 /// Returns why the client has refused a row, or fails with an `error` that concerns all rows.
-fn refusal_of_row(error: Error) -> Result<String, Error> {
+pub(super) fn refusal_of_row(error: Error) -> Result<String, Error> {
+    if let Error::Entries(entries::Error::WrongValue {
+        field, expected, ..
+    }) = error
+    {
+        return Ok(format!("{field} must be {expected}"));
+    }
     if let Error::Entries(entries::Error::Record { message, .. }) = error {
         return Ok(message);
     }

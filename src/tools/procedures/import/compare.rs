@@ -242,7 +242,8 @@ impl Judge {
             now.value.is_some().then_some(b"{}".as_slice())
         };
         let space = self.private_space(&entry.key);
-        Ok(Decision::new(plan, &entry.value, old, space))
+        let new = self.filled_from(&entry.key, &entry.value, old.unwrap_or_default());
+        Ok(Decision::new(plan, &new, old, space))
     }
 
     /// Compares a row with the version `now`. If an earlier run has stopped between writing that
@@ -272,8 +273,11 @@ impl Judge {
         }
 
         let mut values = [&entry.value].into_iter().chain(&entry.former_value);
+        let is_same = |value: &[u8], found: &[u8]| {
+            is_same_value(&self.filled_from(&entry.key, value, found), found)
+        };
         let found = match &content {
-            Content::Value(found) if values.any(|value| is_same_value(value, found)) => Found::Same,
+            Content::Value(found) if values.any(|value| is_same(value, found)) => Found::Same,
             Content::Forgotten => Found::Forgotten,
             Content::Unreadable(Unreadable::Undelivered)
                 if now.client == self.client.public()

@@ -15,6 +15,7 @@
 mod batches;
 mod compare;
 mod decision;
+mod derived;
 mod plan;
 mod private;
 mod rows;
@@ -38,6 +39,7 @@ use consortium_rulebook::Rulebook;
 use consortium_sheets::{Entry, Reader};
 
 pub use self::decision::Decision;
+pub use self::derived::Numbering;
 pub use self::plan::Plan;
 use self::rows::Rows;
 #[doc(hidden)]
@@ -121,7 +123,7 @@ pub enum Verdict {
         rejection: Box<Rejection>,
         is_taken: bool,
     },
-    /// The row breaks a rule on private fields, which only clients check.
+    /// The row has a wrong computed value, or breaks a rule on private fields.
     Refused {
         reason: String,
     },

@@ -149,13 +149,15 @@ impl Judge {
             return Found::Other;
         };
 
+        let value = self.filled_from(&row.key, &row.value, whole);
+
         // An export can lack fields that we can read, unless its user has filled them in.
-        let stated = fields_of(&row.value).unwrap_or_default();
+        let stated = fields_of(&value).unwrap_or_default();
         let readable = fields_of(whole).unwrap_or_default();
         let is_left_out =
             |name: &&String| readable.contains_key(*name) && !stated.contains_key(*name);
         let left_out = Vec::from_iter(row.hidden_fields.iter().filter(is_left_out));
-        if is_same_without(whole, &left_out, &row.value) {
+        if is_same_without(whole, &left_out, &value) {
             return Found::Same;
         }
         if !left_out.is_empty() {
@@ -166,9 +168,7 @@ impl Judge {
         let hidden = record.hidden_fields.iter();
         let missing = hidden.filter(|field| field.reason == Hidden::Unavailable);
         let missing = Vec::from_iter(missing.map(|field| &field.name));
-        if record.client == Some(self.client.public())
-            && is_same_without(&row.value, &missing, whole)
-        {
+        if record.client == Some(self.client.public()) && is_same_without(&value, &missing, whole) {
             return Found::Lost;
         }
         Found::Other

@@ -8,7 +8,7 @@ use consortium_machine::business_mutants::Bug;
 use consortium_sheets::{Entry, Reader, Sorter, Spool};
 
 use super::slips::Slips;
-use super::{Error, Event, Importer, Problem, private};
+use super::{Error, Event, Importer, Numbering, Problem, private};
 use crate::procedure::Reporter;
 
 /// What a row adds to an operation besides its key and value.
@@ -28,6 +28,8 @@ pub(super) struct Rows {
     pub(super) parts_max: usize,
     /// Whether some row has a value whose upload no later run could finish.
     pub(super) can_lose_values: bool,
+    /// Whether a row can be computed from earlier ones, so that they must be written in order.
+    pub(super) has_derived_fields: bool,
 }
 
 impl Rows {
@@ -40,6 +42,7 @@ impl Rows {
             overhead_bytes: 0,
             parts_max: 0,
             can_lose_values: false,
+            has_derived_fields: false,
         })
     }
 
@@ -71,6 +74,7 @@ impl Importer<'_> {
             reader.key_columns(),
             self.judge.options.allows_near_misses,
         );
+        let mut numbering = Numbering::default();
         for entry in reader {
             let mut entry = match entry {
                 Ok(entry) => entry,
@@ -92,6 +96,17 @@ impl Importer<'_> {
             self.judge.refuse_if_proposed(&entry, &proposals)?;
             slips.check(&entry, &self.judge.entries).await?;
             self.judge.match_spelling(&mut entry).await?;
+            if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
+                let what = "the row".into();
+                let mismatch = consortium_sheets::Problem::Mismatch { what, expected };
+                report(Event::Problem(Problem::Unreadable(
+                    consortium_sheets::Error {
+                        line: Some(entry.line),
+                        ..mismatch.into()
+                    },
+                )));
+                continue;
+            }
 
             let mut placement = self.judge.entries.placement(&entry.key).await?;
             if let Some(space) = self.judge.private_space(&entry.key) {
@@ -106,6 +121,7 @@ impl Importer<'_> {
 
             rows.overhead_bytes = rows.overhead_bytes.max(placement.overhead_bytes);
             rows.can_lose_values |= placement.can_lose_value;
+            rows.has_derived_fields |= self.judge.derived_space(&entry.key).is_some();
             rows.push(&entry, placement.stored_key.into())?;
         }
 

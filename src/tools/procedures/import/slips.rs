@@ -134,7 +134,9 @@ impl<'a> Slips<'a> {
         };
         let field = private_fields(space).find(|field| is_in_row(field) && !is_declared(field))?;
 
-        let is_required = |field: &&Field| !field.is_private() && !field.is_optional;
+        let is_required = |field: &&Field| {
+            !field.is_private() && !field.is_optional && field.derivation.is_none()
+        };
         let required = Vec::from_iter(space.fields.iter().filter(is_required));
         let has_required = required.iter().copied().all(is_in_row);
         let has_no_others = columns.iter().all(|column| {

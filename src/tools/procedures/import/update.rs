@@ -147,7 +147,7 @@ impl Judge {
         }
 
         Ok(Decision {
-            merged: Some(merged.value),
+            merged: Some(self.without_computed(&row.key, merged.value, changed)),
             ..Decision::without_effects(plan, has_value)
         })
     }
@@ -211,7 +211,7 @@ impl Judge {
     /// Returns why `value` does not fit the fields of its space, if it does not.
     fn mismatch(&self, key: &[u8], value: &[u8]) -> Option<String> {
         let space = self.rulebook.as_ref()?.space_of(key)?;
-        Some(space.check_value(key, value).err()?.message)
+        Some(space.check_input(key, value).err()?.message)
     }
 }
 

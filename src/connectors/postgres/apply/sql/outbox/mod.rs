@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use consortium_api::{DetailedEvent, Encoding, Event, Wait};
-use consortium_application::records::unstable::Cause;
+use consortium_application::records::unstable::{Cause, is_total_key};
 use consortium_application::records::{Code, Operation, Records, Update};
 use consortium_application::{Application, kv};
 use consortium_client::blocks::Genesis;
@@ -43,7 +43,7 @@ use consortium_client::{Keystore, Page};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use self::request::{empty_operation, erased_record, needs_upload};
+use self::request::{created_key, empty_operation, erased_record, needs_upload, transaction_of};
 pub(super) use self::sender::send;
 pub(super) use self::uploader::upload;
 use self::window::Window;
@@ -105,6 +105,8 @@ struct Outcome {
     height: u64,
     /// The operation, if the uploader must still deliver its values or check its erasure.
     executed: Option<Vec<u8>>,
+    /// The key of the new record, unless the uploader still needs the request as it was made.
+    created_key: Option<String>,
 }
 
 /// The position of the outbox, with the outcomes that have not been written yet.
@@ -367,7 +369,7 @@ impl Outcome {
                 Ok(Operation::Accept(..) | Operation::AcceptUpdate(..))
             );
         let is_stale = code == Code::StaleEpoch as u16 && !is_acceptance;
-        let may_repeat = is_stale || has_lost_race(&event.result);
+        let may_repeat = is_stale || has_lost_race(&operation, &event.result);
         let result = event.result.encoding.read(&event.result.value);
         let result = result.unwrap_or_default();
         let text = plain(&String::from_utf8_lossy(Update::without_values(&result)));
@@ -379,6 +381,7 @@ impl Outcome {
             message: None,
             height: event.height.0,
             executed: None,
+            created_key: None,
         };
 
         if operation == empty_operation() {
@@ -392,12 +395,13 @@ impl Outcome {
             outcome.code = Some("erasing".into());
             outcome.executed = Some(operation);
         } else if code == 0 {
-            outcome.executed = (!is_acceptance && needs_upload(&operation)).then_some(operation);
-            outcome.state = if outcome.executed.is_some() {
-                "pending"
+            if !is_acceptance && needs_upload(&operation) {
+                outcome.state = "pending";
+                outcome.executed = Some(operation);
             } else {
-                "executed"
-            };
+                outcome.state = "executed";
+                outcome.created_key = created_key(&operation);
+            }
             outcome.message = (is_agreement && !text.is_empty()).then_some(text);
         } else if may_repeat && outcome.attempt < ATTEMPT_MASK {
             outcome.state = "pending";
@@ -419,9 +423,40 @@ impl Outcome {
     }
 }
 
-/// Returns whether `result` says that another write has changed what an acceptance was checked with.
-fn has_lost_race(result: &consortium_api::Outcome) -> bool {
-    rejection_of(result, &[]).cause == Cause::Guard
+/// Returns whether another write has changed a total with which `operation` was checked.
+fn has_lost_race(operation: &[u8], result: &consortium_api::Outcome) -> bool {
+    if result.code != Code::Unmet as u16 {
+        return false;
+    }
+
+    let cause = rejection_of(result, &[]).cause;
+    let Cause::Condition(index) = cause else {
+        return cause == Cause::Guard;
+    };
+
+    // The position is that in an agreement's terms, which would fail in the same way again.
+    let conditions = transaction_of(operation).conditions;
+    !Operation::has_agreement_tag(operation)
+        && conditions
+            .get(index)
+            .is_some_and(|(key, _)| is_total_key(key))
+}
+
+/// Gives the requests whose key was only a prefix the keys that their records have got.
+async fn complete_keys(client: &Client, created: Vec<(i64, String)>) -> Result<(), Halt> {
+    if created.is_empty() {
+        return Ok(());
+    }
+
+    let update = "UPDATE consortium.requests r SET key = c.key FROM unnest($1, $2) c(sequence, key)
+        WHERE r.sequence = c.sequence AND r.key <> c.key AND starts_with(c.key, r.key)";
+    let (sequences, keys): (Vec<_>, Vec<_>) = created.into_iter().unzip();
+    let values = [
+        (&sequences as _, Type::INT8_ARRAY),
+        (&keys as _, Type::TEXT_ARRAY),
+    ];
+    client.execute_typed(update, &values).await?;
+    Ok(())
 }
 
 async fn settle(
@@ -451,7 +486,12 @@ async fn settle(
         (&executed as _, Type::BYTEA_ARRAY),
     ];
     client.execute_typed(SETTLE, &values).await?;
-    Ok(())
+
+    let mut created = Vec::new();
+    for (sequence, outcome) in outcomes {
+        created.extend(outcome.created_key.clone().map(|key| (*sequence, key)));
+    }
+    complete_keys(client, created).await
 }
 
 /// Creates the outbox at the state of `now`. Its identity is new, so no earlier event concerns it.

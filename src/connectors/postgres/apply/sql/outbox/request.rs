@@ -110,6 +110,8 @@ impl From<entries::Error> for Unsent {
                 "invalid_record",
                 format!("{message} (key {})", key.escape_ascii()),
             ),
+            // The outbox keeps the message, so it must not have a private value.
+            entries::Error::WrongValue { .. } => refused("invalid_record", error),
             entries::Error::Erased { .. } => refused("unmet", error),
             entries::Error::Fields { source, .. } => source.into(),
             entries::Error::Confidential(error) => error.into(),
@@ -406,6 +408,23 @@ pub(super) fn needs_upload(operation: &[u8]) -> bool {
         let form = value.as_ref().map(|value| StoredForm::of(key, value));
         form == Some(StoredForm::Digest)
     })
+}
+
+/// Returns the public key that `operation` creates, if it writes no other record.
+pub(super) fn created_key(operation: &[u8]) -> Option<String> {
+    let all = transaction_of(operation);
+    let keys = all.changes.iter().map(|(key, _)| key);
+    let [key] = Vec::from_iter(keys.filter(|key| record_of_part(key).is_none()))[..] else {
+        return None;
+    };
+
+    let is_new = all
+        .conditions
+        .contains(&(key.clone(), Condition::Version(0)));
+    if !is_new || is_private(key) || key.contains(&0) {
+        return None;
+    }
+    String::from_utf8(key.to_vec()).ok()
 }
 
 /// Returns the key of the record from which `operation` erases private fields, if it does.

@@ -20,8 +20,8 @@ use tokio::time::timeout;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
-use super::entries;
-use super::request::{COLUMNS, Request, Unsent, erased_record, transaction_of};
+use super::request::{COLUMNS, Request, Unsent, created_key, erased_record, transaction_of};
+use super::{complete_keys, entries};
 use crate::apply::Plan;
 use crate::apply::sql::Signals;
 use crate::compare::State;
@@ -80,6 +80,9 @@ pub(in crate::apply::sql) async fn upload(
             };
 
             let sequence = row.get::<_, i64>(0);
+            let created = created_key(row.get("executed")).map(|key| (sequence, key));
+            complete_keys(client, Vec::from_iter(created)).await?;
+
             let code = caveat.as_ref().map(|caveat| caveat.code);
             let message = caveat.map(|caveat| caveat.message);
             let values = [

@@ -4,9 +4,9 @@
 //! because sending a request again is harmless.
 //!
 //! The ledger keeps the order within a group, and a group follows only once all earlier requests
-//! have a proved result. Only a request that must be encrypted again can be overtaken, so a group
-//! has no later request for any of its keys. A request that waits for a person is skipped, as
-//! `holds` describes.
+//! have a proved result. Only a request that must be prepared again can be overtaken. If it is
+//! encrypted, its group therefore has no later request for any of its keys, and if it relies on a
+//! total, none at all. A request that waits for a person is skipped, as `holds` describes.
 //!
 //! A request that cannot be sent is not simply marked as rejected, because a faulty member may hold
 //! an earlier attempt. An empty operation is sent under its number instead.
@@ -353,11 +353,12 @@ impl<'a> Sender<'a> {
         let mut next = None;
         let mut is_refused = false;
         let mut is_expired = false;
-        for (name, result) in names.iter().zip(results) {
+        for ((name, sent), result) in names.iter().zip(&group.transactions).zip(results) {
             let problem = match result {
                 Ok(outcome)
                     if outcome.result.as_ref().is_some_and(|result| {
-                        result.code != Code::StaleEpoch as u16 && !has_lost_race(result)
+                        result.code != Code::StaleEpoch as u16
+                            && !has_lost_race(&sent.operation, result)
                     }) =>
                 {
                     self.executed.insert(*name);

@@ -1,6 +1,7 @@
 //! Decides whether a request is signed, held back or refused, and which bytes are signed for it.
 
 use bytes::Bytes;
+use consortium_application::records::unstable::is_total_key;
 use consortium_client::committee::Height;
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries::{self, Content};
@@ -10,7 +11,7 @@ use super::Sender;
 use crate::Halt;
 use crate::apply::sql::outbox::holds;
 use crate::apply::sql::outbox::request::{
-    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload,
+    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload, transaction_of,
 };
 use crate::apply::sql::{json, problem_of_read};
 
@@ -158,14 +159,14 @@ impl Sender<'_> {
             }
             None => request.operation(self.keyring, self.floor).await?,
         };
-        if is_waiting && has_guards {
-            return Ok(Prepared::AfterEarlier);
-        }
 
         let write = request.queued(plain, self.keyring, &self.entries);
         let depends = write.dependencies().await?;
-        if depends.reads_records {
-            if is_waiting && self.follows_write(request).await.map_err(Unsent::Failed)? {
+        if depends.reads_records || depends.derives_fields {
+            if is_waiting
+                && (depends.derives_fields
+                    || self.follows_write(request).await.map_err(Unsent::Failed)?)
+            {
                 return Ok(Prepared::AfterEarlier);
             }
             self.entries.include(Height(self.floor));
@@ -191,10 +192,14 @@ impl Sender<'_> {
                  use ledger.cas or a put with the whole value",
             ));
         }
-        if has_guards {
-            return Ok(Prepared::SendLast(prepared));
-        }
-        Ok(Prepared::Send(prepared))
+
+        let conditions = transaction_of(&prepared).conditions;
+        let may_lose_race = has_guards || conditions.iter().any(|(key, _)| is_total_key(key));
+        Ok(match (may_lose_race, is_waiting) {
+            (false, _) => Prepared::Send(prepared),
+            (true, false) => Prepared::SendLast(prepared),
+            (true, true) => Prepared::AfterEarlier,
+        })
     }
 
     /// Returns whether an earlier request that may write a key of `request` is on its way.

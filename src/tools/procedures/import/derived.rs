@@ -1,0 +1,221 @@
+//! What differs for the rows of a space with computed fields or defaults.
+//!
+//! The client fills those in when it writes. A row is therefore compared only in the fields that it
+//! has, and a row whose key depends on such a field must get that key before it is compared.
+//!
+//! If the key has the next number, nothing identifies the row but its values. It then stands for a
+//! record that was created with the same values, and gets a new number only if none is left.
+//!
+//! Invariants:
+//! - Importing a file again creates no second record for a row. Enforced by `give_key`.
+
+use std::collections::{BTreeMap, VecDeque, btree_map};
+
+use bytes::Bytes;
+use consortium_application::records::{Transaction, Update};
+use consortium_client::entries::{self, Content};
+use consortium_client::unstable::derived_records;
+use consortium_rulebook::{Derivation, Field, Space};
+use consortium_sheets::{Entry, comparable, is_same_value};
+
+use super::batches::refusal_of_row;
+use super::decision::{Fields, filled_fields};
+use super::private::fields_of;
+use super::{Error, Judge};
+
+/// The most records whose keys differ only in their numbers, because they are all kept in memory.
+const SERIES_RECORDS_MAX: usize = 100_000;
+
+/// The numbers that the rows of one file have taken, by the part of the key before the number.
+#[derive(Default)]
+pub struct Numbering(BTreeMap<Bytes, Series>);
+
+/// The records whose keys differ only in their numbers.
+struct Series {
+    next: u64,
+    /// The first versions of those that no row stands for yet, by their [`fingerprint`].
+    unclaimed: BTreeMap<Vec<u8>, VecDeque<entries::Entry>>,
+}
+
+impl Judge {
+    /// Gives `row` its key, if it has only a prefix. Returns why that is impossible, if it is.
+    pub async fn give_key(
+        &self,
+        row: &mut Entry,
+        numbering: &mut Numbering,
+    ) -> Result<Option<String>, Error> {
+        let space = self.derived_space(&row.key);
+        let Some(space) = space.filter(|space| space.key.is_some() && space.prefix == row.key)
+        else {
+            return Ok(None);
+        };
+
+        let put = Transaction::default().put(row.key.clone(), row.value.clone());
+        let write = Update::new(put, Vec::new());
+        let key = match Box::pin(derived_records(&self.entries, &write)).await {
+            Ok(mut records) => match records.pop() {
+                Some(record) => record.key,
+                None => return Ok(Some("the rulebook has changed during the import".into())),
+            },
+            Err(error) => return refusal_of_row(error.into()).map(Some),
+        };
+
+        let stated = filled_fields(&row.value);
+        let takes_number = |field: &Field| {
+            field.derivation == Some(Derivation::Next) && !stated.contains_key(&field.name)
+        };
+        let is_numbered = space.fields.iter().any(takes_number);
+        let (true, Some((stem, next))) = (is_numbered, split_number(&key)) else {
+            row.key = key.into();
+            return Ok(None);
+        };
+
+        let series = match numbering.0.entry(stem.clone()) {
+            btree_map::Entry::Occupied(known) => known.into_mut(),
+            btree_map::Entry::Vacant(unknown) => {
+                unknown.insert(Box::pin(self.read_series(space, &stem, next)).await?)
+            }
+        };
+        if let Some(key) = series.claim(space, &row.value) {
+            row.key = key.into();
+            return Ok(None);
+        }
+
+        // Like an exported row without a version, it must not replace a record that takes its key.
+        row.key = [&stem, series.next.to_string().as_bytes()].concat();
+        row.exported_version = Some(0);
+        series.next += 1;
+        Ok(None)
+    }
+
+    async fn read_series(&self, space: &Space, stem: &Bytes, next: u64) -> Result<Series, Error> {
+        let mut unclaimed = BTreeMap::<_, VecDeque<_>>::new();
+        let mut listing = self.entries.list(stem.clone()).await?;
+        let mut count = 0;
+        while let Some(mut record) = listing.next().await? {
+            if split_number(&record.key).is_none_or(|(own, _)| own != stem) {
+                continue;
+            }
+            count += 1;
+            if count > SERIES_RECORDS_MAX {
+                let reason = "too many records have such keys, so state the numbers in the file";
+                return Err(Error::Batch {
+                    reason: reason.into(),
+                });
+            }
+
+            // A record that has been edited since an earlier import is still that of its row.
+            if record.version > Some(1) {
+                let mut history = self.entries.history(&record.key[..]).await?;
+                while let Some(earlier) = history.next().await? {
+                    if matches!(earlier.content, Content::Value(_)) {
+                        record = earlier;
+                    }
+                }
+            }
+            if let Content::Value(value) = &record.content {
+                let alike = unclaimed.entry(fingerprint(space, value)).or_default();
+                alike.push_back(record);
+            }
+        }
+
+        // A listing has 10 before 9, but equal rows must get their keys in the same order again.
+        for alike in unclaimed.values_mut() {
+            alike
+                .make_contiguous()
+                .sort_by_key(|record| record.key.len());
+        }
+        Ok(Series { next, unclaimed })
+    }
+
+    /// Returns the `value` of a row for `key` with the derived fields of `record` that it lacks.
+    pub(super) fn filled_from(&self, key: &[u8], value: &[u8], record: &[u8]) -> Vec<u8> {
+        match self.derived_space(key) {
+            Some(space) => filled_from(space, value, record),
+            None => value.to_vec(),
+        }
+    }
+
+    /// Removes the computed fields that an update has not `changed`, because their inputs may have.
+    /// Those that name readers stay, so that the write is refused if it would get other readers.
+    pub(super) fn without_computed(
+        &self,
+        key: &[u8],
+        merged: Vec<u8>,
+        changed: &[String],
+    ) -> Vec<u8> {
+        let (Some(space), Some(mut fields)) = (self.derived_space(key), fields_of(&merged)) else {
+            return merged;
+        };
+
+        fields.retain(|name, _| {
+            let mut groups = space.groups.iter();
+            !space.field(name).is_some_and(Field::is_computed)
+                || changed.contains(name)
+                || groups.any(|group| group.reader_fields.contains(name))
+        });
+        to_json(&fields)
+    }
+
+    pub(super) fn derived_space(&self, key: &[u8]) -> Option<&Space> {
+        let space = self.rulebook.as_ref()?.space_of(key);
+        space.filter(|space| space.has_derived_fields())
+    }
+}
+
+impl Series {
+    /// Removes the first record that has the values of `row`, and returns its key. A field that we
+    /// cannot read may have had any value, for example before it was erased.
+    fn claim(&mut self, space: &Space, row: &[u8]) -> Option<Bytes> {
+        let is_same = |record: &entries::Entry| {
+            let (Content::Value(value), Some(mut stated)) = (&record.content, fields_of(row))
+            else {
+                return false;
+            };
+            for hidden in &record.hidden_fields {
+                stated.remove(&hidden.name);
+            }
+            is_same_value(&filled_from(space, &to_json(&stated), value), value)
+        };
+
+        let alike = self.unclaimed.get_mut(&fingerprint(space, row))?;
+        let index = alike.iter().position(is_same)?;
+        Some(alike.remove(index)?.key)
+    }
+}
+
+fn filled_from(space: &Space, row: &[u8], record: &[u8]) -> Vec<u8> {
+    let Some(mut fields) = fields_of(row) else {
+        return row.to_vec();
+    };
+
+    for (name, value) in fields_of(record).unwrap_or_default() {
+        let is_derived = space
+            .field(&name)
+            .is_some_and(|field| field.derivation.is_some());
+        if is_derived && !fields.contains_key(&name) {
+            fields.insert(name, value);
+        }
+    }
+    to_json(&fields)
+}
+
+/// Returns bytes that a row shares with its record, whatever was filled in or cannot be read.
+fn fingerprint(space: &Space, value: &[u8]) -> Vec<u8> {
+    let is_stated = |field: &Field| field.derivation.is_none() && !field.is_private();
+    let mut fields = fields_of(value).unwrap_or_default();
+    fields.retain(|name, _| space.field(name).is_some_and(is_stated));
+    comparable(&to_json(&fields)).unwrap_or_default()
+}
+
+/// Splits `key` before the digits at its end.
+fn split_number(key: &Bytes) -> Option<(Bytes, u64)> {
+    let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit());
+    let start = key.len() - digits.count();
+    let number = str::from_utf8(&key[start..]).ok()?.parse().ok()?;
+    Some((key.slice(..start), number))
+}
+
+fn to_json(fields: &Fields<'_>) -> Vec<u8> {
+    serde_json::to_vec(fields).expect("JSON must serialise again")
+}
