@@ -9,13 +9,15 @@ edition = 2
 
 [spaces.orders]
 owner = "bob"
-fields = { percent = { type = "integer", default = 5 } }
+fields.percent = { type = "integer", default = 5 }
+fields.sum = { type = "integer", readers = ["bob"] }
 totals = { certified = { sum = "certificates.gross" } }
-rules = { "at most 1,000 are certified" = 'certified <= 1000' }
+rules = { "no more is certified than was ordered" = 'certified <= sum' }
 
 [spaces.certificates]
 owner = "bob"
 key = "{order}/{number}"
+deletable = false
 
 [spaces.certificates.fields]
 order = { refers_to = "orders", fixed = true }
@@ -36,7 +38,7 @@ fn requests_get_their_figures_and_keys_in_order() {
 
     rig.local(
         r#"BEGIN;
-        SELECT ledger.put('a', 'orders/A', '{}');
+        SELECT ledger.put('a', 'orders/A', '{"sum":1000}');
         SELECT ledger.put('b', 'certificates/', '{"order":"A","gross":777.77}');
         SELECT ledger.put('c', 'certificates/', '{"order":"A","gross":100}');
         SELECT ledger.put('d', 'certificates/', '{"order":"A","gross":77.77,"retention":3.88}');

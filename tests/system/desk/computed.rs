@@ -31,6 +31,7 @@ sum = { type = "decimal", places = 2, readers = ["payer", "payee"] }
 owner = "alice"
 writers = ["order.payer"]
 key = "{order}/{number}"
+deletable = false
 
 [spaces.certificates.fields]
 order = { refers_to = "orders", fixed = true }
