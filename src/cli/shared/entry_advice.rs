@@ -108,8 +108,9 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
         } => Failure::refused(
             ErrorName::InvalidRecord,
             terminal::line(&format!(
-                "the record '{}' was refused, so nothing was sent: {field} must be {expected}",
-                key.escape_ascii()
+                "the record '{}' was refused, so nothing was sent: {field} must be {}",
+                key.escape_ascii(),
+                expected.as_str()
             )),
             "leave that field out, so that it is computed, or correct the others",
         ),

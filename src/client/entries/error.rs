@@ -1,5 +1,7 @@
 //! The one error type of all calls on entries.
 
+use std::fmt;
+
 use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted};
 use consortium_application::code_name;
@@ -120,7 +122,7 @@ pub enum Error {
     #[error(
         "the record '{}' was refused, so nothing was sent: {field} must be {}",
         key.escape_ascii(),
-        if *is_private { "left out, or have its computed value".into() } else { printable(expected) }
+        describe_value(expected, *is_private)
     )]
     #[non_exhaustive]
     WrongValue {
@@ -128,8 +130,8 @@ pub enum Error {
         key: Bytes,
         /// The computed field.
         field: String,
-        /// Its right value as JSON.
-        expected: String,
+        /// Its right value.
+        expected: ComputedValue,
         /// Whether only the field's readers may see that value.
         is_private: bool,
     },
@@ -151,6 +153,30 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
+}
+
+/// The JSON of a computed field. Its debug form leaves that out, because it can be private.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ComputedValue(pub(super) String);
+
+impl ComputedValue {
+    /// Returns the JSON.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for ComputedValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ComputedValue").finish_non_exhaustive()
+    }
+}
+
+fn describe_value(value: &ComputedValue, is_private: bool) -> String {
+    if is_private {
+        return "left out, or have its computed value".into();
+    }
+    printable(value.as_str())
 }
 
 impl Error {

@@ -67,7 +67,7 @@ use consortium_committee::Height;
 use consortium_crypto::SecretKey;
 
 pub use self::entry::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
-pub use self::error::Error;
+pub use self::error::{ComputedValue, Error};
 pub use self::follow::{Change, Follower};
 pub use self::listing::Listing;
 #[doc(hidden)]

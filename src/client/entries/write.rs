@@ -81,9 +81,9 @@ impl Written {
 }
 
 impl Entries {
-    /// Sets `key` to `value`, and fills in the rulebook's computed fields and defaults. If the space
-    /// has those, `key` can be only its prefix. That creates a record, whose key follows from its
-    /// fields and is in [`Written::keys`].
+    /// Sets `key` to `value`, and fills in the rulebook's computed fields and defaults. If the
+    /// space has those, `key` can be only its prefix. That creates a record, whose key follows from
+    /// its fields and is in [`Written::keys`].
     pub fn write(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PendingWrite {
         self.pending(Ok(Action::Set(copy(key), Some(copy(value)))))
     }

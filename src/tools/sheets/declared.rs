@@ -158,8 +158,8 @@ pub(crate) fn column_kind(kind: &rulebook::Kind) -> Kind {
     }
 }
 
-/// Returns the key that the template of `options` gives to `value`. It is only the space's prefix if
-/// the rulebook has yet to fill in a part of it.
+/// Returns the key that the template of `options` gives to `value`. It is only the space's prefix
+/// if the rulebook has yet to fill in a part of it.
 pub(crate) fn key(value: &[u8], options: &Options) -> Result<Vec<u8>, Problem> {
     let space = options.typed_space().expect("a template must have a space");
     let template = space.key.as_ref().expect("a template must apply");

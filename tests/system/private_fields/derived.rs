@@ -130,7 +130,7 @@ async fn a_wrong_figure_is_named_and_a_stranger_learns_nothing(alice: &Company, 
     else {
         panic!("{error}");
     };
-    assert_eq!((&*field, &*expected), ("left", "617"));
+    assert_eq!((&*field, expected.as_str()), ("left", "617"));
 
     let hidden = [
         ("amount".into(), Hidden::NotParty),

@@ -87,8 +87,8 @@ impl Fields {
 }
 
 impl Space {
-    /// Fills in the derived fields that `write.new` lacks, and checks the computed ones that it has.
-    /// If the key is only the space's prefix, the record gets its key from the template.
+    /// Fills in the derived fields that `write.new` lacks, and checks the computed ones that it
+    /// has. If the key is only the space's prefix, the record gets its key from the template.
     ///
     /// # Errors
     ///

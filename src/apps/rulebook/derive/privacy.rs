@@ -234,8 +234,8 @@ fn origins(names: Names<'_>, space: &Space) -> Origins {
     origins
 }
 
-/// Returns the fields of `space` that always name the same company as the field `name` of the record
-/// to which the references in `via` lead.
+/// Returns the fields of `space` that always name the same company as the field `name` of the
+/// record to which the references in `via` lead.
 fn copies_of(
     names: Names<'_>,
     space: &Space,

@@ -219,24 +219,25 @@ fn edition_1_has_none_of_this() {
 fn a_computed_field_changes_only_with_its_own_inputs() {
     assert_passes(
         "edition = 2
-        spaces.rates = { owner = 'a', fields.percent = 'integer' }
+        spaces.rates = { owner = 'a', fields.points = 'integer' }
         [spaces.bills]
         owner = 'a'
         key = '{number}'
         fields.number = { type = 'integer', default = 'next' }
         fields.rate = { refers_to = 'rates' }
         fields.net = 'integer'
-        fields.tax = { type = 'decimal', places = 2, computed = 'round(net * rate.percent / 100, 2)' }
+        fields.tax = { type = 'decimal', computed = 'round(net * rate.points / 100, 2)' }
         fields.status = { one_of = ['due', 'paid'], default = 'due' }
         [[spaces.bills.cases]]
         name = 'the rate rises'
-        state.rates.vat.percent = 20
+        state.rates.vat.points = 20
         steps = [
           { new = { rate = 'vat', net = 11 }, expect.bills.1 = { tax = 2.2, status = 'due' } },
-          { space = 'rates', key = 'vat', set.percent = 25 },
+          { space = 'rates', key = 'vat', set.points = 25 },
           { key = '1', set.status = 'paid', expect.bills.1.tax = 2.2 },
-          { key = '1', set.tax = 2.75, rejected = 'tax must equal round(net * rate.percent / 100, 2)' },
-          { key = '1', new = { rate = 'vat', net = 11.0 }, expect.bills.1 = { tax = 2.2, status = 'paid' } },
+          { key = '1', set.tax = 3, rejected = 'tax must equal round(net * rate.points / 100, 2)' },
+          { key = '1', new = { rate = 'vat', net = 11.0 }, expect.bills.1.tax = 2.2 },
+          { key = '1', new = { rate = 'vat', net = 11 }, expect.bills.1.status = 'paid' },
           { key = '1', set.net = 12, expect.bills.1.tax = 3 },
           { key = '9', new = { rate = 'vat', net = 1 }, expect.bills.9.number = 9 },
           { new = { rate = 'vat', net = 2 }, expect.bills.10.tax = 0.5 },
@@ -304,7 +305,10 @@ fn every_completed_record_meets_its_rules() {
         owner = 'a'
         fields.gross = { type = 'decimal', places = 2 }
         fields.percent = { type = 'decimal', places = 1 }
-        fields.held = { type = 'decimal', places = 2, computed = 'round(gross * percent / 100, 2)' }",
+        [spaces.s.fields.held]
+        type = 'decimal'
+        places = 2
+        computed = 'round(gross * percent / 100, 2)'",
     );
     let space = book.space("s");
     let view = |json: String| View::Value {

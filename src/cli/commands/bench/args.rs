@@ -49,7 +49,9 @@ pub(crate) struct BenchArgs {
     /// Measure typed puts, and then transfers into and out of one account that has a balance.
     #[arg(
         long,
-        conflicts_with_all = ["application", "size", "keys", "fill", "flood", "beside", "baseline", "compare_tls"]
+        conflicts_with_all = [
+            "application", "size", "keys", "fill", "flood", "beside", "baseline", "compare_tls",
+        ]
     )]
     pub(crate) transfers: bool,
     /// Program that the members run [default: this program].

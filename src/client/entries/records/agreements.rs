@@ -173,8 +173,9 @@ impl Entries {
 }
 
 impl Opening {
-    /// Keeps a party that cannot read a private total from executing terms whose limits were checked
-    /// against an earlier one. That party can see only whether the total's counter has moved.
+    /// Keeps a party that cannot read a private total from executing terms whose limits were
+    /// checked against an earlier one. That party can see only whether the total's counter has
+    /// moved.
     async fn guard_unseen_totals(
         &self,
         key: &Bytes,

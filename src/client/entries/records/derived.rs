@@ -22,7 +22,7 @@ use super::pending::Current;
 use super::plan::new_record;
 use super::request::Request;
 use super::rules::{OTHERS_MAX, Pending, Seen};
-use crate::entries::Error;
+use crate::entries::{ComputedValue, Error};
 use crate::write::first_attempt::id_in_use;
 
 /// A record of a request with its derived fields.
@@ -306,7 +306,7 @@ fn refusal(space: &Space, key: &Bytes, incomplete: Incomplete) -> Error {
             key: key.clone(),
             is_private: space.field(&field).is_some_and(Field::is_private),
             field,
-            expected,
+            expected: ComputedValue(expected),
         },
         Incomplete::Invalid(mismatch) => Error::record(key, mismatch),
         Incomplete::Needs(_) | _ => {

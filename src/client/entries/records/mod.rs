@@ -2,8 +2,9 @@
 //!
 //! A caller writes and reads whole records. The ledger has a public record, and an encrypted *part*
 //! for each group of private fields. A write gathers its `facts`, fills in what is `derived`, makes
-//! a `plan` without any I/O, and then only executes that plan (`write`). `open` joins the record and its parts
-//! again. `rules` checks the rules that the ledger cannot, for writers, parties and readers alike.
+//! a `plan` without any I/O, and then only executes that plan (`write`). `open` joins the record
+//! and its parts again. `rules` checks the rules that the ledger cannot, for writers, parties and
+//! readers alike.
 
 mod agreements;
 mod breach;

@@ -102,10 +102,10 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             let value = if is_private {
                 "its computed value"
             } else {
-                &expected
+                expected.as_str()
             };
             let mut problem = Code::Rule.because(format!("{field} must be {value}"));
-            let expected = Json::parse(expected.as_bytes()).unwrap_or(Json::Null);
+            let expected = Json::parse(expected.as_str().as_bytes()).unwrap_or(Json::Null);
             problem.place.computed_value = expected.text().map(str::to_owned);
             book.locate(problem.at_field(Some(field)), &key)
         }

@@ -291,7 +291,7 @@ pub(super) fn refusal_of_row(error: Error) -> Result<String, Error> {
         field, expected, ..
     }) = error
     {
-        return Ok(format!("{field} must be {expected}"));
+        return Ok(format!("{field} must be {}", expected.as_str()));
     }
     if let Error::Entries(entries::Error::Record { message, .. }) = error {
         return Ok(message);

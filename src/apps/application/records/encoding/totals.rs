@@ -62,8 +62,8 @@ pub enum Measure {
     /// Rises by one with every write, deletion or removal of a record that is or was in the group.
     /// It begins at zero when it is declared, and never falls.
     Writes { reference: String },
-    /// The highest number that a written or proposed key has ended with. The group is the key after the source,
-    /// without those digits. It never falls.
+    /// The highest number that a written or proposed key has ended with. The group is the key after
+    /// the source, without those digits. It never falls.
     Highest,
 }
 

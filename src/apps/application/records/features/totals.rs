@@ -108,7 +108,8 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Returns how the keys that `terms` would write raise the highest numbers, and counts that work.
+    /// Returns how the keys that `terms` would write raise the highest numbers, and counts that
+    /// work.
     pub(super) fn plan_numbers(&mut self, terms: &Transaction) -> Result<Shifts, Outcome> {
         let mut shifts = Shifts::default();
         for (key, _) in terms.changes.iter().filter(|(_, new)| new.is_some()) {

@@ -1,9 +1,9 @@
 //! Keeps the declared totals in step with the values of their records.
 //!
 //! Every value that an operation or a vote changes passes through `Draft::change` or
-//! `Draft::remove`, and both call `Draft::count_change`. A closing drops its records in another way,
-//! so totals outlast them. A new total is *incomplete* until `features::totals` has counted the
-//! records that were already there, and follows only those that have been counted until then.
+//! `Draft::remove`, and both call `Draft::count_change`. A closing drops its records in another
+//! way, so totals outlast them. A new total is *incomplete* until `features::totals` has counted
+//! the records that were already there, and follows only those that have been counted until then.
 //!
 //! Invariants:
 //! - A complete sum or count equals a recount of the present and the closed records, and has an
