@@ -27,6 +27,8 @@ pub(crate) enum Symptom {
     FileLost,
     /// A read, list, history or proof has something that the model does not.
     WrongAnswer,
+    /// A total or a computed field differs from the model's, or a total has passed its limit.
+    WrongFigure,
     /// A reader marks an honest write as a breach.
     FalseBreach,
     FixedFieldChanged,
@@ -61,6 +63,7 @@ impl Symptom {
             Self::SentToMember | Self::Published | Self::InFile | Self::Decrypted => "secrecy",
             Self::HiddenFieldShown => "hidden fields",
             Self::Returned => "erasure",
+            Self::WrongFigure => "figures",
             Self::ValueLost
             | Self::FileLost
             | Self::WrongAnswer

@@ -6,6 +6,7 @@
 //! Invariants:
 //! - The model uses no code of the product. Tested by `the_business_model_uses_no_product_code`.
 
+pub(crate) mod bills;
 mod oracles;
 mod rulebook;
 mod writes;
@@ -31,6 +32,7 @@ pub(crate) struct Model {
     ever_declared: Rulebook,
     /// The records by their keys.
     pub(crate) records: BTreeMap<String, History>,
+    pub(crate) bills: bills::Bills,
     values: Vec<Value>,
     events: Vec<Event>,
     pub(crate) findings: Vec<Finding>,

@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::bills;
 use crate::plan::{Arguments, Company, Edit, Field, Flag, Readers, Space};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rulebook {
     pub(crate) is_second_edition: bool,
+    pub(crate) has_totals: bool,
+    pub(crate) has_counts: bool,
     pub(crate) spaces: BTreeMap<Space, Settings>,
     /// The private fields of `packs`.
     pub(super) private: BTreeMap<Field, Protection>,
@@ -58,6 +61,8 @@ impl Protection {
 impl Rulebook {
     pub(crate) fn apply(&mut self, arguments: &Arguments) {
         self.edit(arguments);
+        self.has_totals |= arguments.flags.contains(&Flag::Totals);
+        self.has_counts |= self.has_totals && arguments.flags.contains(&Flag::Counts);
 
         // In edition 2, an erasable field cannot be fixed.
         self.is_second_edition |= arguments.flags.contains(&Flag::SecondEdition);
@@ -216,6 +221,13 @@ impl fmt::Display for Rulebook {
             for field in self.fields(space) {
                 self.write_field(f, space, field)?;
             }
+        }
+
+        if self.has_totals {
+            f.write_str(bills::SPACES)?;
+        }
+        if self.has_counts {
+            f.write_str(bills::COUNT)?;
         }
         Ok(())
     }

@@ -5,12 +5,18 @@ use std::collections::BTreeSet;
 use super::swarm::Dice;
 use super::{Arguments, Company, Flag, Kind, Plan, Step};
 
+/// The probability of a step on bills before each other step.
+const BILL_PERCENT: u32 = 15;
+
 impl Plan {
     /// Founds the ledger with edition 2, or for every third seed moves it there after some steps.
+    /// Every second seed also gets bills.
     pub(crate) fn use_second_edition(&mut self) {
         let mut dice = Dice::new(self.seed);
         let mut edition = Arguments::default();
         edition.flags.insert(Flag::SecondEdition);
+        let has_totals = self.seed.is_multiple_of(2);
+        edition.flags.extend(has_totals.then_some(Flag::Totals));
 
         let mut start = 0;
         if self.seed.is_multiple_of(3) {
@@ -43,6 +49,29 @@ impl Plan {
             {
                 step.arguments.flags.insert(Flag::Rewrite);
             }
+        }
+
+        if has_totals {
+            self.add_bills(&mut dice, start);
+        }
+    }
+
+    /// Scatters steps on bills among those after `start`, so that they meet the ledger's events.
+    fn add_bills(&mut self, dice: &mut Dice, start: usize) {
+        let kinds = [Kind::Bill, Kind::Bill, Kind::PayBill];
+        for index in (start + 1..self.steps.len()).rev() {
+            let Some(kind) = dice.maybe(BILL_PERCENT, &kinds) else {
+                continue;
+            };
+
+            let mut step = Step::new(dice.pick(&[Company::Alice, Company::Bob]), kind);
+            if kind == Kind::Bill {
+                step.arguments.count = Some(dice.pick(&[5, 20, 25, 39]));
+                step.arguments
+                    .flags
+                    .extend(dice.maybe(40, &[Flag::Together]));
+            }
+            self.steps.insert(index, step);
         }
     }
 

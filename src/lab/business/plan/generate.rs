@@ -363,6 +363,9 @@ impl Generator {
             Kind::Revise | Kind::ApproveRulebook | Kind::RejectRulebook => {
                 unreachable!("`revision` adds these steps itself")
             }
+            Kind::Bill | Kind::PayBill => {
+                unreachable!("`use_second_edition` adds these steps")
+            }
         }
     }
 

@@ -85,7 +85,7 @@ pub(super) fn featured_kinds(seed: u64) -> Vec<Kind> {
         } else {
             (row + slope * column) % SIDE
         };
-        if line == seed % SIDE {
+        if line == seed % SIDE && !kind.is_for_bills() {
             kinds.push(kind);
         }
     }
@@ -145,6 +145,7 @@ mod tests {
                 pairs.extend(kinds.iter().map(|second| (first, *second)));
             }
         }
-        assert_eq!(pairs.len(), Kind::ALL.len().pow(2));
+        let kinds = Kind::ALL.iter().filter(|kind| !kind.is_for_bills());
+        assert_eq!(pairs.len(), kinds.count().pow(2));
     }
 }

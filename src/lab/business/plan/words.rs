@@ -153,6 +153,9 @@ words! {
         Stall = "stall",
         /// Compares all records, histories and copies with the model.
         Audit = "audit",
+        /// Writes a bill of about `count`, and leaves its number and its figures to the rulebook.
+        Bill = "bill",
+        PayBill = "pay-bill",
     }
 }
 
@@ -252,7 +255,8 @@ words! {
         /// A dry run comes first.
         Preview = "preview",
         /// A put through a desk or the library writes all records of its space at once, each with a
-        /// request of its own. Only saved plans have this flag.
+        /// request of its own. Only saved plans have this flag for a put. A bill is written at the
+        /// same time as one of alice and one of bob.
         Together = "together",
         /// Values have text that programs tend to normalise or escape.
         Unicode = "unicode",
@@ -260,6 +264,10 @@ words! {
         Rewrite = "rewrite",
         /// The rulebook also gets `edition = 2`, after an upgrade of the ledger if that is needed.
         SecondEdition = "second-edition",
+        /// The rulebook also gets an order with bills, which need edition 2.
+        Totals = "totals",
+        /// That order also gets a count of its bills.
+        Counts = "counts",
         Erasable = "erasable",
         Fixed = "fixed",
     }
@@ -268,6 +276,11 @@ words! {
 impl Kind {
     pub(crate) fn needs_record(self) -> bool {
         self <= Self::CancelClosing
+    }
+
+    /// Returns whether the step concerns bills, which only plans of edition 2 get.
+    pub(crate) fn is_for_bills(self) -> bool {
+        self >= Self::Bill
     }
 
     pub(crate) fn needs_program(self) -> bool {
@@ -282,7 +295,7 @@ impl Kind {
             Self::Burst => space == Space::Stock,
             Self::Forget => space != Space::Stock,
             _ if (Self::Propose..=Self::Withdraw).contains(&self) => space != Space::People,
-            _ => true,
+            _ => !self.is_for_bills(),
         }
     }
 }

@@ -31,6 +31,8 @@ impl World {
             self.check_copies(company, &records, height).await?;
         }
 
+        self.check_bills().await?;
+
         for file in files::below("logs") {
             let log = fs::read_to_string(&file)?;
             if has_panicked(&log) {

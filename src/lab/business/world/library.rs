@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use consortium_client::application::records::{Condition, FieldSet, Transaction};
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::entries::{Change, Entries, Entry, Error};
+use consortium_client::entries::{Change, Entries, Entry, Error, Written};
 use consortium_client::feed::Position;
 use consortium_client::{ClientError, Keystore};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -75,17 +75,8 @@ impl Application {
             }
         };
 
-        Ok(
-            match self
-                .handle
-                .spawn(pending.with_id(&write.id).into_future())
-                .await?
-            {
-                Ok(_) => Outcome::Done,
-                Err(error) if is_uncertain(&error) => Outcome::Uncertain(error.to_string()),
-                Err(error) => Outcome::Refused(error.to_string()),
-            },
-        )
+        let sent = self.handle.spawn(pending.with_id(&write.id).into_future());
+        Ok(outcome_of(sent.await?))
     }
 
     /// Keeps a copy of `prefix` on `disk`, as `docs/use/entries.md` describes.
@@ -105,6 +96,14 @@ impl Drop for Application {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
+    }
+}
+
+pub(super) fn outcome_of(written: Result<Written, Error>) -> Outcome {
+    match written {
+        Ok(_) => Outcome::Done,
+        Err(error) if is_uncertain(&error) => Outcome::Uncertain(error.to_string()),
+        Err(error) => Outcome::Refused(error.to_string()),
     }
 }
 

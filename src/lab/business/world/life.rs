@@ -181,7 +181,7 @@ impl World {
                     .removed_data(account, &key, newest.version, newest.is_absent);
             }
         }
-        Ok(())
+        self.check_bills().await
     }
 
     pub(super) async fn reject_ballot(&mut self, step: &Step) -> Result<Outcome> {

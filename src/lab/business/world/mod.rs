@@ -5,6 +5,7 @@
 
 mod agreements;
 mod audit;
+mod bills;
 mod copies;
 mod desk;
 mod hidden_fields;
@@ -220,6 +221,8 @@ impl World {
             Kind::RollBack => self.roll_back(step.company, step.program()).await?,
             Kind::Stall => self.stall(step).await?,
             Kind::Audit => self.audit().await?,
+            Kind::Bill => self.bill(step).await?,
+            Kind::PayBill => self.pay_bill(step).await?,
         };
 
         if self.settings.is_verbose {

@@ -21,7 +21,7 @@ pub(super) const CONTROL: Marker = Marker(9999);
 
 pub(super) struct Observer {
     /// Reads without a key, and leaves records as the ledger stores them.
-    stored: Entries,
+    pub(super) stored: Entries,
     /// Reads with each company's identity key.
     pub(super) readers: BTreeMap<Company, Entries>,
     writer: Entries,

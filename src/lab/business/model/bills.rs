@@ -1,0 +1,153 @@
+//! The bills of one order, whose figures the rulebook computes, adds up and limits.
+//!
+//! Each bill has a gross amount of its own, which identifies it. All other figures follow from that
+//! amount, so the model knows the private ones too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::Object;
+
+pub(crate) const ORDER: &str = "orders/1";
+pub(crate) const BILLS: &str = "bills/";
+/// The limit of the net amounts that are due, and also of their private costs.
+const LIMIT_CENTS: i64 = 10_000;
+/// A bill's gross amount and its cost add up to this, so that either limit can be reached first.
+const GROSS_AND_COST_CENTS: i64 = 5_000;
+const RETENTION_PER_MILLE: i64 = 25;
+
+/// The spaces of the flag `totals`. They end with `orders`, so that [`COUNT`] can follow.
+pub(super) const SPACES: &str = "\
+[spaces.bills]
+owner = 'alice'
+writers = ['alice', 'bob', 'carol', 'dave']
+key = '{order}/{number}'
+deletable = false
+fields.order = { refers_to = 'orders', fixed = true }
+fields.number = { type = 'integer', default = 'next' }
+fields.gross = { type = 'decimal', places = 2 }
+fields.retention = { type = 'decimal', places = 2, computed = 'round(gross * order.percent / 100, 2)' }
+fields.net = { type = 'decimal', places = 2, computed = 'gross - retention' }
+fields.cost = { type = 'decimal', places = 2, readers = ['order.payer', 'order.payee'] }
+fields.status = { one_of = ['due', 'paid'], default = 'due' }
+[spaces.orders]
+owner = 'alice'
+writers = ['alice', 'bob', 'carol', 'dave']
+fields.payer = { type = 'member', fixed = true }
+fields.payee = { type = 'member', fixed = true }
+fields.percent = { type = 'decimal', places = 1, fixed = true }
+fields.limit = { type = 'decimal', places = 2, fixed = true }
+fields.budget = { type = 'decimal', places = 2, readers = ['payer', 'payee'] }
+rules.'the bills stay within the order' = 'billed <= limit'
+rules.'the costs stay within the order' = 'costs <= budget'
+totals.billed = { sum = 'bills.net', where = { status = 'due' } }
+totals.costs = { sum = 'bills.cost', where = { status = 'due' } }
+";
+pub(super) const COUNT: &str = "totals.due = { count = 'bills', where = { status = 'due' } }\n";
+
+#[derive(Default)]
+pub(crate) struct Bills {
+    /// The number of bills that have been sent.
+    sent: i64,
+    /// The gross amount of every key that has ever been seen.
+    ever: BTreeMap<String, i64>,
+    /// The present bills by their keys.
+    present: BTreeMap<String, Bill>,
+}
+
+struct Bill {
+    gross: i64,
+    is_due: bool,
+}
+
+pub(crate) fn order() -> Value {
+    let percent = RETENTION_PER_MILLE as f64 / 10.0;
+    let limit = LIMIT_CENTS / 100;
+    json!({"payer": "alice", "payee": "bob", "percent": percent, "limit": limit, "budget": limit})
+}
+
+/// Returns what a person enters for the bill of `gross` cents.
+pub(crate) fn input(gross: i64) -> String {
+    let cost = GROSS_AND_COST_CENTS - gross;
+    let [gross, cost] = [gross, cost].map(|cents| format!("{}.{:02}", cents / 100, cents % 100));
+    format!(r#"{{"order":"1","gross":{gross},"cost":{cost}}}"#)
+}
+
+/// Rounds half a cent up.
+fn retention(gross: i64) -> i64 {
+    (gross * RETENTION_PER_MILLE + 500) / 1_000
+}
+
+fn cents(number: Option<&Value>) -> Option<i64> {
+    Some((number?.as_f64()? * 100.0).round() as i64)
+}
+
+impl Bills {
+    /// Returns the gross amount of a new bill of about `units`. Each tenth one has a tie to round.
+    pub(crate) fn next_gross(&mut self, units: u8) -> i64 {
+        self.sent += 1;
+        i64::from(units % 40) * 100 + self.sent * 4 % 1_000
+    }
+
+    pub(crate) fn count_of(&self, gross: i64) -> usize {
+        let all = self.present.values();
+        all.filter(|bill| bill.gross == gross).count()
+    }
+
+    /// Returns the key of a bill that is due.
+    pub(crate) fn due_key(&self) -> Option<String> {
+        let (key, _) = self.present.iter().find(|(_, bill)| bill.is_due)?;
+        Some(key.clone())
+    }
+
+    /// Takes note of the bills that the ledger has now, and returns what is wrong with them.
+    pub(crate) fn observe(&mut self, stored: &BTreeMap<String, Object>) -> Vec<String> {
+        let mut faults = Vec::new();
+        let before = BTreeSet::from_iter(std::mem::take(&mut self.present).into_keys());
+        for (key, record) in stored {
+            let gross = cents(record.get("gross")).unwrap_or(0);
+            let found = ["retention", "net"].map(|name| cents(record.get(name)));
+            let number = record.get("number").unwrap_or(&Value::Null);
+            if found != [retention(gross), gross - retention(gross)].map(Some)
+                || *key != format!("{BILLS}1/{number}")
+            {
+                faults.push(format!("{key} has the wrong figures {record:?}"));
+            }
+
+            let earlier = self.ever.insert(key.clone(), gross);
+            if earlier.is_some_and(|earlier| earlier != gross || !before.contains(key)) {
+                faults.push(format!("the number of {key} was given twice"));
+            }
+
+            let is_due = record.get("status") == Some(&json!("due"));
+            self.present.insert(key.clone(), Bill { gross, is_due });
+        }
+
+        for name in ["billed", "costs"] {
+            if self.recount(name) > LIMIT_CENTS {
+                faults.push(format!("the total {name} has passed its limit"));
+            }
+        }
+        faults
+    }
+
+    /// Returns the total with this `name` in hundredths.
+    fn recount(&self, name: &str) -> i64 {
+        let due = self.present.values().filter(|bill| bill.is_due);
+        let amounts = due.map(|bill| match name {
+            "billed" => bill.gross - retention(bill.gross),
+            "costs" => GROSS_AND_COST_CENTS - bill.gross,
+            _ => 100,
+        });
+        amounts.sum()
+    }
+
+    /// Returns what is wrong with the `figure` that a reader gets for the total `name`.
+    pub(crate) fn judge_total(&self, name: &str, figure: Option<&str>) -> Option<String> {
+        let number = figure.and_then(|figure| figure.parse().ok());
+        let expected = self.recount(name);
+        (cents(number.as_ref()) != Some(expected))
+            .then(|| format!("the total {name} is {figure:?} instead of {expected} hundredths"))
+    }
+}

@@ -1,0 +1,130 @@
+//! Writes bills, and compares their computed fields and their order's totals with the model.
+
+use std::collections::BTreeMap;
+
+use consortium_client::Keystore;
+use consortium_client::entries::Entries;
+use futures_util::future::join_all;
+use serde_json::json;
+
+use super::ledger::{APP, home};
+use super::library::outcome_of;
+use super::observer::object_of;
+use super::{Outcome, World};
+use crate::Result;
+use crate::findings::{Fact, Symptom};
+use crate::model::Origin;
+use crate::model::bills::{self, BILLS, ORDER};
+use crate::plan::{Company, Flag, Step};
+
+/// The approximate gross amount of a bill whose step has no `count`.
+const GROSS_UNITS: u8 = 20;
+
+impl World {
+    pub(super) async fn bill(&mut self, step: &Step) -> Result<Outcome> {
+        if !self.model.rulebook.has_totals {
+            return Ok(Outcome::Skipped);
+        }
+
+        if !self.has_order().await? {
+            let order = bills::order().to_string();
+            let written = self.new_client(step.company)?.write(ORDER, order).await;
+            if written.is_err() {
+                return Ok(outcome_of(written));
+            }
+        }
+
+        let mut companies = vec![step.company];
+        if step.has(Flag::Together) {
+            companies = vec![Company::Alice, Company::Bob, step.company];
+        }
+
+        let mut amounts = Vec::new();
+        let mut writes = Vec::new();
+        for company in companies {
+            let units = step.arguments.count.unwrap_or(GROSS_UNITS);
+            let gross = self.model.bills.next_gross(units);
+            let write = self.new_client(company)?.write(BILLS, bills::input(gross));
+            amounts.push(gross);
+            writes.push(write.into_future());
+        }
+        let outcomes = Vec::from_iter(join_all(writes).await.into_iter().map(outcome_of));
+
+        self.check_bills().await?;
+        for (gross, outcome) in amounts.into_iter().zip(&outcomes) {
+            let symptom = match (self.model.bills.count_of(gross), outcome) {
+                (2.., _) => Symptom::ExecutedTwice,
+                (0, Outcome::Done) => Symptom::AcknowledgedInVain,
+                (1, Outcome::Refused(_)) => Symptom::EffectDenied,
+                _ => continue,
+            };
+            self.report_bills(symptom, &format!("the bill of {gross} cents: {outcome:?}"));
+        }
+
+        // Bills that are written together succeed if any of them does.
+        let done = outcomes.iter().find(|outcome| **outcome == Outcome::Done);
+        Ok(done.unwrap_or(&outcomes[0]).clone())
+    }
+
+    pub(super) async fn pay_bill(&mut self, step: &Step) -> Result<Outcome> {
+        let Some(key) = self.model.bills.due_key() else {
+            return Ok(Outcome::Skipped);
+        };
+
+        let client = self.new_client(step.company)?;
+        let written = client.set(key, &json!({"status": "paid"})).await;
+        self.check_bills().await?;
+        Ok(outcome_of(written))
+    }
+
+    pub(super) async fn check_bills(&mut self) -> Result<()> {
+        if !self.model.rulebook.has_totals {
+            return Ok(());
+        }
+
+        self.observer.make_block().await?;
+        let mut stored = BTreeMap::new();
+        let mut listing = self.observer.stored.list(BILLS).await?;
+        while let Some(entry) = listing.next().await? {
+            let key = String::from_utf8_lossy(&entry.key).into_owned();
+            stored.insert(key, object_of(&entry).unwrap_or_default());
+        }
+        let mut faults = self.model.bills.observe(&stored);
+
+        if self.has_order().await? {
+            // A vote can remove a private cost without its bill, and a new key may lack its secret.
+            let disturbances = [Fact::DataRemoved, Fact::IdentityReplaced];
+            let has_happened = |fact| self.model.has_happened(ORDER, fact);
+            let may_be_unreadable = disturbances.into_iter().any(has_happened);
+
+            let totals = self.observer.readers[&Company::Bob].totals(ORDER).await?;
+            if totals.len() != 2 + usize::from(self.model.rulebook.has_counts) {
+                faults.push(format!("the order has the totals {totals:?}"));
+            }
+            for (name, figure) in totals {
+                if figure.is_some() || name != "costs" || !may_be_unreadable {
+                    faults.extend(self.model.bills.judge_total(&name, figure.as_deref()));
+                }
+            }
+        }
+
+        for fault in faults {
+            self.report_bills(Symptom::WrongFigure, &fault);
+        }
+        Ok(())
+    }
+
+    async fn has_order(&self) -> Result<bool> {
+        let newest = self.observer.newest(ORDER).await?;
+        Ok(newest.is_some_and(|newest| !newest.is_absent))
+    }
+
+    fn new_client(&self, company: Company) -> Result<Entries> {
+        self.ledger.client(Keystore::at(home(company)), APP)
+    }
+
+    fn report_bills(&mut self, symptom: Symptom, detail: &str) {
+        self.model
+            .report(symptom, ORDER, &Origin::default(), detail);
+    }
+}
