@@ -21,7 +21,6 @@ use consortium_blocks::{Feature, LedgerRules};
 use super::counters::{Counters, Position};
 use super::lookahead::{DropsOldest, Lookahead};
 use super::ranges::{self, Retired};
-use super::spaces::Spaces;
 use super::waiting::{RowBuffer, Waiting};
 use crate::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
 use crate::map::paged::{Builder, DIGEST_BYTES, MapCache, PagedMap};
@@ -231,20 +230,6 @@ impl Draft {
         head.write_metadata(&mut self.scratch);
         let value = value.unwrap_or_default();
         self.buffer.concat(&[&self.scratch, value])
-    }
-
-    /// Like [`Draft::write`], for a key that has its space's retention and counts in its totals.
-    pub(crate) fn change(
-        &mut self,
-        key: &[u8],
-        spaces: &Spaces,
-        head: Option<Head>,
-        next: Version,
-        value: Option<&[u8]>,
-    ) {
-        let old = head.as_ref().and_then(|head| head.version.value.as_deref());
-        self.count_change(&spaces.totals, key, old, value, &next);
-        self.write(key, spaces.of(key), head, next, value);
     }
 
     /// Stores `next` with `value` as the only version of `key`, in place of `replaced`.

@@ -18,7 +18,9 @@ use crate::read::{ReadError, unknown};
 use crate::records::encoding::declarations::{DECLARATIONS, Declarations};
 use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::{Paid, Stamp};
-use crate::records::encoding::rows::{self, APPROVALS, CONFIDENTIAL, PAYER, RULE_SET, SPACE};
+use crate::records::encoding::rows::{
+    self, APPROVALS, CONFIDENTIAL, Head, PAYER, RULE_SET, SPACE, Version,
+};
 use crate::records::encoding::space::Space;
 use crate::tree::Tree;
 
@@ -43,6 +45,22 @@ pub(crate) struct Spaces {
     /// The declarations of the rulebook in effect, if it has edition 2.
     pub(crate) declarations: Option<Declarations>,
     pub(crate) totals: Totals,
+}
+
+impl Draft {
+    /// Like [`Draft::write`], for a key that has its space's retention and counts in its totals.
+    pub(crate) fn change(
+        &mut self,
+        key: &[u8],
+        spaces: &Spaces,
+        head: Option<Head>,
+        next: Version,
+        value: Option<&[u8]>,
+    ) {
+        let old = head.as_ref().and_then(|head| head.version.value.as_deref());
+        self.count_change(&spaces.totals, key, old, value, &next);
+        self.write(key, spaces.of(key), head, next, value);
+    }
 }
 
 impl Spaces {
