@@ -62,7 +62,10 @@ async fn totals(common: &Common, args: &GetArgs) -> Result<(), Failure> {
     })?;
 
     if totals.iter().any(|(_, value)| value.is_none()) {
-        say("note: a private total needs --as MEMBER or --key NAME of a reader of all its records");
+        say(
+            "note: a total is missing while the members still count it, or if it is private and \
+             --as MEMBER or --key NAME names no reader of all its records",
+        );
     }
     Ok(())
 }

@@ -47,10 +47,10 @@ function readersInWords({ fields }, name) {
 
 /** Says what a new record gets if a field stays blank. @param {Field} field */
 function defaultInWords({ derivation, type, default_value: value = "" }) {
-  if (!derivation) return "";
+  if (!derivation || derivation === "computed") return "";
   const yesOrNo = value === "true" ? "Yes" : "No";
   const constant = `“${type === "boolean" ? yesOrNo : value}”`;
-  const meaning = { today: "today's date", next: "the next number", constant, computed: "computed" };
+  const meaning = { today: "today's date", next: "the next number", constant };
   return `If you leave this blank, it is ${meaning[derivation]}.`;
 }
 

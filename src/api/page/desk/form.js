@@ -344,8 +344,8 @@ class Form {
       changes,
       terms: changes.map((change, i) => {
         const { rows, key, filled } = planned[i];
-        const isNumberOpen = Object.keys(filled).some((name) => !Object.hasOwn(change.fields, name));
-        return termOf(change, rows, isNumberOpen ? "" : key);
+        const isFinal = Object.keys(filled).every((name) => Object.hasOwn(change.fields, name));
+        return termOf(change, rows, isFinal ? key : "");
       }),
       partners: problem?.partners ?? [],
       needsApproval,

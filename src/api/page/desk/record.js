@@ -62,7 +62,7 @@ function fieldsOf(space, row) {
 function totalsOf({ totals = [] }) {
   const pairs = totals.map(({ name, value }) => [
     el("dt", {}, labelOf(name)),
-    el("dd", {}, value === undefined ? soft("Your company cannot work this out.") : amount(value)),
+    el("dd", {}, value === undefined ? soft("Private, or still being counted") : amount(value)),
   ]);
   return pairs.length > 0 && [el("h2", {}, "Totals"), el("dl", { class: "facts card" }, pairs)];
 }

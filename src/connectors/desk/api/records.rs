@@ -43,7 +43,7 @@ pub(crate) struct Record {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Total {
     pub(crate) name: String,
-    /// It is missing if the company cannot read all those records.
+    /// It is missing if the company cannot read all those records, or if they are still counted.
     pub(crate) value: Option<String>,
 }
 
