@@ -27,7 +27,8 @@ deletable = false
 fields.order = { refers_to = 'orders', fixed = true }
 fields.number = { type = 'integer', default = 'next' }
 fields.gross = { type = 'decimal', places = 2 }
-fields.retention = { type = 'decimal', places = 2, computed = 'round(gross * order.percent / 100, 2)' }
+fields.retention = { type = 'decimal', places = 2, \
+    computed = 'round(gross * order.percent / 100, 2)' }
 fields.net = { type = 'decimal', places = 2, computed = 'gross - retention' }
 fields.cost = { type = 'decimal', places = 2, readers = ['order.payer', 'order.payee'] }
 fields.status = { one_of = ['due', 'paid'], default = 'due' }
