@@ -9,7 +9,7 @@ use consortium_confidential::PRIVATE;
 use consortium_rules::Record;
 use consortium_rules::{Context, Reason, RuleSet, Scratch, Steps, Stopped, Stored};
 
-use crate::compile::{Generated, RuleKind};
+use crate::compile::{Generated, RuleKind, others_message};
 use crate::derive::{Formula, SpaceTotal};
 use crate::error::suggestion;
 use crate::field::Field;
@@ -183,6 +183,15 @@ impl Space {
         let Some(present) = raw_fields(value) else {
             return self.check_value(key, value);
         };
+
+        // A misspelt field would otherwise be reported as a missing one.
+        if present.iter().any(|(name, _)| self.field(name).is_none()) {
+            return Err(Mismatch::new(
+                None,
+                others_message("a record", &self.fields),
+            ));
+        }
+
         let is_lacking = |name: &str| {
             let is_filled = present
                 .iter()
@@ -201,7 +210,7 @@ impl Space {
                     let mut parts = self.key.iter().flat_map(KeyTemplate::fields);
                     key == self.prefix || parts.any(is_lacking)
                 }
-                (None, _) => present.iter().all(|(name, _)| self.field(name).is_some()),
+                (None, _) => true,
             };
             if result.is_err() && !is_excused {
                 return Err(Mismatch::new(rule.field.clone(), rule.message.clone()));

@@ -157,6 +157,12 @@ async fn a_repeated_import_takes_no_further_numbers(world: &World, erp: &Caller)
     assert!(output.status.success(), "{}", err(&output));
     assert_eq!(fields_of(erp, "B/2").await["retention"], "6.00");
 
+    let repeated = err(&import(sheet, ""));
+    assert!(
+        repeated.contains("the values of 'certificates/B/1'"),
+        "{repeated}"
+    );
+
     // The second row's record has been edited, but is still recognised.
     let sheet = format!("{sheet}B,70\n");
     let path = "/v1/spaces/certificates/import-previews?existing=keep";

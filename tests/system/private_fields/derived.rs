@@ -19,7 +19,18 @@ fields.payee = { type = "member", fixed = true }
 fields.limit = { type = "integer", readers = ["payer", "payee"] }
 totals.claimed = { sum = "claims.amount" }
 totals.claims = { count = "claims" }
-rules = { "within the order" = "claimed <= limit" }
+totals.spent = { sum = "expenses.amount" }
+fields.budget = { type = "integer", default = 10, readers = ["payer"] }
+rules = { "within the order" = "claimed <= limit", "within the budget" = "spent <= budget" }
+
+[spaces.expenses]
+owner = "alice"
+writers = ["order.payee"]
+key = "{order}/{number}"
+mode = "once"
+fields.order = { refers_to = "orders" }
+fields.number = { type = "integer", default = "next" }
+fields.amount = { type = "integer", readers = ["order.payer", "order.payee"] }
 
 [spaces.claims]
 owner = "alice"
@@ -59,15 +70,20 @@ async fn writers_fill_in_records_and_keep_within_a_private_limit() {
     concurrent_writers_do_not_pass_the_limit_together(&alice, &bob).await;
     open_agreements_are_checked_when_they_are_accepted(&alice, &bob, &carol).await;
     a_public_record_is_computed_again_if_its_input_changes(&ledger, &alice).await;
+
+    // Bob cannot read the budget, so he cannot tell whether he would exceed it.
+    let expense = bob.entries.write("expenses/", claim("A", 11)).await;
+    assert_refused(expense, "propose the write");
 }
 
 fn claim(order: &str, amount: i64) -> String {
     json!({"order": order, "amount": amount}).to_string()
 }
 
+/// Returns the sum and the number of an order's claims.
 async fn totals(company: &Company, key: &str) -> Vec<Option<String>> {
     let totals = company.entries.totals(key).await.expect("totals");
-    totals.into_iter().map(|(_, value)| value).collect()
+    totals.into_iter().map(|(_, value)| value).take(2).collect()
 }
 
 async fn a_retry_gets_its_first_number_and_figures(

@@ -47,8 +47,12 @@ pub(super) async fn propose(
     update: Update,
 ) -> Result<Agreement, Error> {
     let parties = parties.iter().map(|name| name.parse().expect("a name"));
-    let proposal = Proposal::of_update(parties.collect(), 600, update).with_title("Terms");
-    let proposal = proposal.expect("a valid title");
+    let proposal = if update.sets.is_empty() {
+        Proposal::new(parties.collect(), 600, update.transaction)
+    } else {
+        Proposal::of_update(parties.collect(), 600, update)
+    };
+    let proposal = proposal.with_title("Terms").expect("a valid title");
     let checked = proposer
         .entries
         .check(encoded(Operation::Propose(proposal)))

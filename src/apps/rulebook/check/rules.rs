@@ -10,6 +10,7 @@ use super::types::simplify;
 use super::{Finding, Report};
 use crate::book::Edition;
 use crate::book::Rulebook;
+use crate::compile::RuleKind;
 use crate::private::is_key;
 use crate::space::Space;
 
@@ -41,6 +42,9 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         let Some(written) = index.checked_sub(space.generated_count()) else {
             let finding = |warning: &String| Finding::new(space, space.line, warning);
             report.warnings.extend(advice.iter().map(finding));
+            report
+                .problems
+                .extend(formula_problem(book, space, index).iter().map(finding));
             continue;
         };
 
@@ -77,6 +81,23 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         let finding = |warning: &String| Finding::new(space, line, warning);
         report.warnings.extend(advice.iter().map(finding));
     }
+}
+
+/// Returns why the generated rule at `index` cannot work, if it checks a computed field.
+fn formula_problem(book: &Rulebook, space: &Space, index: usize) -> Option<String> {
+    let generated = &space.generated[index];
+    let (RuleKind::Derived, Some(field)) = (generated.kind, &generated.field) else {
+        return None;
+    };
+
+    let simplified = simplify(space, &space.whole_rules.rules()[index])?;
+    if Analysis::can_be_true(book, space, &simplified.term?, Write::Creation) {
+        return None;
+    }
+    Some(format!(
+        "{field} can never be computed. Its rule {}",
+        simplified.doubts.first()?
+    ))
 }
 
 fn is_private(space: &Space, rule: &Rule) -> bool {

@@ -178,9 +178,7 @@ impl Record<'_> {
             }),
             Some(_) => Ok(()),
             None => {
-                if value != "null" {
-                    self.new.set(name, &value);
-                }
+                self.new.set(name, &value);
                 Ok(())
             }
         }
@@ -190,15 +188,18 @@ impl Record<'_> {
     fn computed(&mut self, field: &Field, formula: &Formula) -> Result<Option<String>, Incomplete> {
         let name = &field.name;
         let stays = |input: &&str| {
-            self.is_unseen(input) || is_same(self.new.get(input), self.old.get(input))
+            let is_required = self.space.field(input).is_some_and(|own| !own.is_optional);
+            let is_added =
+                is_required && !self.hidden.contains(*input) && self.old.get(input).is_none();
+            is_added || self.is_unseen(input) || is_same(self.new.get(input), self.old.get(input))
         };
         let is_kept = self.write.old != View::Absent && formula.own_inputs().iter().all(stays);
 
         if is_kept && self.hidden.contains(name) {
             return Ok(None);
         }
-        if is_kept && (field.is_optional || self.old.get(name).is_some()) {
-            return Ok(Some(self.old.get(name).unwrap_or("null").into()));
+        if is_kept && let Some(old) = self.old.get(name) {
+            return Ok(Some(old.into()));
         }
         self.evaluate(field, formula)
     }
@@ -220,8 +221,12 @@ impl Record<'_> {
             // A writer that has chosen the key has also chosen the number.
             Some(Derivation::Next) if !key.is_empty() => {
                 let start = key.trim_end_matches(|last: char| last.is_ascii_digit());
-                let number = key[start.len()..].parse::<u64>();
-                Ok(number.ok().map(|number| number.to_string()))
+                let Ok(number) = key[start.len()..].parse::<u64>() else {
+                    let prefix = String::from_utf8_lossy(&self.space.prefix);
+                    let message = format!("to get the next {name}, give only {prefix} as the key");
+                    return Err(invalid(Some(field), message));
+                };
+                Ok(Some(number.to_string()))
             }
             _ => self.evaluate(field, formula),
         }

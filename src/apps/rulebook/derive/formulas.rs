@@ -114,7 +114,14 @@ impl<'a> Names<'a> {
             },
         };
 
-        formula.value = Some(PrivateRule::of_formula(space, &field.name, &expanded.text)?);
+        let value = PrivateRule::of_formula(space, &field.name, &expanded.text)?;
+        if value.compiled.rules()[0].divides_amount() {
+            return Err(
+                "/ alone drops the remainder: divide in round, as in round(a / b, 2)".into(),
+            );
+        }
+
+        formula.value = Some(value);
         formula.inputs = expanded.inputs;
         Ok(formula)
     }

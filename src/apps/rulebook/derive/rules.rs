@@ -210,19 +210,36 @@ fn formula_rule(space: &Space, formula: &Formula) -> Option<Generated> {
     let field = space.field(&formula.field)?;
     let message = formula_message(field)?;
 
+    let name = &field.name;
     let mut expected = format!("{}\n", formula.value.as_ref()?.expression);
+    let mut choices = vec!["new == null".to_owned()];
     if space.settings.mode != Mode::Once {
-        let mut is_kept = is_unchanged(space, formula.own_inputs());
-        if !field.is_optional {
-            is_kept += &format!(" && has(old.{})", field.name);
+        // A required input is missing only if a rulebook has added or renamed it since. Giving it
+        // its first value must not compute an old record again from today's rates.
+        let mut is_kept = String::from("old != null");
+        for input in formula
+            .own_inputs()
+            .into_iter()
+            .filter_map(|name| space.field(name))
+        {
+            if input.is_optional {
+                is_kept += &format!(" && {}", is_equal(input));
+            } else {
+                is_kept += &format!(" && (!has(old.{}) || {})", input.name, is_equal(input));
+            }
         }
-        expected = format!("{is_kept} ? {} : {expected}", value_of("old", field));
+
+        expected = format!("{is_kept} && has(old.{name}) ? old.{name} : {expected}");
+        if field.is_optional {
+            choices.push(format!("{is_kept} && !has(old.{name}) && !has(new.{name})"));
+        }
     }
+    choices.push(format!("{} == ({expected})", value_of("new", field)));
 
     Some(Generated {
         kind: RuleKind::Derived,
         message,
-        expression: format!("new == null || {} == ({expected})", value_of("new", field)),
+        expression: choices.join(" || "),
         field: Some(field.name.clone()),
     })
 }
@@ -234,13 +251,13 @@ fn is_unchanged<'a>(space: &Space, names: impl IntoIterator<Item = &'a str>) -> 
         if !field.is_optional {
             condition += &format!(" && has(old.{})", field.name);
         }
-        condition += &format!(
-            " && {} == {}",
-            value_of("new", field),
-            value_of("old", field)
-        );
+        condition += &format!(" && {}", is_equal(field));
     }
     condition
+}
+
+fn is_equal(field: &Field) -> String {
+    format!("{} == {}", value_of("new", field), value_of("old", field))
 }
 
 fn value_of(record: &str, field: &Field) -> String {

@@ -136,6 +136,7 @@ fn a_definition_that_cannot_work_or_would_leak_is_refused() {
         (computed("order.prize"), "did you mean 'price'?"),
         (computed("order.note"), "erasable"),
         (computed("now"), "cannot use now"),
+        (computed("order.price / 3"), "divide in round"),
         (
             computed("s.s.s.s.s.x") + "\nfields.s.refers_to = 's'",
             "at most four references",
@@ -242,6 +243,34 @@ fn a_computed_field_changes_only_with_its_own_inputs() {
           { key = '9', new = { rate = 'vat', net = 1 }, expect.bills.9.number = 9 },
           { new = { rate = 'vat', net = 2 }, expect.bills.10.tax = 0.5 },
         ]",
+    );
+}
+
+#[test]
+fn a_record_from_an_earlier_rulebook_keeps_its_figures_and_gets_new_ones() {
+    assert_passes(
+        "edition = 2
+        [spaces.s]
+        owner = 'a'
+        fields.volume = 'integer'
+        fields.amount = { type = 'integer', computed = 'volume * 6' }
+        fields.mass = { type = 'integer', computed = 'volume * 2', optional = true }
+        [[spaces.s.cases]]
+        name = 'litres has become volume'
+        old = { litres = 10, amount = 40 }
+        new = { volume = 10 }
+        expect.s.example = { amount = 40, mass = 20 }
+        accepted = true",
+    );
+}
+
+#[test]
+fn check_refuses_a_formula_that_always_fails() {
+    let rest = "fields.day = 'date'\nfields.due = { type = 'date', computed = 'day + 14' }";
+    let problems = parse(&with_orders(rest)).check().problems;
+    assert!(
+        problems[0].message.starts_with("due can never"),
+        "{problems:?}"
     );
 }
 

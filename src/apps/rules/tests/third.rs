@@ -21,7 +21,7 @@ fn a_half_is_rounded_away_from_zero() {
         [round(7777.77 * 5 / 100, 2), round(1 / 8, 2), round(1 / -8, 2)] => [388.89, 0.13, -0.13]
         [round(2 / 3, 4), round(10 / 0.3, 1), round(0.001 / 0.002, 0)] => [0.6667, 33.3, 1]
         round(round(1 / 3, 1) / 2, 2) => 0.15
-        round(1 / 0, 2) => error: division by zero
+        round(1 / 0, 2) => error: a number is divided by zero
         round(1, 19) => error: round() takes 0 to 18 decimal places
         round(1e37, 2) => error: a calculation needs more than 38 digits
         ",

@@ -1,8 +1,9 @@
 //! Checks the private rules of a write, and reads the other keys that they need.
 //!
-//! A rule that needs the fields of other companies is for them to check, so it is skipped. A rule
-//! that needs something which the reader has *lost*, such as a closed or erased record, is reported
-//! as not checked. To tell the two apart, an undecided rule is tried again as if nothing were lost.
+//! A rule that needs the fields of other companies is for them to check, so it is skipped,
+//! unless it is a limit on a total and none of them signs. A rule that needs something which the
+//! reader has *lost*, such as a closed or erased record, is reported as not checked. To tell the
+//! two apart, an undecided rule is tried again as if nothing were lost.
 //!
 //! Invariants:
 //! - A closing, or an erasure in another record, never turns a broken rule into a met one. Tested
@@ -414,6 +415,17 @@ impl Opening {
             {
                 let message = format!("rule \"{}\" needs {loss}", rule.message);
                 unchecked = Some(Mismatch::new(rule.field.clone(), message));
+            }
+
+            // Passing a limit would block the writes of all its readers, so a signer must check it.
+            let is_alone = matches!(write.state, State::Pending(_)) && write.signers.len() == 1;
+            if verdict.is_none() && is_alone && rule.reads_total() && !seen.others.is_empty() {
+                let message = format!(
+                    "rule \"{}\" needs values that this key cannot read, so propose the write to a \
+                     company that can",
+                    rule.message
+                );
+                unchecked.get_or_insert(Mismatch::new(None, message));
             }
         }
         Ok(unchecked.map(Finding::Unchecked))

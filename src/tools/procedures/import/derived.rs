@@ -3,8 +3,8 @@
 //! The client fills those in when it writes. A row is therefore compared only in the fields that it
 //! has, and a row whose key depends on such a field must get that key before it is compared.
 //!
-//! If the key has the next number, nothing identifies the row but its values. It then stands for a
-//! record that was created with the same values, and gets a new number only if none is left.
+//! If the key has the next number, nothing identifies the row but its values. A record that was
+//! created with the same values may or may not be that row's, so only the caller can decide that.
 //!
 //! Invariants:
 //! - Importing a file again creates no second record for a row. Enforced by `give_key`.
@@ -21,7 +21,7 @@ use consortium_sheets::{Entry, comparable, is_same_value};
 use super::batches::refusal_of_row;
 use super::decision::{Fields, filled_fields};
 use super::private::fields_of;
-use super::{Error, Judge};
+use super::{Error, Existing, Judge};
 
 /// The most records whose keys differ only in their numbers, because they are all kept in memory.
 const SERIES_RECORDS_MAX: usize = 100_000;
@@ -77,6 +77,13 @@ impl Judge {
             }
         };
         if let Some(key) = series.claim(space, &row.value) {
+            if self.options.existing == Existing::Stop {
+                return Ok(Some(format!(
+                    "it has the values of '{}'. If that is its record from an earlier import, keep \
+                     existing records. If it is a new one, state its number",
+                    key.escape_ascii()
+                )));
+            }
             row.key = key.into();
             return Ok(None);
         }

@@ -104,6 +104,9 @@ impl Plan {
             }
             if let Some(previous) = &previous {
                 section.extend(sentences::of_member_fields(space, &book, previous));
+                if standing.transition.current.is_some() && !standing.transition.is_unused {
+                    section.extend(derived::lost_amounts(space, &book, previous));
+                }
             }
             section.extend(obstacles(records, &space.groups, standing).await?);
             section.extend(misfits(records, space, &standing.transition, depth).await);

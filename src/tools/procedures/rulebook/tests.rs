@@ -395,3 +395,33 @@ async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined(
     let steps = adopt_with_interruptions(&company, &honest).await;
     assert_eq!(steps, [Step::Propose, Step::Approve]);
 }
+
+#[test]
+fn a_total_cannot_use_a_field_that_the_existing_records_lack() {
+    let book = |total: &str, field: &str| {
+        let text = format!(
+            "edition = 2
+            spaces.accounts = {{ owner = 'x', totals.{total} }}
+            spaces.payments = {{ owner = 'x', fields = {{ to.refers_to = 'accounts', {field} }} }}"
+        );
+        Rulebook::parse(&text).unwrap()
+    };
+    let previous = book("paid.sum = 'payments.a'", "a = 'integer'");
+
+    let optional = "b = { type = 'integer', optional = true }";
+    for (total, field, is_refused) in [
+        ("paid.sum = 'payments.b'", "b = 'integer'", true),
+        ("paid.sum = 'payments.b'", optional, true),
+        ("fees.sum = 'payments.b'", "b = 'integer'", true),
+        ("fees.sum = 'payments.b'", optional, false),
+        (
+            "fees.sum = 'payments.a'",
+            "a = 'integer', b = 'integer'",
+            false,
+        ),
+    ] {
+        let new = book(total, field);
+        let obstacles = derived::lost_amounts(&new.spaces()[1], &new, &previous);
+        assert_eq!(obstacles.len(), usize::from(is_refused), "{total} {field}");
+    }
+}
