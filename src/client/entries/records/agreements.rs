@@ -199,7 +199,13 @@ impl Opening {
             let entry = read_boxed(&self.ledger, counter_key.clone()).await?;
             pending.rely_on(entry.version.map(|version| (counter_key, version)));
 
-            if entry.time_us >= Some(last_check_us(record, agreement)) {
+            // The caller's copy can be older than a reader's acceptance. The agreement is read
+            // after the counter, so a reader that signs later checks at least this version of the
+            // total.
+            let page = Box::pin(self.ledger.writer()?.client.agreement(agreement.id)).await?;
+            let latest = page.answer.agreements.first().unwrap_or(agreement);
+
+            if entry.time_us >= Some(last_check_us(record, latest)) {
                 let message = format!(
                     "the total {} has changed since a reader has signed, and this key cannot check \
                      it. Have the terms proposed again, and let a reader accept last",
