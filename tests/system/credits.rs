@@ -28,7 +28,7 @@ struct Bank {
     runtime: Runtime,
     dir: &'static str,
     member: Option<Running>,
-    /// What each account must have after the transfers that have been listed.
+    /// The expected balance of each account after the transfers that have been listed.
     expected: [i64; ACCOUNTS],
 }
 

@@ -21,7 +21,7 @@ pub struct Field {
     pub readers: Vec<String>,
     /// Whether a party can erase the values of this private field.
     pub is_erasable: bool,
-    /// How the field gets a value that its writer leaves out.
+    /// The source of the field's value if its writer omits it.
     pub derivation: Option<Derivation>,
     /// Whether the rulebook states who reads it, so that this does not follow from its inputs.
     pub(crate) states_readers: bool,

@@ -56,7 +56,7 @@ pub enum Kind {
     Lines(Vec<Field>),
 }
 
-/// How the values of a [`Kind`] are written in JSON. Several kinds can have the same form.
+/// The JSON form of the values of a [`Kind`]. Several kinds can have the same form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form<'a> {
     /// Any string.

@@ -59,7 +59,7 @@ pub struct Space {
     pub(crate) type_rules: RuleSet,
     /// The generated rules, beginning with those of `type_rules`.
     pub(crate) generated: Vec<Generated>,
-    /// How the derived fields get their values, in the order in which they depend on each other.
+    /// The formulas of the derived fields, in the order in which they depend on each other.
     pub(crate) formulas: Vec<Formula>,
     /// The totals that the members keep on behalf of this space.
     pub(crate) kept_totals: Vec<Total>,

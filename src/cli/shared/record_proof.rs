@@ -11,7 +11,7 @@ use crate::cli::shell::{packaged, terminal};
 use crate::client::confidential::ProvedRecord;
 use crate::client::entries::Error;
 
-/// What a file discloses.
+/// The contents that a proof file discloses.
 #[derive(Clone, Copy)]
 pub(crate) enum Disclose<'a> {
     /// These private fields, or all if the list is empty.

@@ -33,7 +33,7 @@ struct Collection {
     files: Vec<DisclosureFile>,
 }
 
-/// What a file is to show.
+/// The contents to include in a proof file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope<'a> {
     /// These fields, or all fields and any breach if the list is empty.

@@ -1,4 +1,4 @@
-//! How a desk loads its lists, and resumes them from the saved copy.
+//! Tests that a desk loads its lists, and resumes them from the saved copy.
 
 use std::fs;
 use std::sync::Arc;

@@ -39,7 +39,7 @@ fn the_first_plan_names_readers_enforcers_and_missing_keys(shell: &Shell) {
         "\"the total never rises\", which only the readers' clients check, and not the ledger:",
         "No second signature stands behind the rules for total and terms.",
         "No reading key has been announced by alice, bob or carol.",
-        "a record of which it is no party",
+        "a record without being its party",
     ];
     assert_contains(&plan(shell, RULEBOOK, 0), &expected);
 
@@ -126,7 +126,7 @@ fn a_change_of_a_private_rule_is_a_change(shell: &Shell) {
         "can read",
         "does not enforce",
         "second signature",
-        "no party",
+        "its party",
     ];
     assert_lacks(&printed, &["No change"]);
     assert_lacks(&printed, &unchanged);

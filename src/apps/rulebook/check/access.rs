@@ -184,7 +184,7 @@ fn changes_by_strangers(book: &Rulebook, space: &Space) -> Option<String> {
         Edition::Second => "",
     };
     Some(format!(
-        "lets a writer change a record of which it is no party. If only the parties should, use \
+        "lets a writer change a record without being its party. If only the parties should, use \
          writers = [{}]{edition}, or add a rule with signed()",
         parties.join(", ")
     ))

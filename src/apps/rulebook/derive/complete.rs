@@ -26,7 +26,7 @@ pub struct Completed {
     pub json: Bytes,
 }
 
-/// Why [`Space::complete`] has no result.
+/// The reason why [`Space::complete`] has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Incomplete {

@@ -12,7 +12,7 @@ use crate::field::{Derivation, Field, Kind};
 use crate::private::PrivateRule;
 use crate::space::Space;
 
-/// How one derived field gets its value.
+/// The formula or default of one derived field.
 #[derive(Clone, Debug)]
 pub(crate) struct Formula {
     pub(crate) field: String,

@@ -1,4 +1,4 @@
-//! What a rulebook computes: the fields that writers fill in, and the totals of a record.
+//! Derived values: the fields that writers fill in, and the totals of a record.
 //!
 //! Nothing here is a second mechanism on the ledger. `names` turns short names such as
 //! `order.payer` into ordinary lookups, and `rules` generates the rules that check each computed
@@ -36,7 +36,7 @@ pub const PRIVATE_TOTAL_RECORDS_MAX: usize = 256;
 pub struct SpaceTotal {
     /// The name, which no field of the space has.
     pub name: String,
-    /// What is added up, and the keys under which rules find the results.
+    /// The total's definition, and the keys under which rules find the results.
     pub total: Total,
     /// Whether it needs a private field, so that readers work it out instead of the members.
     pub is_private: bool,
@@ -62,7 +62,7 @@ impl SpaceTotal {
     }
 }
 
-/// Where a reader finds the records of one private total.
+/// The location of the records of one private total.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PrivateTotal<'a> {
@@ -107,7 +107,7 @@ fn separator_after<'a>(space: &'a Space, reference: &str) -> Option<&'a str> {
     (first.field == reference && first.before.is_empty()).then_some(&second.before)
 }
 
-/// What is wrong with one field or total.
+/// An error in one field or total.
 pub(crate) struct Flaw {
     pub(crate) space: String,
     pub(crate) name: String,

@@ -23,7 +23,7 @@ const LOOKUPS: [&str; 4] = ["get", "after", "written", "signed"];
 /// The most references in one path. Each is a lookup for every member.
 const REFERENCES_MAX: usize = 4;
 
-/// What the short names of one rulebook can stand for.
+/// The possible meanings of the short names in one rulebook.
 #[derive(Clone, Copy)]
 pub(crate) struct Names<'a> {
     pub(crate) spaces: &'a [Space],

@@ -335,7 +335,7 @@ fn the_examples_let_no_stranger_change_a_record() {
         include_str!("../../../../examples/supply-chain/rulebook.toml"),
     ] {
         for warning in parse(text).check().warnings {
-            assert!(!warning.message.contains("no party"), "{warning}");
+            assert!(!warning.message.contains("its party"), "{warning}");
         }
     }
 }

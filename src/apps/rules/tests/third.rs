@@ -1,4 +1,4 @@
-//! What the third revision adds: rounding, local dates and the times of writes.
+//! Tests of the third revision: rounding, local dates and the times of writes.
 
 use super::*;
 use crate::unstable::{FreeName, free_names};

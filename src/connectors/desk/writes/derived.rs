@@ -17,7 +17,7 @@ use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::{Book, is_keyless};
 
-/// What the rulebook adds to one change.
+/// The values that the rulebook adds to one change.
 pub(crate) struct Filled {
     /// The key that the record would get now.
     pub(crate) key: Bytes,

@@ -1,4 +1,4 @@
-//! What differs for the rows of a space with computed fields or defaults.
+//! Handles the rows of a space with computed fields or defaults.
 //!
 //! The client fills those in when it writes. A row is therefore compared only in the fields that it
 //! has, and a row whose key depends on such a field must get that key before it is compared.

@@ -44,7 +44,7 @@ pub(super) fn of_space(
         return section;
     }
 
-    // What the rulebook in effect already says is no change, unless the space has drifted.
+    // A setting of the current rulebook counts as a change only if the space has drifted.
     let in_effect = before.filter(|before| transition.current == Some(terms_of(before)));
     let known = in_effect.map(standing_sentences).unwrap_or_default();
     let mut sentences = standing_sentences(space);

@@ -19,12 +19,12 @@ use crate::read::{Cursor, unknown};
 pub const TOTALS: &str = "_tables/total,";
 /// The start of the keys that [`incomplete_key_of`] returns.
 pub const INCOMPLETE_TOTALS: &str = "_tables/total,incomplete,";
-/// What rules see of a total that has no entry.
+/// The value that rules see for a total that has no entry.
 pub const ZERO_TOTAL: &[u8] = br#"{"total":0}"#;
 /// The most totals that a rulebook can declare.
 pub const TOTALS_MAX: usize = 64;
 
-/// How much of a definition's digest identifies it.
+/// The length of the digest prefix that identifies a definition.
 const ID_BYTES: usize = 16;
 /// The length of [`Total::key_prefix`].
 pub(crate) const TOTAL_PREFIX_BYTES: usize = TOTALS.len() + 2 * ID_BYTES + 1;
@@ -38,11 +38,11 @@ const PLACES_MAX: u8 = 12;
 pub struct Total {
     /// The prefix of the records' space.
     pub source: Bytes,
-    /// What is added up.
+    /// The quantity that is added up.
     pub measure: Measure,
 }
 
-/// What a [`Total`] measures. `reference` is the field whose text is a record's group, and
+/// The quantity of a [`Total`]. `reference` is the field whose text is a record's group, and
 /// `condition` is a field with the string that it must have.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
@@ -72,7 +72,7 @@ pub fn is_total_key(key: &[u8]) -> bool {
     key.starts_with(TOTALS.as_bytes())
 }
 
-/// What remains to be done for an incomplete total.
+/// The remaining work for an incomplete total.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     /// Its entries are being removed, because a rulebook has dropped it.

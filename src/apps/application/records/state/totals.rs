@@ -40,7 +40,7 @@ pub(crate) struct Totals {
     incomplete: Arc<BTreeMap<Bytes, Progress>>,
 }
 
-/// What some records do to one entry of a total.
+/// The effect of some records on one entry of a total.
 pub(crate) struct Shift {
     kept: Arc<Kept>,
     /// The amount to add, or the number to reach if the total is the highest one.

@@ -219,7 +219,7 @@ fn closed_records_are_counted_or_prevent_a_total() {
     assert!(accepted.starts_with("done: in effect"), "{accepted}");
 }
 
-/// What a test knows about the records without asking for a total.
+/// The test's own model of the records, which is independent of the totals.
 #[derive(Default)]
 struct Model {
     declared: Vec<Total>,
