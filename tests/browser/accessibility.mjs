@@ -8,7 +8,7 @@ import { join } from "node:path";
 
 const INSTALLED = "../../target/servers/axe/node_modules/axe-core/axe.min.js";
 const AXE = readFileSync(process.env.TEST_AXE ?? new URL(INSTALLED, import.meta.url), "utf8");
-const SCREENS = { phone: [390, 844], laptop: [1280, 800] };
+const SCREENS = { phone: [390, 844], laptop: [1366, 800] };
 
 /** Runs in the page. The rows of a table are alike, so the first few stand for all of them. */
 async function findViolations() {

@@ -3,14 +3,13 @@
 // It prints how long the first rows took. Set `PICTURES` to a directory to get screenshots.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 
 import { end, Ledger, until } from "../../clients/javascript/test/support.js";
 import { assertAccessible } from "./accessibility.mjs";
-import { DeskUser } from "./desk-user.mjs";
+import { DeskUser, startDesk } from "./desk-user.mjs";
 
 const [ROWS, WRITTEN_AT_ONCE] = [100_000, 1000];
 const RULEBOOK = `
@@ -84,25 +83,7 @@ before(async () => {
   write("rulebook.toml", RULEBOOK);
   for (const company of ["alice", "bob"])
     await runAs(company, "rulebook", "propose", "rulebook.toml");
-  await runAs("alice", "client", "add", "desk");
-  await runAs("alice", "client", "readers", "--add", "desk");
-
-  mkdirSync(join(ledger.folder, "desk"));
-  write("desk/desk.toml", SETTINGS);
-  const env = { ...process.env, CONSORTIUM_HOME: join(ledger.folder, "home") };
-  const words = ["desk", "start", "--key", "desk", "--dir", "ledger"];
-  desk = spawn(process.env.PROGRAM ?? "consortium", words, {
-    cwd: ledger.folder,
-    env,
-    stdio: "ignore",
-  });
-  await until("the desk", async () => {
-    try {
-      return (await fetch(`${ledger.read("desk/address").trim()}/health`)).ok;
-    } catch {
-      return false;
-    }
-  });
+  desk = await startDesk(ledger, "alice", "desk", SETTINGS);
   await user.screen(1280, 800);
 });
 
@@ -113,16 +94,7 @@ after(async () => {
 
 async function signIn(person, group) {
   const [link] = /http\S+/.exec(await ledger.run("desk", "link", person, "--group", group));
-  await user.open("about:blank");
-  await user.open(link);
-  await user.click("Sign in with this link");
-  await user.sees(/Inbox/);
-}
-
-async function signAndSave() {
-  await user.click("Review");
-  await user.click("Sign and save");
-  await until("the dialog to close", async () => (await user.texts("dialog")).length === 0);
+  await user.signIn(link);
 }
 
 test("a form has a control for each type, and numbers keep every digit", async () => {
@@ -135,15 +107,17 @@ test("a form has a control for each type, and numbers keep every digit", async (
   await user.fill({ Key: "1", Amount: "12 kg", Urgent: "Yes", Due: "01312027", Status: "open" });
   await user.click("Add a line");
   await user.fill({ Sku: "gear", Quantity: "9007199254740993" });
-  assert.match(await user.problemBeside("Amount"), /must be a number/);
+  await user.click("Review");
+  assert.match(await user.problemBeside("Amount"), /Type a number/);
   await assertAccessible(user, "types");
   await user.fill({ Amount: "0.10000000000000000001", Packed: "0130" });
   await user.click("Review");
   assert.match(await user.problemBeside("Packed"), /incomplete/);
   await user.run((input) => (input.value = "2027-01-30T08:30"), await user.control("Packed"));
-  await signAndSave();
+  await user.signAndSave();
 
-  const shown = /0\.10000000000000000001.*Yes.*2027-01-31.*2027-01-\d\dT.*gear\s+9007199254740993/s;
+  const shown =
+    /0\.10000000000000000001.*Yes.*Jan 31, 2027.*Jan 30, 2027, 8:30:00 AM GMT.*gear\s+9007199254740993/s;
   assert.doesNotMatch(await user.visit("record/orders/1", shown), /function|native/);
   await assertAccessible(user, "lines");
   assert.match(await runAs("alice", "get", "orders/1"), /"quantity":9007199254740993/);
@@ -152,53 +126,28 @@ test("a form has a control for each type, and numbers keep every digit", async (
 test("an edit changes only what was typed, and a record can be deleted", async () => {
   await user.click("Edit");
   await user.fill({ Status: "shipped" });
-  await signAndSave();
-  await user.sees(/Version 2.*Dispatcher[^]*?\d\d:\d\d\s+Status\s+open\s+→\s+shipped\s+Version 1/s);
+  await user.signAndSave();
+  await user.sees(
+    /Version 2.*Dispatcher[^]*?\d:\d\d [AP]M\s+Status\s+open\s+→\s+shipped\s+Version 1/s,
+  );
 
   await runAs("alice", "submit", "put", "notes/old", "obsolete");
   await user.visit("record/notes/old", /obsolete/);
   await user.click("Edit");
   await user.fill({ Value: "still obsolete" });
-  await signAndSave();
+  await user.signAndSave();
   await user.sees(/Version 2/);
   await user.click("Delete");
   await user.click("Sign and save");
   await user.sees(/This record does not exist.*Deleted/s);
 });
 
-test("a number is read and shown only in ways that mean the same everywhere", async () => {
-  // Each case has the typed text, the number that is read, and how that number is shown.
-  const cases = [
-    ["12,50", "12.50", "12.50"],
-    ["1.250,5", "1250.5", "1,250.5"],
-    ["1,250.5", "1250.5", "1,250.5"],
-    ["1.000.000", "1000000", "1,000,000"],
-    ["1\u202f250", "1250", "1250"],
-    ["−1'250", "-1250", "-1250"],
-    ["0,125", "0.125", "0.1250"],
-    ["1,2340", "1.2340", "1.2340"],
-    [" ,5 ", "0.5", "0.5"],
-    ["12,34,5", "12,34,5", "12,34,5"],
-    ...["1.250", "1,250", "-1.000", "+999,000"].map((typed) => [typed, "unclear", "unclear"]),
-  ];
-  const enter = async (texts) => {
-    const { inputFor } = await import("/page/desk/inputs.js");
-    const { amount } = await import("/page/desk/cells.js");
-    return texts.map((typed) => {
-      const input = inputFor({ type: "decimal" }, undefined);
-      input.control.value = typed;
-      const read = input.doubt() ? "unclear" : input.read();
-      return [typed, read, amount(read)];
-    });
-  };
-  const texts = cases.map(([typed]) => typed);
-  assert.deepEqual(await user.run(enter, texts), cases);
-
+test("a filter refuses a number in the notation of another country", async () => {
   await user.visit("space/orders", /1 record/);
   await user.click("Filter");
-  await user.fill({ Field: "Amount", Value: "1.250" });
+  await user.fill({ Field: "Amount", Value: "12,50" });
   await user.click("Apply");
-  await user.seesInDialog(/1\.250 means different numbers/);
+  await user.seesInDialog(/Type a number such as 12,345\.6/);
   await user.click("Cancel");
 });
 
@@ -237,13 +186,14 @@ test("an edit of one cell keeps the other cells and the key exactly", async () =
   const trip = { name, stops: [first, last] };
   await runAs("alice", "submit", "put", `trips/${name}`, JSON.stringify(trip));
 
-  await user.visit(`record/trips/${encodeURIComponent(name)}`, /1\.2340.*Version 1/s);
+  await user.visit(`record/trips/${encodeURIComponent(name)}`, /1\.234\s.*Version 1/s);
+  assert.deepEqual(await user.texts("h1 .sign"), ["space", "other Unicode form"]);
   await user.click("Edit");
-  await user.fill({ Load: "2.500", Toll: "1,2340" });
+  await user.fill({ Load: "2,5", Toll: "1.234" });
   await user.click("Review");
-  await user.seesInDialog(/Load in line 2: 2\.500 means different numbers/);
-  await user.fill({ Load: "2,5" });
-  await signAndSave();
+  await user.seesInDialog(/Load in line 2: Type a number/);
+  await user.fill({ Load: "2.5" });
+  await user.signAndSave();
   assert.deepEqual(JSON.parse(await runAs("alice", "get", `trips/${name}`)), {
     name,
     toll: 1.234,
@@ -256,7 +206,7 @@ test("a new key is trimmed and its accents are composed", async () => {
     await user.visit(`space/${space}`, /record/);
     await user.click("New record");
     await user.fill({ [label]: " Mu\u0308ller " });
-    await signAndSave();
+    await user.signAndSave();
     await user.visit(`record/${space}/M%C3%BCller`, /Version 1/);
   }
 });
@@ -398,11 +348,11 @@ test("private fields can be edited in one record and in several", async () => {
   write("release.txt", "airworthy");
   await user.click("Edit");
   await user.fill({ Certificate: join(ledger.folder, "release.txt"), Cycles: "1 200" });
-  await user.fill({ "Book value": "1,200" });
+  await user.fill({ "Book value": "1.200" });
   await user.click("Review");
-  assert.match(await user.problemBeside("Book value"), /Type 1200 if .* or 1,2000 if/);
-  await user.fill({ "Book value": "1.200,50" });
-  await signAndSave();
+  assert.match(await user.problemBeside("Book value"), /at most 2 decimal places/);
+  await user.fill({ "Book value": "1,200.50" });
+  await user.signAndSave();
   await user.sees(/Cycles\s+1200.*release\.txt.*1,200\.50.*Version 2/s);
 
   await dropFile("more.csv", "serial,holder,cycles\nQ-1,alice,1\nQ-2,alice,2\n");
@@ -410,7 +360,7 @@ test("private fields can be edited in one record and in several", async () => {
   await user.sees(/imported 2 records/);
   await changeParts("Q-", 2);
   await user.fill({ "Book value": "77" });
-  await signAndSave();
+  await user.signAndSave();
   await user.sees(/Q-1.*77\.00.*Q-2.*77\.00/s);
 });
 
@@ -540,7 +490,7 @@ test("a person edits a record without seeing its hidden field", async () => {
   assert.doesNotMatch(await user.visit("record/orders/1", /History/), /Amount|Delete|proof/);
   await user.click("Edit");
   await user.fill({ Urgent: "No" });
-  await signAndSave();
+  await user.signAndSave();
   assert.match(await runAs("alice", "get", "orders/1"), /"amount"/);
 });
 
@@ -590,7 +540,7 @@ test("a table of 100,000 rows has its first rows and its total", async (t) => {
   }
 
   await signIn("Dispatcher", "managers");
-  await user.visit("space/stock", /Total\s+300000.*1 to 100 of 100,000 records/s);
+  await user.visit("space/stock?sums=quantity", /Total\s+300000.*1 to 100 of 100,000 records/s);
   await user.visit("about", /Proofs/);
   const start = performance.now();
   await user.visit("space/stock", /100000\s+3/);

@@ -1,12 +1,38 @@
 // A browser with the steps that a person takes at a desk. Controls are found by their labels.
 
-import { readdirSync } from "node:fs";
+import { spawn } from "node:child_process";
+import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { until } from "../../clients/javascript/test/support.js";
-import { Browser } from "./driver.mjs";
+import { Browser, ENTER, TAB } from "./driver.mjs";
 
 export const ESCAPE = "\uE00C";
+
+/** Starts a desk whose key and directory have this name, and returns its process. */
+export async function startDesk(ledger, company, name, settings) {
+  const as = ["--dir", "ledger", "--as", company];
+  await ledger.run("client", "add", name, ...as);
+  await ledger.run("client", "readers", "--add", name, ...as);
+  mkdirSync(join(ledger.folder, name));
+  writeFileSync(join(ledger.folder, name, "desk.toml"), settings);
+
+  const env = { ...process.env, CONSORTIUM_HOME: join(ledger.folder, "home") };
+  const words = ["desk", "start", "--key", name, "--dir", "ledger", "--desk-dir", name];
+  const desk = spawn(process.env.PROGRAM ?? "consortium", words, {
+    cwd: ledger.folder,
+    env,
+    stdio: "ignore",
+  });
+  await until("the desk", async () => {
+    try {
+      return (await fetch(`${ledger.read(`${name}/address`).trim()}/health`)).ok;
+    } catch {
+      return false;
+    }
+  });
+  return desk;
+}
 
 /** Runs in the page, and returns the last usable control whose label begins with `label`. */
 function findControl(label) {
@@ -40,6 +66,38 @@ export class DeskUser extends Browser {
 
   click(label) {
     return this.#command(label, "click");
+  }
+
+  /** Moves to a control with the Tab key, and presses Enter. */
+  async choose(label) {
+    await until(`the focus on "${label}"`, async () => {
+      await this.press(TAB);
+      return this.run((control) => control === document.activeElement, await this.control(label));
+    });
+    await this.press(ENTER);
+  }
+
+  /** Pastes text into a control. */
+  async paste(label, text) {
+    const paste = (control, text) => {
+      const clipboardData = new DataTransfer();
+      clipboardData.setData("text/plain", text);
+      control.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+    };
+    await this.run(paste, await this.control(label), text);
+  }
+
+  async signIn(link) {
+    await this.open("about:blank");
+    await this.open(link);
+    await this.click("Sign in with this link");
+    await this.sees(/Inbox/);
+  }
+
+  async signAndSave() {
+    await this.click("Review");
+    await this.click("Sign and save");
+    await until("the dialog to close", async () => (await this.texts("dialog")).length === 0);
   }
 
   /** Clicks twice before the page can react to the first click. */

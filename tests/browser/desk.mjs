@@ -183,7 +183,7 @@ test("the partner reads the terms on one screen, opens the document and accepts"
 test("records link to each other, and show who signed them", async () => {
   await user.visit(
     "record/packs/T17-1599",
-    /Version 2.*maker\/desk · .*north\/desk · .*Version 1/s,
+    /Version 2.*maker\s+north · Warehouse manager.*Version 1/s,
   );
   await user.click("T17");
   await user.sees(/Price\s+48,250\.75.*History/s);

@@ -41,6 +41,14 @@ fn two_companies_hand_over_packs_at_their_desks() {
 }
 
 #[test]
+fn a_month_of_a_building_project_needs_only_the_desks() {
+    let what = "a month at the desk";
+    if has_browser(what) && has_axe(what) {
+        run(&[], "tests/browser/desk-month.mjs");
+    }
+}
+
+#[test]
 #[ignore = "writes 100,000 records"]
 fn the_desk_shows_all_types_rights_and_100_000_rows() {
     let what = "the desk's page with 100,000 records";

@@ -45,6 +45,9 @@ const CONSOLE_FILES: &[(&str, &str)] = files! {
 /// The files that only the desk serves.
 const DESK_FILES: &[(&str, &str)] = files! {
     "./":
+        "desk/account.js" "desk/actions.js" "desk/columns.js" "desk/email.js" "desk/evidence.js"
+        "desk/file-inputs.js" "desk/fitted.js" "desk/lines.js" "desk/locale.js"
+        "desk/saved-views.js" "desk/thumbnails.js"
         "desk/about.js" "desk/agreement.js" "desk/api.js" "desk/cells.js" "desk/controls.js"
         "desk/desk.css" "desk/draft.js" "desk/filters.js" "desk/form.js" "desk/frame.js"
         "desk/import.js" "desk/inbox.js" "desk/inputs.js" "desk/layout.js" "desk/main.js"

@@ -2,11 +2,12 @@
 // Explains what the desk verifies, under which names the person signs, and where they are signed in.
 
 import { el, facts, remark, table } from "../dom.js";
-import { digest, number, words } from "../shown.js";
+import { digest, words } from "../shown.js";
 import { download, request } from "./api.js";
 import { moment } from "./cells.js";
 import { action } from "./controls.js";
 import { topBar } from "./layout.js";
+import { number } from "./locale.js";
 import { session } from "./session.js";
 
 /** @param {import("./types.js").Session} listed */

@@ -7,12 +7,13 @@
 import { el, nodes, note, remark, soft, tag } from "../dom.js";
 import { icon } from "../icons.js";
 import { to } from "../places.js";
-import { count, listed, short, words } from "../shown.js";
+import { listed, short, words } from "../shown.js";
 import { folded } from "../values.js";
-import { download, hasCode, request } from "./api.js";
-import { company, moment, shownValue, signer } from "./cells.js";
+import { hasCode, readFile, request } from "./api.js";
+import { company, companyName, moment, shownValue, signer } from "./cells.js";
 import { action, Dialog, messageOf, toast, warning } from "./controls.js";
 import { redraw, topBar } from "./layout.js";
+import { count } from "./locale.js";
 import { onChange, readInbox, session } from "./session.js";
 import { shownTerms } from "./terms.js";
 
@@ -39,10 +40,10 @@ const pathOf = (id) => `v1/agreements/${encodeURIComponent(id)}`;
 const isOurs = (it) => it.proposer.name.split("/")[0] === session.me.company;
 
 /** @param {Agreement} it @param {Attachment} wanted */
-async function downloadDocument(it, wanted) {
+async function readDocument(it, wanted) {
   const found = it.documents.find((document) => document.sha256 === wanted.sha256);
   if (!found) throw new Error("This agreement records only the file's digest, not the file.");
-  await download(`${pathOf(it.id)}/documents/${found.index}`, wanted.name);
+  return readFile(`${pathOf(it.id)}/documents/${found.index}`);
 }
 
 /** Says in a sentence what has become of an agreement. @param {Agreement} it @returns {Content} */
@@ -51,10 +52,16 @@ function standing(it) {
   switch (it.state) {
     case "draft":
       if (it.parties.length === 0) return "The desk writes this once two people have approved it.";
-      return "The desk sends this proposal once enough people of your company have approved it.";
+      return "The desk sends this agreement once enough people of your company have approved it.";
     case "open": {
       const verb = missing.length === 1 ? " accepts." : " accept.";
-      return el("span", {}, "These changes take effect together when ", listed(missing), verb);
+      return el(
+        "span",
+        {},
+        "These changes take effect together when ",
+        listed(missing.map(companyName)),
+        verb,
+      );
     }
     case "executed":
       if (it.parties.length === 0) return "It was approved, and the changes took effect.";
@@ -141,7 +148,7 @@ function signatures(it) {
     it.state === "draft"
       ? step(false, signer(it.proposer), detail("drafted on ", when, ", not sent yet"))
       : step(true, signer(it.proposer), detail("proposed on ", when));
-  return el("ul", { class: "signatures" }, proposal, parties);
+  return el("ul", { class: "signatures signed" }, proposal, parties);
 }
 
 class AgreementView {
@@ -193,7 +200,7 @@ class AgreementView {
     }
 
     if (verb === "reject")
-      toast(isOurs(it) ? "The proposal is withdrawn." : "You have rejected it.");
+      toast(isOurs(it) ? "The agreement is withdrawn." : "You have rejected it.");
     else if (decided.approvals_missing > 0)
       toast("You have approved it. A colleague must approve too.");
     else toast("You have signed it.");
@@ -239,7 +246,7 @@ class AgreementView {
     this.#shown = it;
     this.#alert.replaceChildren();
     const isOpen = it.state === "open" || it.state === "draft";
-    const save = (/** @type {Attachment} */ document) => downloadDocument(it, document);
+    const read = (/** @type {Attachment} */ document) => readDocument(it, document);
 
     const terms = el(
       "div",
@@ -250,7 +257,7 @@ class AgreementView {
       lapsedApprovals(it),
       it.state === "executed" ? note("good", "Done.", standing(it)) : remark(standing(it)),
       el("h2", {}, "Terms"),
-      shownTerms(it.terms, save),
+      shownTerms(it.terms, read),
       summary(it),
       conditions([...new Set(it.conditions)]),
     );
@@ -262,9 +269,7 @@ class AgreementView {
       ];
     const documents = it.documents.length > 0 && [
       el("h2", {}, "Documents"),
-      ...it.documents.map((document) =>
-        el("p", {}, shownValue(DOCUMENT, document, { download: save })),
-      ),
+      ...it.documents.map((document) => el("p", {}, shownValue(DOCUMENT, document, { read }))),
     ];
     const details = el(
       "div",

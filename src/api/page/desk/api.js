@@ -116,7 +116,7 @@ async function send(method, path, { query, body, idempotencyKey, signal }) {
 
 /**
  * Returns the JSON of the response.
- * @param {"GET" | "POST" | "DELETE"} method @param {string} path @param {Options} options
+ * @param {"GET" | "POST" | "PUT" | "DELETE"} method @param {string} path @param {Options} options
  * @returns {Promise<any>}
  */
 export async function request(method, path, options = {}) {
@@ -124,10 +124,23 @@ export async function request(method, path, options = {}) {
   return response.status === 204 ? null : overNetwork(response.json(), options.signal);
 }
 
-/** Saves a response as a file. @param {string} path @param {string} name */
-export async function download(path, name, /** @type {Options["query"]} */ query = {}) {
+/** @param {string} path @param {Options["query"]} query */
+export async function readFile(path, query = {}) {
   const response = await send("GET", path, { query });
   const content = await overNetwork(response.blob());
   // The address of a blob has the desk's origin, so it must never have a type that can run.
-  save(new Blob([content], { type: "application/octet-stream" }), name);
+  return new Blob([content], { type: "application/octet-stream" });
 }
+
+/** Saves a response as a file, and returns it. @param {string} path @param {string} name */
+export async function download(path, name, /** @type {Options["query"]} */ query = {}) {
+  const file = await readFile(path, query);
+  save(file, name);
+  return file;
+}
+
+/** Returns a function that reads a record's documents. @param {{name: string}} space */
+export const documentsOf =
+  (space, /** @type {Row} */ { key, version }) =>
+  (/** @type {{sha256: string}} */ { sha256 }) =>
+    readFile(inSpace(space, "document"), { key, sha256, version });

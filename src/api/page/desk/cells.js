@@ -4,31 +4,36 @@
 // Members do not enforce the types of private fields, so any value can have any shape. A value that
 // does not fit its type is shown as JSON. All text goes through `words`, and so stays text.
 
-import { el, link, soft, tag } from "../dom.js";
+import { el, link, save, soft, tag } from "../dom.js";
 import { clipped } from "../grid.js";
 import { icon } from "../icons.js";
 import { to } from "../places.js";
-import { count, words } from "../shown.js";
+import { words } from "../shown.js";
 import { size } from "../units.js";
 import { privateMark, sign } from "../values.js";
 import { action } from "./controls.js";
+import { FittedTable } from "./fitted.js";
+import { amount, count, dayInWords, NUMBER, timeInWords } from "./locale.js";
 import { session, spaceNamed } from "./session.js";
+import { thumbnail } from "./thumbnails.js";
+import { localFiles } from "./uploads.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { Attachment, Field, HiddenField, Signer, Values } from "./types.js" */
 /**
  * @typedef {object} Showing
  * @property {boolean} [isBrief] Whether long values are shortened, as in a row of a table.
- * @property {(document: Attachment) => Promise<void>} [download]
+ * @property {(document: Attachment) => Promise<Blob>} [read] Fetches a document.
  */
 
 const CELL_CHARACTERS = 48;
 /** The number of colours that the style sheet has for choices and companies. */
 const HUES = 6;
-const NUMBER = /^(-?\d+)(?:\.(\d+))?$/;
 /** `Date` also reads other text, such as `5`, as some time. */
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)$/;
-const MOMENT = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short" });
+/** Captures the white space that a reader would miss: at either end of a text, or after a space. */
+const UNSEEN_SPACE = /(^[ \n]|(?<=\S ) +|[ \n]$)/;
+const PSEUDONYM = /^p-[0-9a-f]{12}\b/;
 /** @type {Record<string, [string, string]>} */
 const HIDDEN = {
   not_party: ["private", "Only the parties of this record can read this field."],
@@ -39,8 +44,49 @@ const HIDDEN = {
   unreadable: ["unreadable", "This field does not decrypt."],
 };
 
-/** Turns a name from the rulebook into a label, such as `Unit price`. @param {string} name */
-export const labelOf = (name) => name.charAt(0).toUpperCase() + name.slice(1).replaceAll("_", " ");
+/**
+ * Returns the rulebook's label, or makes one such as `Unit price` from the name.
+ * @param {string | {name: string, label?: string}} declared @returns {string}
+ */
+export function labelOf(declared) {
+  if (typeof declared !== "string") return declared.label ?? labelOf(declared.name);
+  return declared.charAt(0).toUpperCase() + declared.slice(1).replaceAll("_", " ");
+}
+
+/** @param {string} name */
+export const spaceLabel = (name) => labelOf(spaceNamed(name) ?? name);
+
+/** @param {string} name A company, or one of its keys. */
+export function companyName(name) {
+  const [company] = name.split("/");
+  return String(valueIn(session.rulebook.labels, company) ?? company);
+}
+
+/** @param {Field} field @param {string} value */
+export const choiceLabel = (field, value) => String(valueIn(field.choice_labels, value) ?? value);
+
+/**
+ * Shows a label. Two labels can look alike, so the style sheet adds the name wherever people sign.
+ * @param {string} label @param {string} name
+ */
+export function named(label, name) {
+  const isEvident = label === name || label === labelOf(name);
+  return el("span", isEvident ? {} : { "data-name": name }, words(label));
+}
+
+/** Shows all of a text, and marks what would make it look like another. @param {string} text */
+export function exact(text, kept = "") {
+  const pieces = text.split(UNSEEN_SPACE).map((piece, i) => {
+    if (i % 2 === 0) return piece && words(piece, kept);
+    if (piece === "\n") return sign("line break");
+    return sign(piece === " " ? "space" : count(piece.length, "space"));
+  });
+  return el("span", {}, pieces, text !== text.normalize() && sign("other Unicode form"));
+}
+
+/** Like `exact`, but shortens a long text. @param {string} text */
+export const brief = (text, most = CELL_CHARACTERS) =>
+  text.length > most ? clipped(text, most) : exact(text);
 
 /** Returns a field's value, even of `constructor`. @param {Values | undefined} values */
 export const valueIn = (values, /** @type {string} */ name) =>
@@ -59,33 +105,36 @@ export const recordAddress = (space, key) => to("record", `${space}/${key}`);
 export const isAttachment = (value) =>
   typeof value?.name === "string" && typeof value.sha256 === "string";
 
-/**
- * Writes a number with every digit, so that it means the same in every country. That rules out
- * `1,250` and `1.250`, which become `1250` and `1.2500`.
- * @param {string} digits
- */
-export function amount(digits, places = 0) {
-  const [, whole, fraction = ""] = NUMBER.exec(digits) ?? [];
-  if (!whole || whole.length > CELL_CHARACTERS) return digits;
+/** @param {string} digits @param {import("./locale.js").Measure} [measure] */
+export const figure = (digits, measure) =>
+  el("span", { class: "figure", dir: "ltr" }, amount(digits, measure));
 
-  const grouped = whole.replace(/\B(?=(\d{3})+$)/g, ",");
-  const decimals = fraction.padEnd(places, "0");
-  if (decimals === "") return grouped.split(",").length === 2 ? whole : grouped;
-  return `${grouped}.${decimals}${decimals.length === 3 ? "0" : ""}`;
+/** @param {Field} field @param {Record<string, string>} totals */
+export function sumOf(field, totals) {
+  const sum = valueIn(totals, field.name);
+  return typeof sum === "string" ? el("strong", {}, figure(sum, field)) : soft("not available");
 }
 
+/** A sum lacks the private values that the company cannot read. @param {Field[]} summed */
+export const sumLabel = (summed) =>
+  soft(summed.some((field) => field.readers.length > 0) ? "Readable total" : "Total");
+
 /** Shows a time in the reader's time zone. @param {string} written */
-export function moment(written) {
+export function moment(written, isExact = false) {
   const date = new Date(written);
   if (Number.isNaN(date.getTime())) return words(written);
-  return el("time", { datetime: date.toISOString(), title: written }, MOMENT.format(date));
+  return el(
+    "time",
+    { datetime: date.toISOString(), title: written, dir: "auto" },
+    timeInWords(date, isExact),
+  );
 }
 
 /** Shows the first letter of a company, in the colour of its place in the rulebook. */
 export function avatar(/** @type {string} */ name) {
   const company = name.split("/")[0];
   const hue = Math.max(session.rulebook.members.indexOf(company), 0) % HUES;
-  const letter = /[\p{L}\p{N}]/u.exec(company)?.[0].toUpperCase() ?? "";
+  const letter = /[\p{L}\p{N}]/u.exec(companyName(company))?.[0].toUpperCase() ?? "";
   return el("span", {
     class: `avatar hue-${hue}`,
     "data-letter": letter,
@@ -94,12 +143,19 @@ export function avatar(/** @type {string} */ name) {
 }
 
 /** @param {string} name */
-export const company = (name) => el("span", { class: "company" }, avatar(name), clipped(name));
+export const company = (name) =>
+  el("span", { class: "company" }, avatar(name), named(companyName(name), name));
 
-/** Shows the key that signed, and the person whom its company names. @param {Signer} by */
-export function signer(by) {
-  const person = by.person_name ?? by.person;
-  return el("span", {}, company(by.name), person && soft(" · ", clipped(person)));
+/** Shows the company that signed, with its person or else its program. @param {Signer} by */
+export function signer({ name, person, person_name: personName }) {
+  const actor = personName ?? person ?? name.split("/")[1];
+  const title = person ? `${name} · ${person}` : name;
+  return el(
+    "span",
+    { title },
+    company(name),
+    actor && !PSEUDONYM.test(actor) && soft(" · ", clipped(actor)),
+  );
 }
 
 /** Marks a field that the company cannot read. @param {HiddenField} hidden */
@@ -113,37 +169,46 @@ export function hiddenMark({ reason }) {
 export const joined = (names) => new Intl.ListFormat("en-GB").format(names);
 
 /** Shows a field's label, with a lock if it is private. @param {Field} field */
-export function fieldLabel({ name, readers }) {
-  const title = `Private: only ${joined(readers)} can read it`;
+export function fieldLabel(field) {
+  const title = `Private: only ${joined(field.readers)} can read it`;
   const lock = el("span", { class: "lock", role: "img", "aria-label": title, title }, icon("lock"));
-  return el("span", {}, labelOf(name), readers.length > 0 && lock);
+  return el("span", {}, named(labelOf(field), field.name), field.readers.length > 0 && lock);
 }
 
 /** @param {Attachment} document @param {Showing} showing */
-function attachment(document, { isBrief, download }) {
+function attachment(document, { isBrief, read }) {
   const name = isBrief ? clipped(document.name, CELL_CHARACTERS / 2) : words(document.name);
   const label = [name, !isBrief && soft(` ${size(Number(document.size))}`)];
-  if (!download) return el("span", { class: "attachment" }, icon("file"), el("span", {}, label));
-  return action(label, () => download(document), { look: "attachment", picture: "file" });
+  const local = localFiles.get(document);
+  const content = local ? async () => local : read && (() => read(document));
+  const chip = read
+    ? action(label, async () => save(await read(document), document.name), {
+        look: "attachment",
+        picture: "file",
+      })
+    : el("span", { class: "attachment" }, icon("file"), el("span", {}, label));
+  if (isBrief) return chip;
+
+  const preview = content && thumbnail(document, content);
+  if (preview) chip.prepend(preview);
+  return el("span", {}, chip, el("code", { class: "printed" }, "SHA-256 ", words(document.sha256)));
 }
+
+/** Returns whether lines are just a list of documents. @param {Field[]} columns */
+export const isGallery = (columns) => columns.length === 1 && columns[0].type === "document";
 
 /** @param {Field[]} columns @param {Values[]} lines @param {Showing} showing */
 function linesTable(columns, lines, showing) {
-  const look = (/** @type {Field} */ column) => ({ class: isNumeric(column) ? "numeric" : "" });
-  const head = columns.map((column) =>
-    el("th", { scope: "col", ...look(column) }, labelOf(column.name)),
+  const rows = lines.map((line) =>
+    columns.map((column) => shownValue(column, valueIn(line, column.name), showing)),
   );
-  const rows = lines.map((line) => {
-    const cells = columns.map((it) =>
-      el("td", look(it), shownValue(it, valueIn(line, it.name), showing)),
-    );
-    return el("tr", {}, cells);
-  });
-  return el(
-    "div",
-    { class: "grid card lines", tabindex: "0" },
-    el("table", {}, el("thead", {}, el("tr", {}, head)), el("tbody", {}, rows)),
-  );
+  if (isGallery(columns)) return el("div", { class: "gallery" }, rows);
+
+  const headings = columns.map((column) => ({
+    label: named(labelOf(column), column.name),
+    isNumeric: isNumeric(column),
+  }));
+  return new FittedTable(headings, rows).element;
 }
 
 /** Returns whether a table with these columns shows all of a value. @param {Field[]} columns */
@@ -158,23 +223,41 @@ function fitsLines(columns, /** @type {unknown} */ value) {
 /** @param {Field | undefined} field @param {string} value @param {Showing} showing */
 function shownString(field, value, { isBrief }) {
   if (value === "") return sign("empty");
-  const text = isBrief ? clipped(value, CELL_CHARACTERS) : words(value, "\n");
+  const text = isBrief
+    ? brief(field?.is_multiline ? value.replace(/\s+/g, " ") : value)
+    : exact(value, "\n");
+  // Otherwise, the text "£5.00" could pass for an amount, and a label for its company.
+  const misfit = () => el("code", {}, el("q", {}, text));
 
   switch (field?.type) {
+    case "integer":
     case "decimal":
-      return NUMBER.test(value) ? amount(value, field.places) : text;
+      return NUMBER.test(value) ? figure(value, field) : misfit();
     case "choice": {
       const position = field.choices?.indexOf(value) ?? -1;
-      return position < 0 ? text : el("span", { class: `tag hue-${position % HUES}` }, text);
+      if (position < 0) return misfit();
+      return el(
+        "span",
+        { class: `tag hue-${position % HUES}` },
+        named(choiceLabel(field, value), value),
+      );
     }
     case "member":
-      return el("span", { class: "company" }, avatar(value), text);
+      return session.rulebook.members.includes(value) ? company(value) : misfit();
+    case "date": {
+      const day = dayInWords(value);
+      return day ? el("time", { datetime: value, dir: "auto" }, day) : misfit();
+    }
     case "reference": {
       const space = spaceNamed(field.refers_to);
       return space ? link(recordAddress(space.name, value), text) : text;
     }
     case "time":
-      return isBrief && TIME.test(value) ? moment(value) : text;
+      if (!TIME.test(value) || !dayInWords(value.slice(0, 10))) return misfit();
+      // The person's notation would drop a fraction of a second.
+      return !isBrief && /\.0*[1-9]/.test(value) ? text : moment(value, !isBrief);
+    case "boolean":
+      return misfit();
     default:
       return text;
   }
@@ -192,7 +275,8 @@ export function shownValue(field, value, showing = {}) {
 
   if (field?.lines && fitsLines(field.lines, value)) {
     const lines = /** @type {Values[]} */ (value);
-    if (showing.isBrief || lines.length === 0) return soft(count(lines.length, "line"));
+    const thing = isGallery(field.lines) ? "document" : "line";
+    if (showing.isBrief || lines.length === 0) return soft(count(lines.length, thing));
     return linesTable(field.lines, lines, showing);
   }
 
@@ -238,3 +322,7 @@ export function columnsFor(declared, names) {
 export function isUnchecked(/** @type {string} */ breach) {
   return breach.startsWith("not checked: ");
 }
+
+/** @param {{breach?: string}} row */
+export const breachMark = ({ breach }) =>
+  breach && tag("bad", [icon("warning"), isUnchecked(breach) ? " Not checked" : " Breach"]);

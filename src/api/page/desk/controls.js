@@ -84,6 +84,23 @@ export function choice(attributes, options, chosen = "") {
   return select;
 }
 
+/** @param {Content} label @param {HTMLElement} control @param {string} [hint] */
+export function labelled(label, control, hint) {
+  const help = el("div", { class: "hint", id: uniqueId() }, hint);
+  control.id = uniqueId();
+  control.setAttribute("aria-describedby", help.id);
+  return el(
+    "div",
+    { class: "field" },
+    el("label", { for: control.id }, label),
+    el("div", {}, control, help),
+  );
+}
+
+/** Tells a form of a change that the browser does not report. @param {HTMLElement} element */
+export const announceInput = (element) =>
+  element.dispatchEvent(new Event("input", { bubbles: true }));
+
 /** A modal dialog, whose buttons stay in view while its body scrolls. */
 export class Dialog {
   #title = el("h2", { id: uniqueId(), tabindex: "-1" });
@@ -123,12 +140,27 @@ export class Dialog {
     this.#title.replaceChildren(...nodes([title]));
     this.#body.replaceChildren(...nodes(body));
     this.#buttons.replaceChildren(...nodes(buttons));
+    this.#body.scrollTop = 0;
     this.alert(null);
     if (!this.element.open && !this.signal.aborted) this.element.showModal();
 
     // The focus never starts on a button, where a repeated key could sign something.
     const first = this.#body.querySelector("form :is(input, select, textarea):enabled");
     (first instanceof HTMLElement ? first : this.#title).focus();
+  }
+
+  /**
+   * Shows a form that signs nothing, and which Enter therefore submits.
+   * @param {string} title @param {Content[]} fields @param {string} verb
+   * @param {() => unknown} work
+   */
+  ask(title, fields, verb, work) {
+    const form = el("form", { id: uniqueId(), novalidate: "" }, ...fields);
+    const button = action(verb, work, { look: "primary" });
+    button.type = "submit";
+    button.setAttribute("form", form.id);
+    button.addEventListener("click", (event) => event.preventDefault());
+    this.show(title, [form], [this.cancelButton(), button]);
   }
 
   /** Shows a message above the buttons, in place of the previous one. @param {Content} content */

@@ -1,5 +1,6 @@
 // @ts-check
-// The part of a form that describes one change: a new record, an edit, or a change of many rows.
+// The part of a form that describes one change: a new record, an edit, a change of many rows, or an
+// action of the rulebook, which asks for only some of the fields.
 //
 // An edit sends only the fields that the person has changed, so it keeps those that they cannot
 // read. It also names what they saw, so that the desk refuses it if somebody else was faster.
@@ -7,18 +8,21 @@
 // If a change names other readers, the person decides what happens to each private value, because
 // the desk never shows a value to another company unless the change states it.
 
-import { el, nodes, soft } from "../dom.js";
+import { el, nodes, renew, soft } from "../dom.js";
 import { icon } from "../icons.js";
-import { count, words } from "../shown.js";
-import { ApiError, readRecord } from "./api.js";
-import { isSame, joined, labelOf, shownField, shownValue, valueIn } from "./cells.js";
+import { words } from "../shown.js";
+import { ApiError, inSpace, readRecord } from "./api.js";
+import { companyName, exact, isSame, joined, labelOf } from "./cells.js";
+import { shownField, shownValue, valueIn } from "./cells.js";
 import { choice, uniqueId } from "./controls.js";
 import { inputFor, longText, newKeyInput } from "./inputs.js";
+import { count } from "./locale.js";
 import { inTurns } from "./waiting.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { Input } from "./inputs.js" */
-/** @import { Change, Field, Row, Space, Term, Values } from "./types.js" */
+/** @import { Action, Change, Field, Row, Space, Term, Values } from "./types.js" */
+/** @typedef {{action: Action, space: Space, row: Row}} Step An action, and the record it is on. */
 /** @typedef {{change: Change, rows: Row[]}} Planned A change, and its records as they were seen. */
 
 /** A rulebook's fields begin with a letter, so these two names cannot clash with one. */
@@ -39,20 +43,25 @@ const textField = (name) => ({
 /** Says who can read a field, unless it is public. @param {Space} space @param {string} name */
 function readersInWords({ fields }, name) {
   const readers = fields.find((field) => field.name === name)?.readers ?? [];
-  const names = readers.map((reader) =>
-    fields.some((field) => field.name === reader) ? `the company in “${labelOf(reader)}”` : reader,
-  );
+  const names = readers.map((reader) => {
+    const field = fields.find((other) => other.name === reader);
+    return field ? `the ${labelOf(field).toLowerCase()}` : companyName(reader);
+  });
   return names.length > 0 ? `Only ${joined(names)} can read this.` : "";
 }
 
 /** Says what a new record gets if a field stays blank. @param {Field} field */
-function defaultInWords({ derivation, type, default_value: value = "" }) {
-  if (!derivation || derivation === "computed") return "";
-  const yesOrNo = value === "true" ? "Yes" : "No";
-  const constant = `“${type === "boolean" ? yesOrNo : value}”`;
+function defaultInWords(field) {
+  const { derivation, type, default_value: value = "" } = field;
+  if (!derivation || derivation === "computed") return null;
+  const constant = shownValue(field, type === "boolean" ? value === "true" : value);
   const meaning = { today: "today's date", next: "the next number", constant };
-  return `If you leave this blank, it is ${meaning[derivation]}.`;
+  return ["If you leave this blank, it is ", meaning[derivation], ". "];
 }
+
+/** Shows a value that the person cannot change. @param {Content} label @param {Content[]} value */
+const settled = (label, ...value) =>
+  el("div", { class: "field" }, el("span", {}, label), el("div", { class: "settled" }, ...value));
 
 /** One labelled control, with room for a problem. */
 class FormField {
@@ -63,7 +72,7 @@ class FormField {
 
   /**
    * @param {Field} field @param {string} label @param {Input} input @param {boolean} isOptional
-   * @param {string} [note] Precedes the field's description.
+   * @param {Content} [note] Precedes the field's description.
    */
   constructor(field, label, input, isOptional, note) {
     this.field = field;
@@ -74,7 +83,7 @@ class FormField {
       "div",
       { class: "hint", id: uniqueId() },
       this.#readers,
-      note ? [words(note), " "] : null,
+      note,
       field.description && words(field.description),
     );
     const optional = isOptional && el("span", { class: "soft" }, " optional");
@@ -137,7 +146,7 @@ class Handover extends FormField {
     const control = choice({}, options);
     super(
       { ...textField(`_${field.name}`), description },
-      `Present ${labelOf(field.name).toLowerCase()}`,
+      `Present ${labelOf(field).toLowerCase()}`,
       { element: control, control, read: () => control.value || undefined },
       false,
     );
@@ -209,8 +218,7 @@ export class Draft {
   handovers = [];
   /** The versions of rows from a list, once they have been read. @type {Map<Row, number>} */
   #versions = new Map();
-  /** The places of the computed values. @type {Map<Field, HTMLElement>} */
-  #computed = new Map();
+  #computed = el("div", { class: "computed", "aria-live": "polite" });
   /** The declaration of the space whose readers the form shows. */
   #shown;
   element = el("div", { class: "fields" });
@@ -218,43 +226,54 @@ export class Draft {
   /**
    * @param {Space} space
    * @param {Row[]} rows The records to change. If there are none, the draft creates one.
+   * @param {Step} [step]
    */
-  constructor(space, rows) {
+  constructor(space, rows, step) {
+    this.step = step;
     this.space = space;
     this.#shown = space;
     this.rows = rows;
-    this.leftovers = leftoversIn(space, rows);
+    this.leftovers = step ? [] : leftoversIn(space, rows);
     const isNew = rows.length === 0;
 
-    if (isNew && !space.key_template) {
+    if (step) this.#addSubject(step);
+    else if (isNew && !space.key_template) {
       this.#add(textField(KEY), "Key", newKeyInput());
     }
     if (space.fields.length === 0)
       this.#add(textField(TEXT), "Value", longText(rows[0]?.text ?? ""));
-    for (const field of space.fields) {
+    const asked = step?.action.asks.flatMap((name) =>
+      space.fields.filter((field) => field.name === name),
+    );
+    for (const field of asked ?? space.fields) {
+      if (field.derivation === "computed") continue;
       this.#addField(field);
       this.#addHandover(field);
     }
     for (const name of this.leftovers) this.#addLeftover(name);
+    if (rows.length <= 1) this.element.append(this.#computed);
     this.showComputed({});
 
-    this.element.addEventListener("input", () => {
+    const updateHandovers = () => {
       for (const it of this.handovers) it.update(this.#hasNewReaders(it.subject));
-    });
+    };
+    updateHandovers();
+    this.element.addEventListener("input", updateHandovers);
   }
 
   /** @returns {Content} */
   get title() {
-    const space = labelOf(this.space.name);
+    if (this.step) return this.step.action.label;
+    const space = labelOf(this.space);
     if (this.rows.length === 0) return `New record in ${space}`;
-    if (this.rows.length === 1) return ["Edit ", words(this.rows[0].key)];
+    if (this.rows.length === 1) return ["Edit ", exact(this.rows[0].key)];
     return `Change ${count(this.rows.length, "record")} in ${space}`;
   }
 
   /** Whether there is enough in the form for the desk's verdict to be of use. */
   get isComplete() {
     const hasChange = this.leftovers.length > 0 || this.fields.some((it) => it.isChanged);
-    if (this.rows.length > 0 && !hasChange) return false;
+    if (this.rows.length > 0 && !hasChange && !this.step) return false;
     return this.missing.length === 0;
   }
 
@@ -276,23 +295,61 @@ export class Draft {
     );
     for (const entry of changed) entry.showReaders(readersInWords(space, entry.field.name));
     this.#shown = space;
-    return changed.map(({ field }) => labelOf(field.name));
+    return changed.map(({ field }) => labelOf(field));
   }
 
   /** Shows the values that the desk has computed for the form's entries. @param {Values} filled */
   showComputed(filled) {
     const [row] = this.rows;
-    for (const [field, place] of this.#computed) {
+    const lines = this.space.fields.map((field) => {
+      if (field.derivation !== "computed") return null;
       const value = valueIn(filled, field.name);
-      const present = row ? shownField(row, field.name, field, {}) : soft("Computed");
-      place.replaceChildren(...nodes([value === undefined ? present : shownValue(field, value)]));
-    }
+      // The form of an action leaves out what only follows from its record. The review has it.
+      const isImplied = row
+        ? value === undefined
+        : field.type === "member" || this.space.key_fields.includes(field.name);
+      if (this.step && isImplied) return null;
+
+      const source = row && value === undefined ? row : { fields: filled };
+      const shown = shownField(source, field.name, field, {});
+      return settled(
+        labelOf(field),
+        field.name === this.space.amount ? el("strong", {}, shown) : shown,
+      );
+    });
+    renew(this.#computed, lines);
+  }
+
+  /** The values that the desk adds when it performs the action. @returns {Values} */
+  get #preset() {
+    if (!this.step) return {};
+    const { action, row } = this.step;
+    return action.reference ? { ...action.sets, [action.reference]: row.key } : action.sets;
+  }
+
+  /** Returns the request that makes this change, if it is an action's. @param {Change} change */
+  callFor(change) {
+    if (!this.step) return undefined;
+    const { action, space, row } = this.step;
+    const fields = { ...change.fields };
+    for (const name of Object.keys(this.#preset)) delete fields[name];
+    const path = inSpace(space, `actions/${encodeURIComponent(action.name)}`);
+    return { path, body: { key: row.key, version: row.version, fields } };
+  }
+
+  /** The form can cover the record, so it repeats its key and its amount. @param {Step} step */
+  #addSubject({ space, row }) {
+    const field = space.fields.find(({ name }) => name === space.amount);
+    const subject = el("span", {}, soft(labelOf(space)), " ", exact(row.key));
+    const amount =
+      field && el("span", {}, soft(labelOf(field)), " ", shownField(row, field.name, field, {}));
+    this.element.append(el("p", { class: "subject" }, subject, amount));
   }
 
   /** @param {Field} field @param {string} label @param {Input} input */
   #add(field, label, input) {
-    const note = this.rows.length === 0 ? defaultInWords(field) : "";
-    const isOptional = (field.is_optional || note !== "") && this.rows.length <= 1;
+    const note = this.rows.length === 0 ? defaultInWords(field) : null;
+    const isOptional = (field.is_optional || note !== null) && this.rows.length <= 1;
     const added = new FormField(field, label, input, isOptional, note);
     added.showReaders(readersInWords(this.space, field.name));
     this.fields.push(added);
@@ -307,35 +364,29 @@ export class Draft {
     const hasValue = isHidden || rows.some((row) => hasVisibleValue(row, name));
     const isSettled = hasValue && (field.is_fixed || space.key_fields.includes(name));
 
-    if (field.derivation === "computed") {
-      if (rows.length > 1) return;
-      const value = el("div", { class: "settled", "aria-live": "polite" });
-      this.#computed.set(field, value);
-      this.element.append(el("div", { class: "field" }, el("span", {}, labelOf(name)), value));
-    } else if (isSettled && rows.length === 1) {
-      const value = el("div", { class: "settled" }, shownField(rows[0], name, field, {}));
-      this.element.append(el("div", { class: "field" }, el("span", {}, labelOf(name)), value));
+    if (isSettled && rows.length === 1) {
+      this.element.append(settled(labelOf(field), shownField(rows[0], name, field, {})));
     } else if (rows.length > 1) {
-      if (!isSettled) this.#add(field, labelOf(name), inputFor(field, undefined, "No change"));
+      if (!isSettled) this.#add(field, labelOf(field), inputFor(field, undefined, "No change"));
     } else if (rows.length === 0 && field.type === "text" && space.key_fields.includes(name)) {
       // A reference is not tidied, because it must match an existing key exactly.
-      this.#add(field, labelOf(name), newKeyInput());
+      this.#add(field, labelOf(field), newKeyInput());
     } else {
       const input = inputFor(field, valueIn(rows[0]?.fields, name), isHidden ? "Private" : "");
-      this.#add(field, labelOf(name), input);
+      this.#add(field, labelOf(field), input);
     }
   }
 
   /** @param {string} name */
   #addLeftover(name) {
     const { rows } = this;
-    const value = el(
+    const value = rows.length === 1 && shownField(rows[0], name, undefined, {});
+    const hint = el(
       "div",
-      { class: "settled" },
-      rows.length === 1 && shownField(rows[0], name, undefined, {}),
-      el("div", { class: "hint" }, "The rulebook no longer has this field, so it will be removed."),
+      { class: "hint" },
+      "The rulebook no longer has this field, so it will be removed.",
     );
-    this.element.append(el("div", { class: "field" }, el("code", {}, words(name)), value));
+    this.element.append(settled(el("code", {}, words(name)), value, hint));
   }
 
   /** @param {Field} field */
@@ -352,6 +403,7 @@ export class Draft {
 
   /** @param {Field} field */
   #hasNewReaders({ readers }) {
+    if (readers.some((name) => Object.hasOwn(this.#preset, name))) return true;
     return this.fields.some((other) => readers.includes(other.field.name) && other.isChanged);
   }
 
@@ -389,7 +441,7 @@ export class Draft {
 
   /** Returns what a change writes to this record only. @param {Row} row @returns {Values} */
   #ownValues(row) {
-    const removed = leftoversIn(this.space, [row]).map((name) => [name, null]);
+    const removed = leftoversIn(this.space, this.step ? [] : [row]).map((name) => [name, null]);
     return { ...Object.fromEntries(removed), ...this.#passedOn(row) };
   }
 
@@ -486,7 +538,7 @@ export class Draft {
   #onlyChange() {
     const space = this.space.name;
     const [row] = this.rows;
-    const fields = { ...this.#values(), ...(row && this.#ownValues(row)) };
+    const fields = { ...this.#values(), ...(row && this.#ownValues(row)), ...this.#preset };
 
     const typedKey = this.fields.find((it) => it.field.name === KEY)?.input.read();
     const key = row?.key ?? /** @type {string | undefined} */ (typedKey);

@@ -3,7 +3,7 @@
 
 import { el, note, soft } from "../dom.js";
 import { clipped } from "../grid.js";
-import { isNumeric, labelOf } from "./cells.js";
+import { isNumeric, labelOf, shownValue } from "./cells.js";
 import { action, choice, Dialog } from "./controls.js";
 import { inputFor } from "./inputs.js";
 
@@ -30,10 +30,14 @@ const OPERATORS_OF_DATES = new Map([
 ]);
 const WITHOUT_VALUE = ["present", "empty"];
 /** @type {Field} */
-const KEY = { name: "_key", type: "text", is_optional: false, is_fixed: true, readers: [] };
-
-/** @param {string} name */
-const nameOf = (name) => (name === KEY.name ? "Key" : labelOf(name));
+const KEY = {
+  name: "_key",
+  label: "Key",
+  type: "text",
+  is_optional: false,
+  is_fixed: true,
+  readers: [],
+};
 
 /** @param {Field | undefined} field */
 const isDate = (field) => field?.type === "date" || field?.type === "time";
@@ -53,19 +57,20 @@ function operatorsFor(field) {
 
 /** @param {Space} space @param {Filter} filter @param {() => void} remove */
 export function filterChip(space, { field, operator, value }, remove) {
-  const declared = space.fields.find((it) => it.name === field);
-  const name = `Remove the filter on ${nameOf(field)}`;
+  const declared = [...space.fields, KEY].find(({ name }) => name === field);
+  const typed = declared?.type === "boolean" ? value === "true" : value;
+  const name = `Remove the filter on ${labelOf(declared ?? field)}`;
   return el(
     "span",
     { class: "chip" },
     el(
       "span",
       {},
-      clipped(nameOf(field)),
+      clipped(labelOf(declared ?? field)),
       " ",
       soft(clipped(wordsFor(declared, operator))),
       " ",
-      clipped(value),
+      value && shownValue(declared, typed, { isBrief: true }),
     ),
     action(null, remove, { look: "quiet", picture: "close", name }),
   );
@@ -77,7 +82,7 @@ export function askForFilter(space, add) {
   const fields = [...space.fields, KEY];
   const names = choice(
     { "aria-label": "Field" },
-    fields.map(({ name }) => [name, nameOf(name)]),
+    fields.map((field) => [field.name, labelOf(field)]),
     fields[0].name,
   );
   const condition = el("div", { class: "condition" });
@@ -92,7 +97,7 @@ export function askForFilter(space, add) {
       all.map((it) => [it, wordsFor(field, it)]),
       all[0],
     );
-    const input = inputFor(field, undefined);
+    const input = inputFor({ ...field, is_multiline: false }, undefined);
     input.control.ariaLabel = "Value";
 
     const hideValue = () => (input.element.hidden = WITHOUT_VALUE.includes(operator.value));
@@ -120,14 +125,10 @@ export function askForFilter(space, add) {
     dialog.close();
     add(filter);
   };
-  const form = el("form", { class: "filter" }, names, condition);
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    apply();
-  };
-  dialog.show(
-    "Show only rows where",
-    [form],
-    [dialog.cancelButton(), action("Apply", apply, { look: "primary" })],
+  dialog.ask(
+    "Show only records where",
+    [el("div", { class: "filter" }, names, condition)],
+    "Apply",
+    apply,
   );
 }

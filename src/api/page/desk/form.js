@@ -8,7 +8,7 @@ import { el, link, note } from "../dom.js";
 import { listed, words } from "../shown.js";
 import { folded } from "../values.js";
 import { ApiError, request } from "./api.js";
-import { isSame, labelOf, recordAddress } from "./cells.js";
+import { companyName, isSame, labelOf, recordAddress, shownValue } from "./cells.js";
 import { action, choice, Dialog, messageOf, warning } from "./controls.js";
 import { Draft, termOf } from "./draft.js";
 import { approvalNote, showReview } from "./review.js";
@@ -16,7 +16,7 @@ import { onChange, readSession, session, spaceNamed } from "./session.js";
 import { withStoredFiles } from "./uploads.js";
 import { inTurns, Latest, TYPING_MS } from "./waiting.js";
 
-/** @import { Planned } from "./draft.js" */
+/** @import { Planned, Step } from "./draft.js" */
 /** @import { Problem, Row, Space, Trial, Values } from "./types.js" */
 /**
  * @typedef {object} Tried
@@ -36,7 +36,8 @@ export const mayCreate = (space) => space.may_write && space.is_writer;
 export const mayChange = (space) => mayCreate(space) && space.mode !== "once";
 
 /** @param {Space} space */
-function rulesOf({ name, rules }) {
+function rulesOf(space) {
+  const { rules } = space;
   const list = () =>
     el(
       "ul",
@@ -44,14 +45,17 @@ function rulesOf({ name, rules }) {
       rules.map((rule) => el("li", {}, words(rule.message))),
     );
   return (
-    rules.length > 0 && el("div", { class: "aside" }, folded(`The rules of ${labelOf(name)}`, list))
+    rules.length > 0 &&
+    el("div", { class: "aside" }, folded(`The rules of ${labelOf(space)}`, list))
   );
 }
 
 /** A written rule says what must be true, so it is quoted. @param {Problem} problem */
 function explanationOf(problem) {
   if (problem.field && problem.computed_value !== undefined) {
-    return `${labelOf(problem.field)} is now ${problem.computed_value}, so review it again.`;
+    const field = spaceNamed(problem.space)?.fields.find(({ name }) => name === problem.field);
+    const value = shownValue(field, problem.computed_value);
+    return [labelOf(field ?? problem.field), " is now ", value, ", so review it again."];
   }
 
   const rules = session.rulebook.spaces.flatMap((space) => space.rules);
@@ -68,9 +72,11 @@ async function dryRun(drafts, signal, rows) {
   try {
     const all = await Promise.all(drafts.map((it, i) => it.changes(i === 0 ? rows : undefined)));
     const planned = all.flatMap((changes, i) => changes.map((it) => ({ ...it, draft: drafts[i] })));
-    const body = { changes: planned.map((it) => it.change) };
+    const call = drafts[0].callFor(planned[0].change);
+    const path = `${call?.path ?? "v1"}/dry-runs`;
+    const body = call?.body ?? { changes: planned.map((it) => it.change) };
     /** @type {Trial} */
-    const { problem, keys, filled } = await request("POST", "v1/dry-runs", { body, signal });
+    const { problem, keys, filled } = await request("POST", path, { body, signal });
     const tried = planned.map((it, i) => ({ ...it, key: keys[i], filled: filled?.[i] ?? {} }));
     return { planned: tried, problem };
   } catch (error) {
@@ -159,8 +165,16 @@ class Form {
   }
 
   show() {
+    const [{ title, step }] = this.#drafts;
     const buttons = [this.#dialog.cancelButton(), this.#next];
-    this.#dialog.show(this.#drafts[0].title, [this.#element, this.#adder()], buttons);
+    this.#dialog.show(title, [this.#element, !step && this.#adder()], buttons);
+  }
+
+  /** Goes straight to the review if there is nothing to enter. */
+  begin() {
+    this.show();
+    if (this.#drafts[0].fields.length === 0) this.#next.click();
+    else this.#onInput();
   }
 
   /** People also press Escape to close a list of suggestions. @param {Event} event */
@@ -177,7 +191,7 @@ class Form {
     /** @type {[string, string][]} */
     const spaces = session.rulebook.spaces
       .filter(mayCreate)
-      .map(({ name }) => [name, labelOf(name)]);
+      .map((space) => [space.name, labelOf(space)]);
     const select = choice({ "aria-label": "Space of the record to add" }, spaces, spaces[0]?.[0]);
     const add = () => {
       const space = spaceNamed(select.value);
@@ -231,6 +245,7 @@ class Form {
         for (const field of this.#drafts.flatMap((draft) => draft.fields)) {
           if (!field.doubt) field.showProblem(null);
         }
+        for (const draft of this.#drafts) draft.showComputed({});
         return;
       }
 
@@ -263,7 +278,7 @@ class Form {
   /** Returns the field that shows the problem, if any. @param {Problem} problem */
   #showProblem(problem, /** @type {Tried["planned"]} */ planned) {
     if (problem.partners?.length) {
-      const rest = [listed(problem.partners), ", so you will send it as a proposal."].flat(2);
+      const rest = [listed(problem.partners.map(companyName)), ", so you will propose it."].flat(2);
       this.#dialog.alert(note("plain", "This needs the signature of", rest));
       return undefined;
     }
@@ -289,7 +304,7 @@ class Form {
   /** @param {Problem} problem */
   #conflict({ space, key, message }) {
     const isNew = this.#drafts.every(
-      (draft) => draft.space.name !== space || draft.rows.length === 0,
+      (draft) => !draft.step && (draft.space.name !== space || draft.rows.length === 0),
     );
     const lead =
       isNew && space ? "This record exists already." : "Somebody else has changed this meanwhile.";
@@ -340,8 +355,10 @@ class Form {
 
     const changes = await inTurns(planned, toSign);
     this.#trials.cancel();
+    for (const { draft, filled } of planned) draft.showComputed(filled);
     showReview(this.#dialog, {
       changes,
+      call: this.#drafts[0].callFor(changes[0]),
       terms: changes.map((change, i) => {
         const { rows, key, filled } = planned[i];
         const isFinal = Object.keys(filled).every((name) => Object.hasOwn(change.fields, name));
@@ -364,4 +381,11 @@ class Form {
  */
 export function openForm(space, rows, onDone) {
   new Form(new Draft(space, rows), onDone).show();
+}
+
+/** Opens the form of an action. @param {Step} step @param {() => void} onDone */
+export function openAction(step, onDone) {
+  const space = spaceNamed(step.action.space);
+  if (!space) throw new Error("You may not read the records that this action writes.");
+  new Form(new Draft(space, step.action.is_creation ? [] : [step.row], step), onDone).begin();
 }

@@ -5,11 +5,12 @@ import { el, link, renew, soft } from "../dom.js";
 import { icon } from "../icons.js";
 import { here, to } from "../places.js";
 import { menuItem, menuSection, showShell } from "../shell.js";
-import { number, words } from "../shown.js";
+import { words } from "../shown.js";
 import { text } from "../bytes.js";
 import { request } from "./api.js";
-import { avatar, labelOf } from "./cells.js";
+import { avatar, companyName, labelOf } from "./cells.js";
 import { action, toasts, warning } from "./controls.js";
+import { number } from "./locale.js";
 import { onChange, session } from "./session.js";
 
 /** The element that holds the current view. */
@@ -33,17 +34,13 @@ function currentItem() {
 export function drawMenu() {
   const { inbox, rulebook } = session;
   const waiting = inbox
-    ? inbox.agreements.filter((it) => it.may_decide).length + inbox.tasks.length
+    ? inbox.items.filter((item) => item.may_act).length + inbox.tasks.length
     : 0;
   const badge = waiting > 0 && el("span", { class: "badge" }, number(waiting));
 
   const first = menuItem(to("inbox"), "inbox", "Inbox", badge);
   const spaces = rulebook.spaces.map((space) =>
-    menuItem(
-      to("space", space.name),
-      space.is_confidential ? "lock" : "table",
-      labelOf(space.name),
-    ),
+    menuItem(to("space", space.name), space.is_confidential ? "lock" : "table", labelOf(space)),
   );
   for (const item of [first, ...spaces]) {
     if (item.getAttribute("href") === currentItem()) item.ariaCurrent = "page";
@@ -78,15 +75,20 @@ async function signOut() {
 
 /** Shows the frame, and keeps it up to date until `signal` aborts. @param {AbortSignal} signal */
 export function showFrame(signal) {
-  const { company, name, signer } = session.me;
+  const { company, name } = session.me;
   const person = el(
     "div",
     { class: "person" },
-    el("div", {}, el("div", {}, words(name)), soft("signs as ", words(signer))),
+    el("div", {}, el("div", {}, words(name)), soft("signs for ", words(companyName(company)))),
     action(null, signOut, { look: "quiet", picture: "leave", name: "Sign out" }),
   );
   showShell({
-    brand: el("a", { href: to("inbox"), class: "brand" }, avatar(company), words(company)),
+    brand: el(
+      "a",
+      { href: to("inbox"), class: "brand" },
+      avatar(company),
+      words(companyName(company)),
+    ),
     menu: [menu],
     foot: [link(to("about"), verified), person],
     main,

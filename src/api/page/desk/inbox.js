@@ -1,57 +1,76 @@
 // @ts-check
 // Lists what waits for the person, and what their company waits for.
 
-import { el, renew, soft, tag } from "../dom.js";
+import { el, remark, renew, soft, tag } from "../dom.js";
 import { clipped } from "../grid.js";
 import { to } from "../places.js";
-import { listed, number, words } from "../shown.js";
-import { duration } from "../units.js";
-import { avatar, joined, labelOf } from "./cells.js";
+import { listed, words } from "../shown.js";
+import { shownDeadline } from "./actions.js";
+import { avatar, brief, companyName, figure, joined, labelOf } from "./cells.js";
+import { recordAddress, spaceLabel } from "./cells.js";
 import { action, toast, warning } from "./controls.js";
+import { openEmailSettings } from "./email.js";
 import { emptyState, topBar } from "./layout.js";
+import { count, number } from "./locale.js";
 import { onChange, readInbox, session } from "./session.js";
 
 /** @import { Content } from "../dom.js" */
-/** @import { AgreementSummary, Inbox, Task } from "./types.js" */
+/** @import { AgreementSummary, Inbox, InboxItem, Task } from "./types.js" */
 
 const LINE_CHARACTERS = 160;
-/** An agreement that expires sooner than this is marked. */
-const SOON_MS = 24 * 3_600_000;
-
-/** @param {string} deadline */
-function timeLeft(deadline) {
-  const leftMs = Date.parse(deadline) - Date.now();
-  if (leftMs <= 0) return tag("bad", "expired");
-  const left = `${duration(Math.max(leftMs, 120_000))} left`;
-  return leftMs < SOON_MS ? tag("open", left) : soft(left);
-}
 
 /** @param {AgreementSummary} it */
 function standing(it) {
   const isOurTurn = it.waiting_for.some((name) => name.split("/")[0] === session.me.company);
   if (it.state === "draft") return tag("open", "not sent yet");
   if (it.approved_by.length > 0 && isOurTurn) return tag("open", "needs a second approval");
-  return !it.may_decide && tag("plain", ["waits for ", listed(it.waiting_for)].flat(2));
+  return (
+    !it.may_decide && tag("plain", ["waits for ", listed(it.waiting_for.map(companyName))].flat(2))
+  );
 }
 
-/** @param {AgreementSummary} it */
-function agreementItem(it) {
-  const untitled = `Changes in ${joined(it.spaces.map(labelOf)) || "the ledger"}`;
-  const from = it.proposer.name.split("/")[0];
-  const lines = it.summary.length > 0 && [" · ", clipped(it.summary.join(" · "), LINE_CHARACTERS)];
-  const item = el(
-    "a",
-    { href: to("agreement", it.id) },
-    avatar(from),
-    el(
-      "div",
-      { class: "item-text" },
-      el("strong", {}, clipped(it.title ?? untitled, LINE_CHARACTERS)),
-      soft("From ", words(from), lines),
+/** @param {InboxItem} item @param {AgreementSummary} [agreement] It is missing for a task. */
+function workItem(item, agreement) {
+  const { space = "", key = "", amount, obstacle, proposal } = item;
+  const others = item.parties.filter((name) => name !== session.me.company);
+  const id = item.action ? proposal : item.id;
+
+  // The quotes keep a partner's title from passing for one of the rulebook's tasks.
+  const title = el(agreement?.title ? "q" : "span", {}, clipped(item.title, LINE_CHARACTERS));
+  const subject = item.action
+    ? spaceLabel(space)
+    : agreement?.state === "draft"
+      ? "Draft"
+      : "Agreement";
+  const text = el(
+    "div",
+    { class: "item-text" },
+    el("strong", {}, title, key && [" ", brief(key)]),
+    soft(
+      others.length > 0 && [words(joined(others.map(companyName))), " · "],
+      subject,
+      " ",
+      agreement && standing(agreement),
+      proposal && tag("plain", "waits for a signature"),
     ),
-    el("div", { class: "item-end" }, standing(it), timeLeft(it.deadline)),
+    obstacle &&
+      el("span", { class: "problem" }, "Not possible now: ", clipped(obstacle, LINE_CHARACTERS)),
   );
-  return el("li", {}, item);
+  const row = el(
+    "a",
+    { href: id ? to("agreement", id) : recordAddress(space, key) },
+    avatar(others[0] ?? session.me.company),
+    text,
+    amount && el("strong", {}, figure(amount.value, amount)),
+    el("div", { class: "item-end" }, shownDeadline(item)),
+  );
+  return el("li", {}, row);
+}
+
+/** @param {AgreementSummary} sent */
+function sentItem(sent) {
+  const title = sent.title ?? (joined(sent.spaces.map(spaceLabel)) || "Agreement");
+  return workItem({ ...sent, title, due: sent.deadline }, sent);
 }
 
 /** @param {Task} task */
@@ -82,23 +101,27 @@ function section(title, items, explanation) {
 }
 
 /** @param {Inbox} inbox @returns {Content[]} */
-function sections({ agreements, sent, tasks, problems }) {
-  const mine = agreements.filter((it) => it.may_decide);
-  const colleagues = agreements.filter((it) => !it.may_decide);
-  const isDone = mine.length + tasks.length + problems.length === 0;
+function sections(inbox) {
+  const { items, agreements, sent, tasks, problems, items_left_out: leftOut } = inbox;
+  const draw = (/** @type {InboxItem} */ item) =>
+    workItem(
+      item,
+      agreements.find(({ id }) => id === item.id),
+    );
+  const mine = items.filter((item) => item.may_act);
+  const others = items.filter((item) => !item.may_act);
+  const isDone = inbox.is_complete && mine.length + tasks.length + problems.length === 0;
   const needsKey = "These need your company's identity key, which the desk does not have.";
   return [
     problems.map((problem) => warning("This list may be incomplete.", words(problem))),
-    isDone &&
-      emptyState(
-        "check",
-        "Nothing waits for you",
-        "Agreements that need your signature appear here.",
-      ),
-    section("Waiting for you", mine.map(agreementItem)),
+    isDone && emptyState("check", "Nothing waits for you", "Tasks and agreements appear here."),
+    section("Waiting for you", mine.map(draw)),
     section("For administrators", tasks.map(taskItem), needsKey),
-    section("Waiting for a colleague", colleagues.map(agreementItem)),
-    section("Waiting for partners", sent.map(agreementItem)),
+    section("Waiting for a colleague", others.filter((item) => !item.obstacle).map(draw)),
+    section("Blocked", others.filter((item) => item.obstacle).map(draw)),
+    section("Waiting for partners", sent.map(sentItem)),
+    leftOut > 0 && remark(`This list leaves out ${count(leftOut, "less urgent item")}.`),
+    !inbox.is_complete && remark("The desk is still looking for tasks…"),
   ];
 }
 
@@ -109,5 +132,6 @@ export async function inbox({ signal }) {
   const draw = () => session.inbox && renew(content, sections(session.inbox));
   draw();
   onChange("session", signal, draw);
-  return [topBar("Inbox"), content];
+  const buttons = action("Email settings", openEmailSettings, { picture: "mail" });
+  return [topBar("Inbox", { buttons }), content];
 }

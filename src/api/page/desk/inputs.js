@@ -1,100 +1,105 @@
 // @ts-check
 // Builds the control for each type of field, and works out what the person meant to enter.
 //
-// The desk checks the values. The page refuses only what it would have to guess, such as `1.250` or
+// The desk checks the values. The page refuses only what it would have to guess, such as `1,2.5` or
 // the year `26`, because the desk would get a valid value and could not tell that it is a guess.
 
-import { el, nodes, soft } from "../dom.js";
+import { el, soft } from "../dom.js";
 import { inSpace, request } from "./api.js";
-import { amount, isAttachment, isSame, labelOf, shownValue, valueIn } from "./cells.js";
-import { action, choice, uniqueId } from "./controls.js";
+import { choiceLabel, companyName, isGallery, isSame } from "./cells.js";
+import { choice, uniqueId } from "./controls.js";
+import { documentInput, galleryInput } from "./file-inputs.js";
+import { LinesInput } from "./lines.js";
+import { affixesOf, amount, count, readAmount, readDay } from "./locale.js";
 import { session, spaceNamed } from "./session.js";
-import { standInFor } from "./uploads.js";
 import { Latest, TYPING_MS } from "./waiting.js";
 
-/** @import { Field, Rows, Values } from "./types.js" */
+/** @import { Field, Rows } from "./types.js" */
 /**
  * @typedef {object} Input
  * @property {HTMLElement} element
  * @property {HTMLElement} control The part that gets the label and the focus.
  * @property {() => unknown} read Returns the value, or undefined if the control is blank.
  * @property {() => string | undefined} [doubt] Says why `read` may not return what was meant.
+ * @property {(cell: string) => boolean} [paste] Takes a spreadsheet's cell, if it can.
  */
 
 const SUGGESTIONS_MAX = 20;
-/** A number with a decimal point, and one with a decimal comma. Both can group their thousands. */
-const NOTATIONS = [
-  /^(?<whole>\d*|[1-9]\d{0,2}([,\s'’])\d{3}(?:\2\d{3})*)(?:\.(?<fraction>\d+))?$/,
-  /^(?<whole>\d*|[1-9]\d{0,2}([.\s'’])\d{3}(?:\2\d{3})*)(?:,(?<fraction>\d+))?$/,
-];
 /** Accents, Korean vowels and Japanese sound marks that are stored apart from their letters. */
 const COMBINING = /[\u0300-\u036f]|[\u1160-\u11ff]|[\u3099-\u309a]/;
 
-/** Returns the numbers that a text can mean, in JSON's notation. @param {string} typed */
-function readingsOf(typed) {
-  const sign = /^[-−]/.test(typed) ? "-" : "";
-  const unsigned = typed.replace(/^[-−+]/, "");
-
-  /** @type {Set<string>} */
-  const readings = new Set();
-  for (const notation of NOTATIONS) {
-    const { whole, fraction } = notation.exec(unsigned)?.groups ?? {};
-    if (!whole && !fraction) continue;
-    const digits = whole.replace(/\D/g, "").replace(/^0+/, "") || "0";
-    readings.add(sign + digits + (fraction ? `.${fraction}` : ""));
-  }
-  return [...readings];
+/**
+ * @param {HTMLInputElement | HTMLSelectElement | HTMLTextAreaElement} control
+ * @param {(cell: string) => string | undefined} valueFor Translates a pasted cell.
+ * @returns {Input}
+ */
+function plain(control, valueFor = (cell) => cell) {
+  const paste = (/** @type {string} */ cell) => {
+    const value = valueFor(cell);
+    control.value = value ?? "";
+    return control.value === value;
+  };
+  return { element: control, control, read: () => control.value || undefined, paste };
 }
-
-/** @param {HTMLInputElement | HTMLSelectElement | HTMLTextAreaElement} control @returns {Input} */
-const plain = (control) => ({ element: control, control, read: () => control.value || undefined });
 
 /** @param {Record<string, string>} attributes @param {string} value */
 const textField = (attributes, value) =>
   Object.assign(el("input", { type: "text", autocomplete: "off", ...attributes }), { value });
 
-/** @param {string[]} values @param {string} chosen @param {string} blank */
-function oneOf(values, chosen, blank) {
+/**
+ * @param {string[]} values @param {(value: string) => string} labelFor
+ * @param {string} chosen @param {string} blank
+ */
+function oneOf(values, labelFor, chosen, blank) {
   /** @type {[string, string][]} */
-  const options = [...new Set([...values, chosen])].filter(Boolean).map((value) => [value, value]);
-  return plain(choice({}, [["", blank], ...options], chosen));
+  const options = [...new Set([...values, chosen])]
+    .filter(Boolean)
+    .map((value) => [value, labelFor(value)]);
+  return plain(choice({}, [["", blank], ...options], chosen), (cell) => {
+    const alike = options.filter((names) =>
+      names.some((name) => name.toLowerCase() === cell.toLowerCase()),
+    );
+    return alike.length === 1 ? alike[0][0] : cell;
+  });
 }
 
 /** @param {unknown} value @param {string} blank @returns {Input} */
 function yesOrNo(value, blank) {
   const chosen = typeof value === "boolean" ? String(value) : "";
-  const control = choice(
-    {},
-    [
-      ["", blank],
-      ["true", "Yes"],
-      ["false", "No"],
-    ],
-    chosen,
-  );
-  return { ...plain(control), read: () => (control.value ? control.value === "true" : undefined) };
+  const input = oneOf(["true", "false"], (word) => (word === "true" ? "Yes" : "No"), chosen, blank);
+  return { ...input, read: () => input.read() && input.read() === "true" };
 }
 
-/** @param {string} written @param {string} blank @returns {Input} */
-function number(written, blank) {
+/** @param {Field} field @param {string} written @param {string} blank @returns {Input} */
+function number(field, written, blank) {
   // A field of the type "number" would round long numbers, and ignore mistyped ones.
-  const initial = readingsOf(written).length > 1 ? amount(written) : written;
+  const bare = { type: field.type };
+  const initial = amount(written, bare);
   const control = textField({ placeholder: blank }, initial);
+  const [before, after] = affixesOf(field.unit).map((affix) => affix && soft(affix.trim()));
+  const element = el("div", { class: "measured" }, before, control, after);
+  if (field.unit) control.title = `In ${field.unit}`;
 
-  const read = () => {
-    const typed = control.value.trim();
-    const readings = readingsOf(typed);
-    return readings.length === 1 ? readings[0] : typed || undefined;
-  };
   const doubt = () => {
-    const typed = control.value.trim();
-    if (readingsOf(typed).length <= 1) return undefined;
-    return (
-      `${typed} means different numbers in different countries. Type ` +
-      `${typed.replace(/[.,]/, "")} if it has no decimals, or ${typed}0 if it has.`
-    );
+    if (control.value === initial || control.value.trim() === "") return undefined;
+    const digits = readAmount(control.value, field);
+    const places = field.type === "integer" ? 0 : (field.places ?? Infinity);
+    const example = amount(places > 0 ? "12345.6" : "12345", field);
+    if (digits === undefined) return `Type a number such as ${example}.`;
+
+    // The desk would accept 1.250 as 1.25, although its last zero suggests that 1250 was meant.
+    if (places >= 3 || !/\.\d{3}$/.test(digits)) return undefined;
+    return `Type at most ${count(places, "decimal place")}, as in ${example}.`;
   };
-  return { ...plain(control), read, doubt };
+
+  // Writing the number again shows how it was understood, and removes a typed unit.
+  const tidied = (/** @type {string} */ text) => {
+    const digits = readAmount(text, field);
+    return digits === undefined ? text : amount(digits, digits.includes(".") ? {} : bare);
+  };
+  control.onchange = () => (control.value = tidied(control.value));
+  const read = () => readAmount(control.value, field) ?? (control.value.trim() || undefined);
+  return { ...plain(control, tidied), element, read, doubt };
 }
 
 /** Checks a control for a date or a time. @param {HTMLInputElement} control */
@@ -111,7 +116,7 @@ function doubtAboutDate({ value, defaultValue, validity }) {
 function day(value) {
   const control = textField({ type: "date", max: "9999-12-31" }, value);
   control.defaultValue = control.value;
-  return { ...plain(control), doubt: () => doubtAboutDate(control) };
+  return { ...plain(control, readDay), doubt: () => doubtAboutDate(control) };
 }
 
 /** Returns what the person's clock shows at a moment. @param {Date} date */
@@ -145,7 +150,11 @@ function localTime(value) {
     const isSkipped = new Date(control.value).getHours() !== Number(hour);
     return isSkipped ? "This time does not exist, because the clocks go forward." : undefined;
   };
-  return { ...plain(control), read, doubt };
+  const fromCell = (/** @type {string} */ cell) => {
+    const [, date = "", time] = /^(.{8,12})[ T](\d\d:\d\d(?::(?!00)\d\d)?)(:00)?$/.exec(cell) ?? [];
+    return readDay(date)?.concat("T", time);
+  };
+  return { ...plain(control, fromCell), read, doubt };
 }
 
 /** Suggests the keys of the other space while the person types. @param {Field} field */
@@ -167,90 +176,9 @@ function reference(field, /** @type {string} */ value, /** @type {string} */ bla
   return { ...plain(control), element: el("div", {}, control, list) };
 }
 
-/** @param {Field} field */
-function attachment(field, /** @type {unknown} */ initial) {
-  let value = isAttachment(initial) ? initial : undefined;
-  const control = el("input", { type: "file" });
-  const status = el("div", { role: "status" });
-  const element = el("div", { class: "upload" }, status, control);
-
-  const take = (/** @type {typeof value} */ document) => {
-    value = document;
-    draw();
-    element.dispatchEvent(new Event("input", { bubbles: true }));
-  };
-  const remove = () => take(undefined);
-  const draw = () => {
-    const options = /** @type {const} */ ({
-      look: "quiet",
-      picture: "close",
-      name: "Remove the file",
-    });
-    const prompt = soft("Drop a file here, or ", el("span", { class: "as-link" }, "choose one"));
-    status.replaceChildren(
-      ...nodes(value ? [shownValue(field, value), action(null, remove, options)] : [prompt]),
-    );
-    element.classList.toggle("filled", value !== undefined);
-  };
-
-  control.onchange = () => {
-    if (control.files?.[0]) take(standInFor(control.files[0]));
-    // Otherwise a browser would not report that the same file is chosen again after an edit.
-    control.value = "";
-  };
-  draw();
-  return { element, control, read: () => value };
-}
-
-/** @param {Field[]} columns @param {unknown} initial @returns {Input} */
-function lines(columns, initial) {
-  /** The cells of each line, and the values that it began with. @type {Map<Input[], Values>} */
-  const rows = new Map();
-  const list = el("div", {});
-
-  const add = (/** @type {Values} */ values) => {
-    const inputs = columns.map((column) => inputFor(column, valueIn(values, column.name)));
-    const remove = () => {
-      rows.delete(inputs);
-      line.remove();
-      control.focus();
-      list.dispatchEvent(new Event("input", { bubbles: true }));
-    };
-    const line = el(
-      "div",
-      { class: "line" },
-      inputs.map((input, i) => el("label", {}, soft(labelOf(columns[i].name)), input.element)),
-      action(null, remove, { look: "quiet", picture: "close", name: "Remove the line" }),
-    );
-    rows.set(inputs, values);
-    list.append(line);
-    return inputs[0];
-  };
-
-  const more = action("Add a line", () => add({})?.control.focus(), { picture: "plus" });
-  const control = el("div", { role: "group", tabindex: "-1" }, list, more);
-  if (Array.isArray(initial)) initial.forEach(add);
-
-  const readLine = (/** @type {Input[]} */ inputs) => {
-    const line = { ...rows.get(inputs) };
-    for (const [i, { name }] of columns.entries()) {
-      const value = inputs[i].read();
-      if (!isSame(value, valueIn(line, name))) line[name] = value;
-    }
-    return line;
-  };
-  const read = () => (rows.size > 0 ? [...rows.keys()].map(readLine) : undefined);
-  const doubt = () => {
-    for (const [position, inputs] of [...rows.keys()].entries()) {
-      for (const [i, { name }] of columns.entries()) {
-        const reason = inputs[i].doubt?.();
-        if (reason) return `${labelOf(name)} in line ${position + 1}: ${reason}`;
-      }
-    }
-    return undefined;
-  };
-  return { element: control, control, read, doubt };
-}
+/** Text in a grid wraps, so that all of it stays in view. @param {Field} column */
+const cellFor = (column, /** @type {unknown} */ value) =>
+  inputFor({ ...column, is_multiline: true }, value);
 
 /**
  * Returns a control that reads as exactly `value` until the person changes it. The browser's
@@ -288,9 +216,9 @@ function controlFor(field, value, blank) {
   const written = typeof value === "string" ? value : "";
   switch (field.type) {
     case "choice":
-      return oneOf(field.choices ?? [], written, blank);
+      return oneOf(field.choices ?? [], (value) => choiceLabel(field, value), written, blank);
     case "member":
-      return oneOf(session.rulebook.members, written, blank);
+      return oneOf(session.rulebook.members, companyName, written, blank);
     case "boolean":
       return yesOrNo(value, blank);
     case "date":
@@ -300,17 +228,19 @@ function controlFor(field, value, blank) {
     case "reference":
       return reference(field, written, blank);
     case "document":
-      return attachment(field, value);
+      return documentInput(field, value);
     case "lines":
-      return lines(field.lines ?? [], value);
+      if (field.lines && isGallery(field.lines)) return galleryInput(field.lines[0], value);
+      return new LinesInput(field.lines ?? [], value, cellFor);
     case "integer":
     case "decimal":
-      return number(written, blank);
+      return number(field, written, blank);
     case "text":
-      if (written.includes("\n")) return longText(written);
+      if (field.is_multiline || written.includes("\n")) return longText(written, blank);
       return plain(textField({ placeholder: blank }, written));
   }
 }
 
 /** @param {string} value */
-export const longText = (value) => plain(Object.assign(el("textarea", { rows: "5" }), { value }));
+export const longText = (value, blank = "") =>
+  plain(Object.assign(el("textarea", { placeholder: blank }), { value }));

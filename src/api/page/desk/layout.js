@@ -32,6 +32,10 @@ export function topBar(title, { parent, beside, buttons } = {}) {
   );
 }
 
+/** Says which right to write is missing. @param {import("./types.js").Space} space */
+export const whyReadOnly = ({ write_obstacle: obstacle }) =>
+  obstacle && el("p", { class: "soft sentence read-only" }, obstacle);
+
 /** Says that there is nothing to show. @param {IconName} picture @param {string} lead */
 export const emptyState = (picture, lead, /** @type {Content[]} */ ...rest) =>
   el("div", { class: "empty" }, icon(picture), el("strong", {}, lead), el("p", {}, ...rest));

@@ -7,6 +7,7 @@ import { here, to } from "../places.js";
 import { about } from "./about.js";
 import { agreement } from "./agreement.js";
 import { connection, hasCode } from "./api.js";
+import { companyName } from "./cells.js";
 import { action, messageOf, toast, warning } from "./controls.js";
 import { drawMenu, main, showFrame, view } from "./frame.js";
 import { inbox } from "./inbox.js";
@@ -57,7 +58,7 @@ async function show(takesFocus) {
   view.replaceChildren(...nodes(content));
   main.ariaBusy = "false";
   // Browsers keep titles in their history on disk, so a title names no record.
-  document.title = `${session.me.company} · Desk`;
+  document.title = `${companyName(session.me.company)} · Desk`;
   if (!takesFocus) return;
   view.querySelector("h1")?.focus({ preventScroll: true });
   scrollTo(0, 0);

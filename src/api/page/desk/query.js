@@ -1,10 +1,11 @@
 // @ts-check
-// What a table shows: its filters, search, order, grouping and page. The address keeps all of it.
+// What a table shows: its columns, totals, filters, order and page. The address keeps all of it.
 
 import { numberIn, to } from "../places.js";
-import { inSpace, request } from "./api.js";
+import { download, inSpace, request } from "./api.js";
+import { LOCALE } from "./locale.js";
 
-/** @import { Rows } from "./types.js" */
+/** @import { Rows, Space } from "./types.js" */
 /** @typedef {{field: string, operator: string, value: string}} Filter */
 
 export const PAGE_ROWS = 100;
@@ -26,6 +27,28 @@ export class Query {
     this.sort = options.get("sort") ?? "";
     this.groupBy = options.get("group") ?? "";
     this.page = numberIn(options.get("page")) || 1;
+    /** These two are missing while the person keeps the rulebook's choice. */
+    this.columns = options.get("columns")?.split(",");
+    this.sums = options.get("sums")?.split(",");
+  }
+
+  /** Returns the fields that the list shows. @param {Space} space */
+  columnsOf({ fields, columns, sums }) {
+    if (!this.columns && columns.length === 0) return fields;
+    const names = new Set(this.columns ?? [...columns, ...sums]);
+    return [...names].flatMap((name) => fields.filter((field) => field.name === name));
+  }
+
+  /** Returns the fields that the list adds up. @param {Space} space */
+  sumsOf(space) {
+    return this.columnsOf(space).filter(({ name }) => (this.sums ?? space.sums).includes(name));
+  }
+
+  /** What a saved view keeps, which is everything but the page. */
+  get text() {
+    const options = this.#options();
+    options.delete("page");
+    return options.toString();
   }
 
   get isFiltered() {
@@ -37,6 +60,8 @@ export class Query {
     if (this.search) options.set("search", this.search);
     if (this.sort) options.set("sort", this.sort);
     if (this.groupBy) options.set("group", this.groupBy);
+    if (this.columns) options.set("columns", this.columns.join());
+    if (this.sums) options.set("sums", this.sums.join());
     if (this.page > 1) options.set("page", String(this.page));
     return options;
   }
@@ -56,17 +81,31 @@ export class Query {
     return query;
   }
 
-  /** @param {number} offset @param {number} limit @param {AbortSignal} [signal] */
-  async read(offset, limit, signal) {
-    const query = {
+  /** The parameters that select and order the records. */
+  get #selection() {
+    return {
       filter: this.filters.map(written),
       search: this.search.trim() || undefined,
       sort: this.sort || undefined,
-      group_by: this.groupBy || undefined,
-      offset,
-      limit,
+      locale: LOCALE,
     };
+  }
+
+  /** @param {number} offset @param {number} limit @param {AbortSignal} [signal] */
+  async read(offset, limit, signal) {
+    const query = { ...this.#selection, group_by: this.groupBy || undefined, offset, limit };
     const path = inSpace({ name: this.space }, "records");
-    return /** @type {Rows} */ (await request("GET", path, { query, signal }));
+    const found = await request("GET", path, { query, signal });
+    // Views compare responses to learn whether to draw again, and the cursor always changes.
+    return /** @type {Rows} */ ({ ...found, cursor: undefined });
+  }
+
+  /** Saves a workbook, with all fields unless the person has chosen some. @param {Space} space */
+  export(space) {
+    const column = this.columns && this.columnsOf(space).map(({ name }) => name);
+    return download(inSpace(space, "workbook"), `${space.name}.xlsx`, {
+      ...this.#selection,
+      column,
+    });
   }
 }

@@ -1,22 +1,24 @@
 // @ts-check
-// Shows one record with its fields, the records that refer to it, its history and its proof.
+// Shows one record with its actions, its fields, its account, its history and its proof.
 
-import { el, link, note, soft, tag } from "../dom.js";
+import { el, note, soft, tag } from "../dom.js";
 import { to } from "../places.js";
-import { number, words } from "../shown.js";
-import { download, inSpace, request } from "./api.js";
-import { amount, columnsFor, isSame, labelOf, moment, replacement } from "./cells.js";
+import { words } from "../shown.js";
+import { folded } from "../values.js";
+import { readRelated, relatedSection, totalsOf } from "./account.js";
+import { actionsOf } from "./actions.js";
+import { documentsOf, inSpace, request } from "./api.js";
+import { columnsFor, exact, isSame, labelOf, moment, replacement } from "./cells.js";
 import { isUnchecked, shownField, shownValue, signer, valueIn } from "./cells.js";
-import { action, Dialog, toast, warning } from "./controls.js";
+import { action, Dialog, warning } from "./controls.js";
 import { termOf } from "./draft.js";
+import { evidenceOf } from "./evidence.js";
 import { mayChange, openForm } from "./form.js";
-import { redraw, topBar } from "./layout.js";
-import { Query } from "./query.js";
+import { redraw, topBar, whyReadOnly } from "./layout.js";
 import { showReview } from "./review.js";
-import { onChange, session, spaceNamed } from "./session.js";
-import { Latest } from "./waiting.js";
+import { onChange, spaceNamed } from "./session.js";
 
-/** @import { Showing } from "./cells.js" */
+/** @import { Related } from "./account.js" */
 /** @import { Change, History, Row, Space, Trial } from "./types.js" */
 
 /** @type {Record<Exclude<Row["state"], "present">, string>} */
@@ -30,19 +32,14 @@ const MISSING = {
 
 /** How long the page of a record waits to learn whether the record can be deleted. */
 const TRIAL_MS = 3000;
-const PROOF_WARNING = "The proof can include the private values that you see. Share it with care.";
+/** How often the page asks again while the desk is still loading related records. */
+const LOADING_PAUSE_MS = 2000;
 
 /** @param {Row | undefined} row */
 const namesIn = (row) => [
   ...Object.keys(row?.fields ?? {}),
   ...(row?.hidden_fields ?? []).map((hidden) => hidden.name),
 ];
-
-/** @param {Space} space @param {Row} row @returns {NonNullable<Showing["download"]>} */
-export const documentsOf =
-  (space, { key, version }) =>
-  ({ name, sha256 }) =>
-    download(inSpace(space, "document"), name, { key, sha256, version });
 
 /** @param {Space} space @param {Row} row */
 function fieldsOf(space, row) {
@@ -53,18 +50,9 @@ function fieldsOf(space, row) {
   const names = [...space.fields.map((field) => field.name), ...namesIn(row)];
   const pairs = columnsFor(space.fields, names).map(({ name, field, label }) => [
     el("dt", {}, label),
-    el("dd", {}, shownField(row, name, field, { download: documentsOf(space, row) })),
+    el("dd", {}, shownField(row, name, field, { read: documentsOf(space, row) })),
   ]);
   return el("dl", { class: "facts card" }, pairs);
-}
-
-/** @param {Row} row */
-function totalsOf({ totals = [] }) {
-  const pairs = totals.map(({ name, value }) => [
-    el("dt", {}, labelOf(name)),
-    el("dd", {}, value === undefined ? soft("Private, or still being counted") : amount(value)),
-  ]);
-  return pairs.length > 0 && [el("h2", {}, "Totals"), el("dl", { class: "facts card" }, pairs)];
 }
 
 /** Shows what a version changed. @param {Space} space @param {Row} row @param {Row} [before] */
@@ -78,10 +66,11 @@ function difference(space, row, before) {
   const names = [...namesIn(row), ...namesIn(before)].filter(differs);
   const lines = columnsFor(space.fields, names).map(({ name, field, label }) => {
     const shown = (/** @type {Row} */ it) =>
-      shownField(it, name, field, { download: documentsOf(space, it) });
+      shownField(it, name, field, { read: documentsOf(space, it) });
     const change = hasBefore ? replacement(shown(before), shown(row)) : shown(row);
     return el("div", { class: "change" }, soft(label), el("div", {}, change));
   });
+  if (!hasBefore) return folded(soft("All fields"), () => el("div", {}, lines));
   return lines.length > 0 ? lines : soft("No field that you can read has changed.");
 }
 
@@ -93,7 +82,7 @@ function historyItem(space, row, before) {
     el(
       "div",
       { class: "version" },
-      el("strong", {}, `Version ${number(row.version ?? 0)}`),
+      el("strong", {}, `Version ${row.version ?? 0}`),
       row.signers.map(signer),
       row.time && soft(moment(row.time)),
     ),
@@ -118,20 +107,6 @@ function historyOf(space, key, /** @type {History} */ { versions, next }) {
   /** @type {HTMLElement} */
   const older = el("li", {}, action("Show older versions", readOlder));
   return next === undefined ? items : [...items, older];
-}
-
-/** Links to the rows of other spaces that refer to a record. @param {Space} space */
-function referrers(space, /** @type {string} */ key) {
-  return session.rulebook.spaces.flatMap((other) =>
-    other.fields
-      .filter((field) => field.refers_to === space.name)
-      .map(({ name }) => {
-        const query = new Query(other.name);
-        query.filters.push({ field: name, operator: "eq", value: key });
-        const label = `${labelOf(other.name)} with this ${labelOf(name).toLowerCase()}`;
-        return el("li", {}, link(query.address(), label));
-      }),
-  );
 }
 
 /** @param {Space} space @param {Row} row @param {AbortSignal} [signal] */
@@ -173,28 +148,19 @@ async function reviewDeletion(space, row, onDone) {
 
 /**
  * @param {Space} space @param {Row} row @param {History} history @param {boolean} isDeletable
- * @param {() => void} reload
+ * @param {Related[]} related @param {() => void} reload
  */
-function page(space, row, history, isDeletable, reload) {
+function page(space, row, history, isDeletable, related, reload) {
   const { key } = row;
-  const file = `${space.name}-${key.replace(/[^\p{L}\p{N}]+/gu, "-").slice(0, 80)}.proof`;
-  const hasPrivateValues = space.fields.some(
-    ({ name, readers }) => readers.length > 0 && !isSame(valueIn(row.fields, name), null),
-  );
-  const saveProof = async () => {
-    await download(inSpace(space, "proof"), file, { key });
-    if (hasPrivateValues) toast(PROOF_WARNING, "lock");
-  };
+  const evidence = evidenceOf(space, row);
   const isEditable = mayChange(space) && row.state === "present" && !history.is_closed;
   const buttons = [
     isDeletable && action("Delete", () => reviewDeletion(space, row, reload), { look: "quiet" }),
-    !space.has_hidden_fields && action("Download proof", saveProof, { picture: "download" }),
-    isEditable &&
-      action("Edit", () => openForm(space, [row], reload), { look: "primary", picture: "edit" }),
+    ...evidence.buttons,
+    isEditable && action("Edit", () => openForm(space, [row], reload), { picture: "edit" }),
   ];
 
   const versions = historyOf(space, key, history);
-  const links = referrers(space, key);
   const body = el(
     "div",
     {},
@@ -206,9 +172,18 @@ function page(space, row, history, isDeletable, reload) {
           el("p", {}, "Download its proof before you contact the signer."),
       ),
     history.is_closed && note("plain", "This record is closed, so it can no longer be changed."),
+    actionsOf(space, row, reload),
+    totalsOf(space, row),
     fieldsOf(space, row),
-    totalsOf(row),
-    versions.length > 0 && [el("h2", {}, "History"), el("ol", { class: "timeline" }, versions)],
+    related.map(relatedSection),
+    versions.length > 0 &&
+      el(
+        "section",
+        { class: "history" },
+        el("h2", {}, "History"),
+        el("ol", { class: "timeline" }, versions),
+      ),
+    evidence.printed,
   );
   const details = el(
     "div",
@@ -218,12 +193,12 @@ function page(space, row, history, isDeletable, reload) {
       ...row.signers.map((by) => el("p", {}, signer(by))),
     ],
     row.time && [el("h2", {}, "Last change"), el("p", {}, moment(row.time))],
-    links.length > 0 && [el("h2", {}, "Linked records"), el("ul", { class: "links" }, links)],
-    hasPrivateValues && [el("h2", {}, "Proof"), el("p", { class: "soft" }, PROOF_WARNING)],
+    evidence.caution && [el("h2", {}, "Proof"), evidence.caution],
+    space.write_obstacle && [el("h2", {}, "Read only"), whyReadOnly(space)],
   );
   return [
-    topBar(words(key), { parent: [to("space", space.name), labelOf(space.name)], buttons }),
-    el("div", { class: "content with-details" }, body, details),
+    topBar(exact(key), { parent: [to("space", space.name), labelOf(space)], buttons }),
+    el("div", { class: "content with-details record" }, body, details),
   ];
 }
 
@@ -234,34 +209,46 @@ export async function record({ subject, signal }) {
   if (!space) throw new Error("There is no such space, or you may not read it.");
 
   const element = el("div", {});
-  const latest = new Latest(signal);
   let drawn = "";
-  let hasTotals = false;
-  const load = async (/** @type {AbortSignal} */ signal) => {
+  const load = async () => {
     const options = { query: { key: rest.join("/") }, signal };
-    /** @type {[Row, History]} */
-    const [row, history] = await Promise.all([
+    /** @type {[Row, History, Related[]]} */
+    const [row, history, related] = await Promise.all([
       request("GET", inSpace(space, "record"), options),
       request("GET", inSpace(space, "history"), options),
+      readRelated(space, options.query.key, signal),
     ]);
+    if (related.some(({ found }) => found?.is_complete === false))
+      setTimeout(reload, LOADING_PAUSE_MS);
 
     // Most changes of the space are about other records, and must not disturb the reader.
-    const current = JSON.stringify([row, history.is_closed]);
+    const current = JSON.stringify([row, history.is_closed, related]);
     if (current === drawn) return;
     const isDeletable = !history.is_closed && (await mayDelete(space, row));
     signal.throwIfAborted();
     drawn = current;
-    hasTotals = row.totals !== undefined;
-    redraw(element, page(space, row, history, isDeletable, reload));
+    redraw(element, page(space, row, history, isDeletable, related, reload));
   };
-  // The side bar reports it if the desk cannot be reached.
-  const reload = () => void latest.run(0, load).catch(() => {});
 
-  await latest.run(0, load);
-  // The totals change with the records that refer to this one.
-  for (const other of session.rulebook.spaces) {
-    const mayFeed = hasTotals && other.fields.some((field) => field.refers_to === space.name);
-    if (other.name === space.name || mayFeed) onChange(`space ${other.name}`, signal, reload);
-  }
+  // A running request may finish first, or the account of a busy space would never be drawn.
+  let running = load();
+  let isQueued = false;
+  const reload = async () => {
+    if (isQueued) return;
+    isQueued = true;
+    await running;
+    isQueued = false;
+    // The side bar reports it if the desk cannot be reached.
+    running = load().catch(() => {});
+  };
+  await running;
+
+  // Totals and actions also depend on the records that refer to this one, and that it refers to.
+  const sources = [
+    name,
+    ...space.related.map((other) => other.space),
+    ...space.fields.flatMap((field) => field.refers_to ?? []),
+  ];
+  for (const source of sources) onChange(`space ${source}`, signal, reload);
   return [element];
 }

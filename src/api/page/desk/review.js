@@ -1,12 +1,12 @@
 // @ts-check
 // The last step before a signature: it shows the changes, and sends exactly those.
 
-import { el, link, note, remark } from "../dom.js";
+import { el, link, note, remark, soft } from "../dom.js";
 import { to } from "../places.js";
 import { words } from "../shown.js";
 import { ApiError, hasCode } from "./api.js";
-import { company } from "./cells.js";
-import { action, messageOf, toast, uniqueId, warning } from "./controls.js";
+import { company, companyName } from "./cells.js";
+import { action, labelled, messageOf, toast, warning } from "./controls.js";
 import { readInbox, session, spaceNamed } from "./session.js";
 import { Signing } from "./signing.js";
 import { shownTerms } from "./terms.js";
@@ -16,6 +16,7 @@ import { shownTerms } from "./terms.js";
 /**
  * @typedef {object} Review
  * @property {Change[]} changes
+ * @property {{path: string, body: object}} [call] The action that makes the changes, if any.
  * @property {Term[]} terms The same changes, for people.
  * @property {string[]} partners The companies whose signatures the rules require.
  * @property {boolean} [needsApproval] Whether two people must approve it, even without a partner.
@@ -38,7 +39,7 @@ const signedEarlier = (id) =>
   warning(
     "You have already signed this earlier.",
     "That attempt succeeded, so nothing new was signed now. To do it once more, sign again. ",
-    id && link(to("agreement", id), "See the earlier proposal"),
+    id && link(to("agreement", id), "See the earlier agreement"),
   );
 
 /** Says why a write becomes a draft. */
@@ -48,30 +49,33 @@ export const approvalNote = () =>
 /** @param {Decided} decided @param {Change[]} changes */
 function showProposal(decided, changes) {
   const isDraft = decided.state === "draft";
-  toast(isDraft ? "A colleague must approve it before it is sent." : "You have sent the proposal.");
+  toast(
+    isDraft ? "A colleague must approve it before it is sent." : "You have proposed the agreement.",
+  );
   readInbox().catch(() => {});
   const isHidden = changes.some((change) => spaceNamed(change.space)?.has_hidden_fields);
   if (!isHidden) location.assign(to("agreement", decided.id));
 }
 
 /** @param {Dialog} dialog @param {Review} review */
-export function showReview(dialog, { changes, terms, partners, needsApproval, onBack, onDone }) {
-  const boxes = furtherParties(partners);
+export function showReview(dialog, review) {
+  const { changes, call, terms, partners, onBack, onDone } = review;
+  let { needsApproval } = review;
+  const boxes = call ? [] : furtherParties(partners);
   const parties = () => [
     ...partners,
     ...boxes.filter((box) => box.checked).map((box) => box.value),
   ];
-  const title = el("input", { type: "text", id: uniqueId(), autocomplete: "off" });
-  const titleField = el(
-    "div",
-    { class: "field" },
-    el("label", { for: title.id }, "Title", el("span", { class: "soft" }, " optional")),
-    el("div", {}, title, el("div", { class: "hint" }, "All members can read the title.")),
+  const title = el("input", { type: "text", autocomplete: "off" });
+  const titleField = labelled(
+    ["Title", soft(" optional")],
+    title,
+    "All members can read the title.",
   );
-  const labels = boxes.map((box) => el("label", {}, box, words(box.value)));
+  const labels = boxes.map((box) => el("label", {}, box, company(box.value)));
   const settings = el(
     "fieldset",
-    {},
+    { class: "signed" },
     partners.length > 0 &&
       el(
         "div",
@@ -97,9 +101,11 @@ export function showReview(dialog, { changes, terms, partners, needsApproval, on
     try {
       const isProposal = parties().length > 0 || needsApproval;
       const proposal = { changes, parties: parties(), title: title.value.trim() || undefined };
-      const { result, isReplay } = isProposal
-        ? await signing.send("v1/proposals", proposal)
-        : await signing.send("v1/writes", { changes });
+      const own = isProposal
+        ? { path: "v1/proposals", body: proposal }
+        : { path: "v1/writes", body: { changes } };
+      const { path, body } = call ?? own;
+      const { result, isReplay } = await signing.send(path, body);
 
       if (isReplay) {
         settings.disabled = back.disabled = false;
@@ -108,7 +114,7 @@ export function showReview(dialog, { changes, terms, partners, needsApproval, on
         return;
       }
 
-      if (isProposal && result.state !== "executed") showProposal(result, changes);
+      if (result.id && result.state !== "executed") showProposal(result, changes);
       else {
         const numbered = result.keys?.[terms.findIndex((term) => term.keys[0] === "")];
         const suffix = numbered ? [" as ", words(numbered)] : [];
@@ -136,7 +142,7 @@ export function showReview(dialog, { changes, terms, partners, needsApproval, on
 
   const label = el("span", {});
   const update = () => {
-    titleField.hidden = parties().length === 0;
+    titleField.hidden = call !== undefined || parties().length === 0;
     const alone = needsApproval ? "Ask for approval" : "Sign and save";
     label.textContent = parties().length > 0 ? "Sign and propose" : alone;
   };
@@ -153,6 +159,12 @@ export function showReview(dialog, { changes, terms, partners, needsApproval, on
   );
 
   const { name, signer } = session.me;
-  const who = remark("You sign exactly this, as ", words(name), " for ", words(signer), ".");
+  const who = remark(
+    "You sign exactly this, as ",
+    words(name),
+    " for ",
+    words(companyName(signer)),
+    ".",
+  );
   dialog.show("Review and sign", [who, shownTerms(terms), settings], [back, signButton]);
 }

@@ -7,6 +7,8 @@ import { pause } from "./waiting.js";
 /** @import { Feed, Inbox, Me, Rulebook } from "./types.js" */
 
 const FEED_WAIT_S = 25;
+/** The feed has no event for the moment at which the desk has found all tasks. */
+const INCOMPLETE_WAIT_S = 2;
 /** A busy ledger changes all the time, but people cannot read that fast. */
 const REFRESH_PAUSE_MS = 700;
 const RETRY_PAUSE_MS = 3000;
@@ -120,7 +122,8 @@ export async function followChanges(signal) {
  * @param {string | undefined} after @param {AbortSignal} signal
  */
 async function takeChanges(after, signal) {
-  const query = { after, wait_s: after ? FEED_WAIT_S : 0 };
+  const waitS = session.inbox?.is_complete ? FEED_WAIT_S : INCOMPLETE_WAIT_S;
+  const query = { after, wait_s: after ? waitS : 0 };
   /** @type {Feed} */
   const { changes, cursor } = await request("GET", "v1/changes", { query, signal });
   await readSession();
@@ -132,9 +135,11 @@ async function takeChanges(after, signal) {
   for (const name of new Set(spaces)) announceUnlessAway(`space ${name}`);
 
   // The feed has no events for ballots or for colleagues' approvals, so a quiet period counts too.
-  if (changes.length === 0 || changes.some((change) => change.kind !== "record")) {
-    announceUnlessAway("agreements");
-    await readInbox();
-  }
+  const hasNews = changes.length === 0 || changes.some((change) => change.kind !== "record");
+  if (hasNews) announceUnlessAway("agreements");
+
+  // Any record can open or end a task.
+  const hasActions = session.rulebook.spaces.some((space) => space.actions.length > 0);
+  if (hasNews || hasActions) await readInbox();
   return cursor;
 }

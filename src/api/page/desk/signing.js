@@ -1,5 +1,5 @@
 // @ts-check
-// Sends a write or a proposal so that it takes effect at most once.
+// Sends a write, an agreement or an action so that it takes effect at most once.
 //
 // The idempotency key is a digest of the request and of a random number. The tab keeps that number
 // until it learns the outcome. A double click, a retry, or the same change after a reload therefore
@@ -14,7 +14,6 @@ import { ApiError, FROM_PROXY, hasCode, request } from "./api.js";
 import { readInbox, readSession, session } from "./session.js";
 import { pause } from "./waiting.js";
 
-/** @typedef {"v1/writes" | "v1/proposals"} Path */
 /** @typedef {(result: any) => Promise<boolean>} ReplayTest */
 
 const STORED = "consortium desk unsettled";
@@ -48,19 +47,16 @@ const leavesOutcomeOpen = (error) =>
 
 /**
  * Returns a test for whether a result is that of a request that was made before this call.
- * @param {Path} path @returns {Promise<ReplayTest>}
+ * @returns {Promise<ReplayTest>}
  */
-async function replayTest(path) {
-  if (path === "v1/writes") {
-    await readSession();
-    const { height } = session.me.ledger;
-    return async (written) => written.height === undefined || written.height <= height;
-  }
-
-  // A proposal has no height, but an earlier one is either in the inbox already or has ended.
-  await readInbox();
+async function replayTest() {
+  await Promise.all([readSession(), readInbox()]);
+  const { ledger } = session.me;
   const known = JSON.stringify(session.inbox);
-  return async ({ id }) => {
+  return async ({ id, height }) => {
+    if (id === undefined) return height === undefined || height <= ledger.height;
+
+    // An agreement has no height, but an earlier one is either in the inbox already or has ended.
     if (known.includes(id)) return true;
     try {
       const found = await request("GET", `v1/agreements/${id}`);
@@ -82,12 +78,12 @@ export class Signing {
 
   /**
    * Sends the request. After a result, the next call has a new idempotency key.
-   * @param {Path} path @param {object} body @returns {Promise<{result: any, isReplay: boolean}>}
+   * @param {string} path @param {object} body @returns {Promise<{result: any, isReplay: boolean}>}
    */
   async send(path, body) {
     if (!this.isOutcomeOpen) {
       const inherited = unsettled;
-      this.#isReplay = inherited ? await replayTest(path) : undefined;
+      this.#isReplay = inherited ? await replayTest() : undefined;
       this.#number = inherited || hex(crypto.getRandomValues(new Uint8Array(16)));
       remember(this.#number);
     }
@@ -98,7 +94,7 @@ export class Signing {
     return { result, isReplay };
   }
 
-  /** @param {Path} path @param {object} body */
+  /** @param {string} path @param {object} body */
   async #post(path, body) {
     const idempotencyKey = await sha256Of(new Blob([this.#number, JSON.stringify(body)]), () => {});
 

@@ -3,15 +3,18 @@
 
 import { el, nodes, soft } from "../dom.js";
 import { icon } from "../icons.js";
-import { count, number, words } from "../shown.js";
+import { words } from "../shown.js";
 import { inSpace, request } from "./api.js";
 import { labelOf } from "./cells.js";
+import { askForColumns } from "./columns.js";
 import { action, choice, messageOf, toast, warning } from "./controls.js";
 import { askForFilter, filterChip } from "./filters.js";
 import { mayChange, mayCreate, openForm } from "./form.js";
 import { acceptSpreadsheets, chooseSpreadsheet } from "./import.js";
-import { emptyState, topBar } from "./layout.js";
+import { emptyState, topBar, whyReadOnly } from "./layout.js";
+import { count, number } from "./locale.js";
 import { PAGE_ROWS, Query } from "./query.js";
+import { SavedViews } from "./saved-views.js";
 import { onChange, spaceNamed } from "./session.js";
 import { Table } from "./table.js";
 import { Latest, TYPING_MS } from "./waiting.js";
@@ -53,6 +56,7 @@ class SpaceView {
     this.space = space;
     this.query = query;
     this.loads = new Latest(signal);
+    this.views = new SavedViews(query);
 
     const isSelectable = mayChange(space) && space.fields.length > 0;
     this.table = new Table(space, query, isSelectable ? this.#selection : null, {
@@ -79,12 +83,15 @@ class SpaceView {
         picture: "plus",
       }),
     ];
+    const chooseColumns = () => askForColumns(space, this.query, () => this.#onQuery());
     const beside =
       space.description && el("span", { class: "soft description" }, words(space.description));
     return el(
       "div",
       { class: "space" },
-      topBar(labelOf(space.name), { beside, buttons }),
+      topBar(labelOf(space), { beside, buttons }),
+      whyReadOnly(space),
+      this.views.element,
       el(
         "div",
         { class: "tool-bar" },
@@ -92,6 +99,13 @@ class SpaceView {
         this.#filterButton,
         this.#grouping(),
         this.#chips,
+        el(
+          "div",
+          { class: "list-tools" },
+          space.fields.length > 0 && action("Columns", chooseColumns, { look: "quiet" }),
+          this.views.button,
+          action("Export", () => this.query.export(space), { look: "quiet", picture: "download" }),
+        ),
       ),
       this.#selectionBar,
       this.#message,
@@ -120,7 +134,7 @@ class SpaceView {
     if (fields.length === 0) return null;
 
     /** @type {[string, string][]} */
-    const options = fields.map(({ name }) => [name, `By ${labelOf(name).toLowerCase()}`]);
+    const options = fields.map((field) => [field.name, `By ${labelOf(field).toLowerCase()}`]);
     const select = choice(
       { "aria-label": "Group" },
       [["", "No groups"], ...options],
@@ -162,6 +176,7 @@ class SpaceView {
   #onQuery(delayMs = 0, page = 1) {
     this.query.page = page;
     history.replaceState(null, "", this.query.address());
+    this.views.draw();
     this.table.element.scrollTop = 0;
     this.table.element.ariaBusy = "true";
     return this.load(delayMs);
@@ -228,7 +243,7 @@ class SpaceView {
     }
 
     this.#found = found;
-    const content = JSON.stringify([query, { ...found, cursor: null }, [...unfolded]]);
+    const content = JSON.stringify([query, found, [...unfolded]]);
     if (content === this.#drawn) return;
     this.#drawn = content;
     this.table.draw(found, unfolded);
@@ -338,6 +353,7 @@ export async function space({ subject, options, signal }) {
   onChange(`space ${found.name}`, signal, () => view.refresh());
   if (mayCreate(found) && !found.has_hidden_fields)
     acceptSpreadsheets(found, signal, () => view.refresh());
-  await view.load();
+  const saved = view.views.load().catch((error) => toast(messageOf(error), "warning"));
+  await Promise.all([view.load(), saved]);
   return [element];
 }

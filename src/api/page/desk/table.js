@@ -2,13 +2,11 @@
 // Draws the rows of a space, with their groups, totals and selection.
 
 import { el, link, soft, tag } from "../dom.js";
-import { clipped } from "../grid.js";
-import { icon } from "../icons.js";
-import { number } from "../shown.js";
-import { amount, fieldLabel, isNumeric, moment, recordAddress } from "./cells.js";
-import { isUnchecked, shownField, shownValue, valueIn } from "./cells.js";
+import { documentsOf } from "./api.js";
+import { breachMark, brief, fieldLabel, isNumeric, labelOf, moment } from "./cells.js";
+import { recordAddress, shownField, shownValue, sumLabel, sumOf } from "./cells.js";
 import { action } from "./controls.js";
-import { documentsOf } from "./record.js";
+import { number } from "./locale.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { Query } from "./query.js" */
@@ -21,9 +19,13 @@ import { documentsOf } from "./record.js";
  */
 
 const BRIEF = { isBrief: true };
+const KEY_CHARACTERS = 63;
 
-/** @param {Field} field */
-const lookOf = (field) => ({ class: isNumeric(field) ? "numeric" : "" });
+/** On a phone, a row is a card, in which each cell shows its label. @param {Field} field */
+const lookOf = (field) => ({
+  class: isNumeric(field) ? "numeric" : "",
+  "data-label": labelOf(field),
+});
 
 export class Table {
   element = el("div", {
@@ -51,10 +53,13 @@ export class Table {
     // A key that is just one field takes that field's column.
     this.keyField = space.fields.find(({ name }) => space.key_template === `{${name}}`);
     if (this.keyField?.type === "reference") this.keyField = undefined;
-    this.columns = space.fields.filter((field) => field !== this.keyField);
 
     this.#allBox.onchange = () => this.#select(0, this.#drawn.length - 1, this.#allBox.checked);
     this.element.onkeydown = (event) => this.#onKey(event);
+  }
+
+  get columns() {
+    return this.query.columnsOf(this.space).filter((field) => field !== this.keyField);
   }
 
   /** @param {number} first @param {number} last @param {boolean} isSelected */
@@ -133,12 +138,10 @@ export class Table {
     };
     this.#drawn.push({ row, box });
 
-    const key = link(recordAddress(space.name, row.key), clipped(row.key));
+    const key = link(recordAddress(space.name, row.key), brief(row.key, KEY_CHARACTERS));
     key.dataset.focus = `open ${row.key}`;
-    const mark = row.breach && isUnchecked(row.breach) ? " Not checked" : " Breach";
-    const breach = row.breach && [" ", tag("bad", [icon("warning"), mark])];
 
-    const showing = { ...BRIEF, download: documentsOf(space, row) };
+    const showing = { ...BRIEF, read: documentsOf(space, row) };
     const whole =
       row.state === "present" ? shownValue(undefined, row.text, BRIEF) : tag("plain", row.state);
     const cells =
@@ -151,7 +154,7 @@ export class Table {
       "tr",
       { class: row.breach ? "breach" : "" },
       this.selection && el("td", { class: "select" }, el("label", {}, box)),
-      el("td", { class: "first" }, key, breach),
+      el("td", { class: "first" }, key, breachMark(row)),
       cells,
       el("td", { class: "last" }, row.time && moment(row.time)),
     );
@@ -162,14 +165,12 @@ export class Table {
     return this.space.fields.length === 0 ? 1 : this.columns.length;
   }
 
-  /** Returns a row with the sums of the numeric columns. @param {Content} label */
-  #totals(label, /** @type {Record<string, string>} */ totals, look = "") {
-    const cells = this.columns.map((field) => {
-      const total = this.space.key_fields.includes(field.name)
-        ? undefined
-        : valueIn(totals, field.name);
-      return el("td", lookOf(field), typeof total === "string" && amount(total, field.places));
-    });
+  /** Returns a row with the sums that were asked for. @param {Content} label */
+  #totals(label, /** @type {Record<string, string> | null} */ totals, look = "") {
+    const summed = this.query.sumsOf(this.space);
+    const cells = this.columns.map((field) =>
+      el("td", lookOf(field), totals && summed.includes(field) && sumOf(field, totals)),
+    );
     return el(
       "tr",
       { class: look },
@@ -200,7 +201,7 @@ export class Table {
     return [
       this.#totals(toggle, group.totals, "group"),
       ...(rows ?? []).map((row) => this.#row(row)),
-      rows && rows.length < group.count && this.#totals(all, {}),
+      rows && rows.length < group.count && this.#totals(all, null),
     ];
   }
 
@@ -213,12 +214,9 @@ export class Table {
     const body = this.query.groupBy
       ? found.groups.flatMap((group) => this.#group(group, unfolded.get(group.value)))
       : found.records.map((row) => this.#row(row));
-    const hasTotals = this.columns.some(
-      (field) => isNumeric(field) && !this.space.key_fields.includes(field.name),
-    );
-    const isPartial = this.columns.some((field) => isNumeric(field) && field.readers.length > 0);
-    const label = soft(isPartial ? "Readable total" : "Total");
-    const foot = hasTotals && found.count > 0 && el("tfoot", {}, this.#totals(label, found.totals));
+    const summed = this.query.sumsOf(this.space);
+    const hasTotals = summed.length > 0 && found.count > 0;
+    const foot = hasTotals && el("tfoot", {}, this.#totals(sumLabel(summed), found.totals));
     this.element.replaceChildren(
       el("table", {}, el("thead", {}, this.#head()), el("tbody", {}, body), foot),
     );

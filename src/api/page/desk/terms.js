@@ -1,14 +1,15 @@
 // @ts-check
 // Shows changes as terms that a person can read before signing them.
 //
-// A signature covers all the terms, so no field or key is left out or shortened. Long lists scroll
-// inside their card instead, so that a hand-over of hundreds of records fits on one screen.
+// A signature covers all the terms, so no field or key is left out or shortened. A hand-over of
+// hundreds of records states their number, and lists their keys on request.
 
 import { el, soft, tag } from "../dom.js";
-import { count, number, words } from "../shown.js";
 import { folded } from "../values.js";
-import { columnsFor, isNumeric, isSame, labelOf } from "./cells.js";
+import { columnsFor, exact, isNumeric, isSame, named, spaceLabel } from "./cells.js";
 import { hiddenMark, replacement, shownField, shownValue, valueIn } from "./cells.js";
+import { FittedTable } from "./fitted.js";
+import { count, number } from "./locale.js";
 import { spaceNamed } from "./session.js";
 
 /** @import { Showing } from "./cells.js" */
@@ -33,7 +34,7 @@ const namesIn = (term) => [
 ];
 
 /** A record has no key until it is signed, if that key has the next number. @param {string} key */
-const keyInWords = (key) => words(key || "the next number");
+const keyInWords = (key) => (key ? exact(key) : el("em", {}, "the next number"));
 
 /** @param {Term[]} terms They have the same action and space. */
 function caption(terms) {
@@ -45,7 +46,7 @@ function caption(terms) {
     delete: tag("bad", "Delete"),
   };
   const what = keys.length === 1 ? keyInWords(keys[0]) : count(keys.length, "record");
-  const where = space ? ["in ", words(labelOf(space))] : "outside the rulebook";
+  const where = space ? ["in ", named(spaceLabel(space), space)] : "outside the rulebook";
   return el("h3", {}, verbs[action], " ", el("span", {}, what), " ", soft(where));
 }
 
@@ -93,12 +94,12 @@ function keyList(keys) {
   const list = () =>
     el(
       "ul",
-      { class: "keys", tabindex: "0" },
-      keys.map((key) => el("li", {}, words(key))),
+      { class: "keys" },
+      keys.map((key) => el("li", {}, exact(key))),
     );
   if (keys.length <= KEYS_UNFOLDED_MAX) return list();
 
-  const range = soft(" (first ", words(keys[0]), ", last ", words(keys.at(-1)), ")");
+  const range = soft(" (first ", exact(keys[0]), ", last ", exact(keys[keys.length - 1]), ")");
   return folded([`All ${number(keys.length)} keys`, range], list);
 }
 
@@ -114,7 +115,7 @@ function card(term, showing) {
 
   return el(
     "div",
-    { class: "term card" },
+    { class: "term card signed" },
     caption([term]),
     pairs.length > 0 && el("dl", { class: "facts" }, pairs),
     term.keys.length > 1 && el("div", { class: "term-keys" }, keyList(term.keys)),
@@ -125,27 +126,18 @@ function card(term, showing) {
 function tableCard(terms, showing) {
   const columns = columnsFor(declaredFields(terms[0]), terms.flatMap(namesIn));
   const hasText = terms.some((term) => term.text !== undefined);
-  const look = (/** @type {Field | undefined} */ it) => ({ class: isNumeric(it) ? "numeric" : "" });
+  const headings = columns.map(({ field, label }) => ({ label, isNumeric: isNumeric(field) }));
+  if (hasText) headings.push({ label: "Value", isNumeric: false });
 
-  const head = el(
-    "tr",
-    {},
-    el("th", { scope: "col" }, "Key"),
-    columns.map(({ field, label }) => el("th", { scope: "col", ...look(field) }, label)),
-    hasText && el("th", { scope: "col" }, "Value"),
-  );
   const rows = terms.map((term) => {
     const names = new Set(namesIn(term));
-    const cells = columns.map(({ name, field }) =>
-      el("td", look(field), names.has(name) && fieldTerm(term, name, field, showing)),
+    const cells = columns.map(
+      ({ name, field }) => names.has(name) && fieldTerm(term, name, field, showing),
     );
-    const text = hasText && el("td", {}, textTerm(term));
-    return el("tr", {}, el("td", {}, keyInWords(term.keys[0])), cells, text);
+    return [keyInWords(term.keys[0]), ...cells, textTerm(term)];
   });
-
-  const table = el("table", {}, el("thead", {}, head), el("tbody", {}, rows));
-  const scrolling = el("div", { class: "grid scrolling", tabindex: "0" }, table);
-  return el("div", { class: "term card" }, caption(terms), scrolling);
+  const table = new FittedTable([{ label: "Key" }, ...headings], rows);
+  return el("div", { class: "term card signed" }, caption(terms), table.element);
 }
 
 /** Collects neighbouring terms that can share a table. @param {Term[]} terms */
@@ -155,15 +147,18 @@ function runsOf(terms) {
   for (const term of terms) {
     const run = runs.at(-1);
     const isAlike = run?.[0].action === term.action && run[0].space === term.space;
-    if (isAlike && run[0].keys.length === 1 && term.keys.length === 1) run.push(term);
+    const hasLines = declaredFields(term).some(
+      ({ name, lines }) => lines && namesIn(term).includes(name),
+    );
+    if (isAlike && !hasLines && run[0].keys.length === 1 && term.keys.length === 1) run.push(term);
     else runs.push([term]);
   }
   return runs;
 }
 
-/** @param {Term[]} terms @param {Showing["download"]} [download] @returns {HTMLElement[]} */
-export function shownTerms(terms, download) {
+/** @param {Term[]} terms @param {Showing["read"]} [read] @returns {HTMLElement[]} */
+export function shownTerms(terms, read) {
   return runsOf(terms).flatMap((run) =>
-    run.length > CARDS_MAX ? tableCard(run, { download }) : run.map((it) => card(it, { download })),
+    run.length > CARDS_MAX ? tableCard(run, { read }) : run.map((it) => card(it, { read })),
   );
 }

@@ -24,11 +24,49 @@
  * @property {{chain: string, height: number, problem?: string}} ledger
  */
 /** @typedef {{id: string, browser: string, used: string, is_current: boolean}} Session */
-/** @typedef {{title?: string, members: string[], spaces: Space[]}} Rulebook */
+/**
+ * @typedef {object} Email
+ * @property {boolean} is_available
+ * @property {string[]} domains
+ * @property {string} [address]
+ * @property {number} interval_minutes
+ * @property {number} reminder_hours
+ * @property {string} [problem]
+ */
+/**
+ * @typedef {object} Rulebook
+ * @property {string} [title]
+ * @property {string} [time_zone]
+ * @property {string[]} members
+ * @property {Record<string, string>} [labels]
+ * @property {Space[]} spaces
+ */
+/**
+ * @typedef {object} Action
+ * @property {string} name
+ * @property {string} label
+ * @property {string} space Where it writes.
+ * @property {boolean} is_creation
+ * @property {boolean} is_task
+ * @property {string[]} asks
+ * @property {Values} sets
+ * @property {string} [reference]
+ */
+/** @typedef {{due?: string, due_date?: string}} Deadline */
+/** @typedef {{value: string, unit?: string}} Amount */
 /**
  * @typedef {object} Space
  * @property {string} name
  * @property {string} [description]
+ * @property {string} [label]
+ * @property {string} prefix
+ * @property {string[]} columns
+ * @property {string[]} sums
+ * @property {string} [amount]
+ * @property {{name: string, label?: string, unit?: string, places: number}[]} totals
+ * @property {{space: string, field: string}[]} related
+ * @property {Action[]} actions
+ * @property {string} [write_obstacle]
  * @property {string} [key_template]
  * @property {string[]} key_fields
  * @property {"changeable" | "append-only" | "once"} mode
@@ -48,6 +86,10 @@
  * @property {string} [description]
  * @property {boolean} is_optional
  * @property {boolean} is_fixed
+ * @property {boolean} [is_multiline]
+ * @property {string} [label]
+ * @property {Record<string, string>} [choice_labels]
+ * @property {string} [unit]
  * @property {number} [places]
  * @property {string[]} [choices]
  * @property {string} [refers_to]
@@ -69,6 +111,8 @@
  * @property {string} [time]
  * @property {Signer[]} signers
  * @property {HiddenField[]} hidden_fields
+ * @property {number} [height]
+ * @property {(Deadline & {name: string, obstacle?: string})[]} [actions]
  * @property {string} [breach]
  * @property {{name: string, value?: string}[]} [totals]
  * @property {number} [erasures]
@@ -110,13 +154,34 @@
  * @property {string} deadline
  * @property {string[]} spaces
  * @property {string[]} summary
+ * @property {string[]} parties
+ * @property {Amount} [amount]
+ * @property {string} [obstacle]
  * @property {string[]} waiting_for
  * @property {boolean} may_decide
  * @property {string[]} approved_by
  */
 /** @typedef {{kind: string, title: string, details: string[], command: string}} Task */
 /**
+ * @typedef {object} InboxItem
+ * @property {string} id
+ * @property {string} title
+ * @property {string} [space]
+ * @property {string} [key]
+ * @property {string} [action]
+ * @property {string} [proposal]
+ * @property {string[]} parties
+ * @property {Amount} [amount]
+ * @property {string} [due]
+ * @property {string} [due_date]
+ * @property {string} [obstacle]
+ * @property {boolean} [may_act]
+ */
+/**
  * @typedef {object} Inbox
+ * @property {InboxItem[]} items
+ * @property {number} items_left_out
+ * @property {boolean} is_complete
  * @property {AgreementSummary[]} agreements
  * @property {AgreementSummary[]} sent
  * @property {Task[]} tasks

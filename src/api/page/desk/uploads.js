@@ -13,10 +13,14 @@ const pending = /** @type {WeakMap<object, {file: File, stored: Map<unknown, Att
   new WeakMap()
 );
 
+/** The file behind each stand-in and each document stored from it. @type {WeakMap<object, File>} */
+export const localFiles = new WeakMap();
+
 /** Returns a value that has the type of a document, for dry runs. @param {File} file */
 export function standInFor(file) {
   const standIn = { name: file.name, size: file.size, sha256: "0".repeat(64) };
   pending.set(standIn, { file, stored: new Map() });
+  localFiles.set(standIn, file);
   return standIn;
 }
 
@@ -32,8 +36,10 @@ async function replaceStandIns(value, space, key) {
     const { file, stored } = upload;
     const options = { query: { name: file.name, key }, body: file };
     const path = inSpace({ name: space }, "documents");
-    if (!stored.has(key)) stored.set(key, await request("POST", path, options));
-    return stored.get(key);
+    const document = stored.get(key) ?? (await request("POST", path, options));
+    stored.set(key, document);
+    localFiles.set(document, file);
+    return document;
   }
 
   const copy = Array.isArray(value) ? [...value] : { ...value };

@@ -1,0 +1,92 @@
+// @ts-check
+// The account of a record: its totals, and the records that refer to it.
+
+import { el, link, remark, soft } from "../dom.js";
+import { breachMark, exact, fieldLabel, figure, isNumeric, labelOf } from "./cells.js";
+import { recordAddress, shownField, sumLabel, sumOf } from "./cells.js";
+import { messageOf } from "./controls.js";
+import { FittedTable } from "./fitted.js";
+import { count, number } from "./locale.js";
+import { Query } from "./query.js";
+import { spaceNamed } from "./session.js";
+
+/** @import { Row, Rows, Space } from "./types.js" */
+/** @typedef {{space: Space, query: Query, found?: Rows, failure?: unknown}} Related */
+
+/** This is enough for three years of monthly records. The list has the rest. */
+const RELATED_ROWS_MAX = 36;
+
+/** @param {Space} space @param {Row} row */
+export function totalsOf(space, { totals = [] }) {
+  const tiles = totals.map(({ name, value }) => {
+    const total = space.totals.find((declared) => declared.name === name);
+    const shown =
+      value === undefined ? soft("Private, or still being counted") : figure(value, total);
+    return el("div", { class: "card" }, el("dt", {}, labelOf(total ?? name)), el("dd", {}, shown));
+  });
+  return tiles.length > 0 && el("dl", { class: "figures totals" }, tiles);
+}
+
+/** @param {Space} target @param {string} key @param {AbortSignal} signal */
+export async function readRelated(target, key, signal) {
+  /** @type {Related[]} */
+  const all = [];
+  for (const { space: name, field } of target.related) {
+    const space = spaceNamed(name);
+    if (!space) continue;
+
+    const query = new Query(name);
+    query.filters.push({ field, operator: "eq", value: key });
+    try {
+      all.push({ space, query, found: await query.read(0, RELATED_ROWS_MAX, signal) });
+    } catch (failure) {
+      signal.throwIfAborted();
+      all.push({ space, query, failure });
+    }
+  }
+  return all;
+}
+
+/** @param {Related} related @param {Rows} found */
+function relatedTable({ space, query }, found) {
+  const implied = [query.filters[0].field, ...space.key_fields];
+  const fields = query.columnsOf(space).filter(({ name }) => !implied.includes(name));
+  const columns = fields.map((field) => ({
+    label: fieldLabel(field),
+    isNumeric: isNumeric(field),
+  }));
+
+  /** @type {import("../dom.js").Content[][]} */
+  const rows = found.records.map((row) => [
+    [link(recordAddress(space.name, row.key), exact(row.key)), breachMark(row)],
+    ...fields.map((field) => shownField(row, field.name, field, { isBrief: true })),
+  ]);
+  const summed = query.sumsOf(space);
+  if (summed.length > 0 && found.count > 1) {
+    const sums = fields.map((field) => summed.includes(field) && sumOf(field, found.totals));
+    rows.push([sumLabel(summed), ...sums]);
+  }
+  return new FittedTable([{ label: "Record" }, ...columns], rows).element;
+}
+
+/** @param {Related} related */
+export function relatedSection(related) {
+  const { space, query, found, failure } = related;
+  if (found?.count === 0 && found.is_complete && found.closed_prefixes.length === 0) return null;
+
+  const { field } = query.filters[0];
+  const reference = labelOf(space.fields.find(({ name }) => name === field) ?? field);
+  const title = link(query.address(), `${labelOf(space)} with this ${reference.toLowerCase()}`);
+  if (!found) return el("section", {}, el("h2", {}, title), remark(messageOf(failure)));
+
+  const rest = found.count - found.records.length;
+  return el(
+    "section",
+    {},
+    el("h2", {}, title, " ", soft(number(found.count))),
+    found.count > 0 && relatedTable(related, found),
+    rest > 0 && remark(link(query.address(), `The list has ${count(rest, "more record")}.`)),
+    !found.is_complete && remark("The desk is still loading these records."),
+    found.closed_prefixes.length > 0 && remark("Closed records are left out."),
+  );
+}
