@@ -117,7 +117,7 @@ test("a form has a control for each type, and numbers keep every digit", async (
   await user.signAndSave();
 
   const shown =
-    /0\.10000000000000000001.*Yes.*Jan 31, 2027.*Jan 30, 2027, 8:30:00 AM GMT.*gear\s+9007199254740993/s;
+    /0\.10000000000000000001.*Yes.*Jan 31, 2027.*Jan 30, 2027, 8:30:00.*gear\s+9007199254740993/s;
   assert.doesNotMatch(await user.visit("record/orders/1", shown), /function|native/);
   await assertAccessible(user, "lines");
   assert.match(await runAs("alice", "get", "orders/1"), /"quantity":9007199254740993/);

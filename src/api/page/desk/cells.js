@@ -19,7 +19,7 @@ import { thumbnail } from "./thumbnails.js";
 import { localFiles } from "./uploads.js";
 
 /** @import { Content } from "../dom.js" */
-/** @import { Attachment, Field, HiddenField, Signer, Values } from "./types.js" */
+/** @import { Attachment, Field, HiddenField, Signer, Space, Values } from "./types.js" */
 /**
  * @typedef {object} Showing
  * @property {boolean} [isBrief] Whether long values are shortened, as in a row of a table.
@@ -97,6 +97,9 @@ export const isSame = (a, b) => JSON.stringify(a ?? null) === JSON.stringify(b ?
 
 /** @param {Field | undefined} field */
 export const isNumeric = (field) => field?.type === "integer" || field?.type === "decimal";
+
+/** Returns the field whose figure stands for a record. @param {Space | undefined} space */
+export const amountField = (space) => space?.fields.find(({ name }) => name === space.amount);
 
 /** @param {string} space @param {string} key */
 export const recordAddress = (space, key) => to("record", `${space}/${key}`);

@@ -12,7 +12,7 @@ import { el, nodes, renew, soft } from "../dom.js";
 import { icon } from "../icons.js";
 import { words } from "../shown.js";
 import { ApiError, inSpace, readRecord } from "./api.js";
-import { companyName, exact, isSame, joined, labelOf } from "./cells.js";
+import { amountField, companyName, exact, isSame, joined, labelOf } from "./cells.js";
 import { shownField, shownValue, valueIn } from "./cells.js";
 import { choice, uniqueId } from "./controls.js";
 import { inputFor, longText, newKeyInput } from "./inputs.js";
@@ -334,12 +334,12 @@ export class Draft {
     const fields = { ...change.fields };
     for (const name of Object.keys(this.#preset)) delete fields[name];
     const path = inSpace(space, `actions/${encodeURIComponent(action.name)}`);
-    return { path, body: { key: row.key, version: row.version, fields } };
+    return { path, body: { key: row.key, version: row.version, erasures: change.erasures, fields } };
   }
 
   /** The form can cover the record, so it repeats its key and its amount. @param {Step} step */
   #addSubject({ space, row }) {
-    const field = space.fields.find(({ name }) => name === space.amount);
+    const field = amountField(space);
     const subject = el("span", {}, soft(labelOf(space)), " ", exact(row.key));
     const amount =
       field && el("span", {}, soft(labelOf(field)), " ", shownField(row, field.name, field, {}));

@@ -9,7 +9,7 @@ import { listed, words } from "../shown.js";
 import { folded } from "../values.js";
 import { ApiError, request } from "./api.js";
 import { companyName, isSame, labelOf, recordAddress, shownValue } from "./cells.js";
-import { action, choice, Dialog, messageOf, warning } from "./controls.js";
+import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
 import { Draft, termOf } from "./draft.js";
 import { approvalNote, showReview } from "./review.js";
 import { onChange, readSession, session, spaceNamed } from "./session.js";
@@ -149,6 +149,15 @@ class Form {
     };
     this.#dialog.element.addEventListener("cancel", (event) => this.#onEscape(event));
     onChange("session", this.#dialog.signal, () => this.#updateReaders());
+    onChange("session", this.#dialog.signal, () => this.#checkAction());
+  }
+
+  /** The desk performs the action of the rulebook in effect, which the review must have shown. */
+  #checkAction() {
+    const [{ step }] = this.#drafts;
+    if (!step || spaceNamed(step.space.name)?.actions.some((other) => isSame(other, step.action))) return;
+    this.#dialog.close();
+    toast("The rulebook has changed this action. Reload the page, and start it again.", "warning");
   }
 
   /** A private value is encrypted for the readers of the rulebook in effect when it is signed. */

@@ -7,12 +7,12 @@ import { to } from "../places.js";
 import { listed, words } from "../shown.js";
 import { shownDeadline } from "./actions.js";
 import { avatar, brief, companyName, figure, joined, labelOf } from "./cells.js";
-import { recordAddress, spaceLabel } from "./cells.js";
+import { amountField, recordAddress, spaceLabel } from "./cells.js";
 import { action, toast, warning } from "./controls.js";
 import { openEmailSettings } from "./email.js";
 import { emptyState, topBar } from "./layout.js";
 import { count, number } from "./locale.js";
-import { onChange, readInbox, session } from "./session.js";
+import { onChange, readInbox, session, spaceNamed } from "./session.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { AgreementSummary, Inbox, InboxItem, Task } from "./types.js" */
@@ -34,6 +34,8 @@ function workItem(item, agreement) {
   const { space = "", key = "", amount, obstacle, proposal } = item;
   const others = item.parties.filter((name) => name !== session.me.company);
   const id = item.action ? proposal : item.id;
+  const fields = (agreement?.spaces ?? [space]).map((name) => amountField(spaceNamed(name)));
+  const places = fields.find((field) => field && field.unit === amount?.unit)?.places;
 
   // The quotes keep a partner's title from passing for one of the rulebook's tasks.
   const title = el(agreement?.title ? "q" : "span", {}, clipped(item.title, LINE_CHARACTERS));
@@ -61,7 +63,7 @@ function workItem(item, agreement) {
     { href: id ? to("agreement", id) : recordAddress(space, key) },
     avatar(others[0] ?? session.me.company),
     text,
-    amount && el("strong", {}, figure(amount.value, amount)),
+    amount && el("strong", {}, figure(amount.value, { places, ...amount })),
     el("div", { class: "item-end" }, shownDeadline(item)),
   );
   return el("li", {}, row);
