@@ -18,6 +18,7 @@ import { DeskUser, startDesk } from "./desk-user.mjs";
 import { ENTER } from "./driver.mjs";
 
 const RULEBOOK = new URL("../../examples/construction/rulebook.toml", import.meta.url);
+const COMPANIES = ["harbour", "mason", "sparks", "volt"];
 const PEOPLE = { mason: "Quantity surveyor", sparks: "Contracts manager" };
 /** The settings need a mail server's address. `tests/system/desk/mail.rs` tests the delivery. */
 const mailServer = createServer((socket) => socket.destroy()).unref();
@@ -58,10 +59,10 @@ async function signIn(company, person, group) {
 
 before(async () => {
   [ledger] = await Promise.all([
-    Ledger.start("--names", "mason,sparks", "--members", "2"),
+    Ledger.start("--names", COMPANIES.join(), "--members", "4"),
     user.start(),
   ]);
-  for (const company of Object.keys(PEOPLE)) {
+  for (const company of COMPANIES) {
     await ledger.run(
       "rulebook",
       "propose",

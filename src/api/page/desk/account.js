@@ -2,7 +2,7 @@
 // The account of a record: its totals, and the records that refer to it.
 
 import { el, link, remark, soft } from "../dom.js";
-import { breachMark, exact, fieldLabel, figure, isNumeric, labelOf } from "./cells.js";
+import { amountField, breachMark, exact, fieldLabel, figure, isNumeric, labelOf } from "./cells.js";
 import { recordAddress, shownField, sumLabel, sumOf } from "./cells.js";
 import { messageOf } from "./controls.js";
 import { FittedTable } from "./fitted.js";
@@ -17,14 +17,22 @@ import { spaceNamed } from "./session.js";
 const RELATED_ROWS_MAX = 36;
 
 /** @param {Space} space @param {Row} row */
-export function totalsOf(space, { totals = [] }) {
-  const tiles = totals.map(({ name, value }) => {
+export function totalsOf(space, row) {
+  if (!row.totals?.length) return null;
+
+  const tile = (/** @type {string} */ label, /** @type {Node | string} */ value) =>
+    el("div", { class: "card" }, el("dt", {}, label), el("dd", {}, value));
+  const tiles = row.totals.map(({ name, value }) => {
     const total = space.totals.find((declared) => declared.name === name);
     const shown =
       value === undefined ? soft("Private, or still being counted") : figure(value, total);
-    return el("div", { class: "card" }, el("dt", {}, labelOf(total ?? name)), el("dd", {}, shown));
+    return tile(labelOf(total ?? name), shown);
   });
-  return tiles.length > 0 && el("dl", { class: "figures totals" }, tiles);
+
+  // People compare the totals with the record's own amount, such as the sum of an order.
+  const field = amountField(space);
+  const own = field && tile(labelOf(field), shownField(row, field.name, field, { isBrief: true }));
+  return el("dl", { class: "figures totals" }, own, tiles);
 }
 
 /** @param {Space} target @param {string} key @param {AbortSignal} signal */
@@ -82,7 +90,7 @@ export function relatedSection(related) {
   const rest = found.count - found.records.length;
   return el(
     "section",
-    {},
+    { class: "related" },
     el("h2", {}, title, " ", soft(number(found.count))),
     found.count > 0 && relatedTable(related, found),
     rest > 0 && remark(link(query.address(), `The list has ${count(rest, "more record")}.`)),

@@ -15,6 +15,8 @@ import { session } from "./session.js";
 const HOUR_MS = 3_600_000;
 /** A nearer deadline is marked, and counted in hours. */
 const SOON_HOURS = 48;
+/** Beyond two months, the date says more than a number of days. */
+const FAR_HOURS = 60 * 24;
 
 /** Rounds down, so that nobody counts on time that they do not have. @param {string} due */
 function timeLeft(due) {
@@ -22,6 +24,7 @@ function timeLeft(due) {
   if (hours < 0) return tag("bad", "Overdue");
   if (hours === 0) return tag("bad", "Due within the hour");
   if (hours < SOON_HOURS) return tag("open", `Due in ${count(hours, "hour")}`);
+  if (hours > FAR_HOURS) return tag("plain", "Due");
   return tag("plain", `Due in ${count(Math.floor(hours / 24), "day")}`);
 }
 

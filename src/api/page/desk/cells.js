@@ -151,12 +151,13 @@ export const company = (name) =>
 
 /** Shows the company that signed, with its person or else its program. @param {Signer} by */
 export function signer({ name, person, person_name: personName }) {
-  const actor = personName ?? person ?? name.split("/")[1];
+  const [member, client] = name.split("/");
+  const actor = personName ?? person ?? client;
   const title = person ? `${name} · ${person}` : name;
   return el(
     "span",
     { title },
-    company(name),
+    company(member),
     actor && !PSEUDONYM.test(actor) && soft(" · ", clipped(actor)),
   );
 }
@@ -227,7 +228,7 @@ function fitsLines(columns, /** @type {unknown} */ value) {
 function shownString(field, value, { isBrief }) {
   if (value === "") return sign("empty");
   const text = isBrief
-    ? brief(field?.is_multiline ? value.replace(/\s+/g, " ") : value)
+    ? brief(field?.is_multiline ? value.replace(/\s+/g, " ").trim() : value)
     : exact(value, "\n");
   // Otherwise, the text "£5.00" could pass for an amount, and a label for its company.
   const misfit = () => el("code", {}, el("q", {}, text));

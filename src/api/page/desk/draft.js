@@ -334,7 +334,10 @@ export class Draft {
     const fields = { ...change.fields };
     for (const name of Object.keys(this.#preset)) delete fields[name];
     const path = inSpace(space, `actions/${encodeURIComponent(action.name)}`);
-    return { path, body: { key: row.key, version: row.version, erasures: change.erasures, fields } };
+    return {
+      path,
+      body: { key: row.key, version: row.version, erasures: change.erasures, fields },
+    };
   }
 
   /** The form can cover the record, so it repeats its key and its amount. @param {Step} step */

@@ -155,7 +155,8 @@ class Form {
   /** The desk performs the action of the rulebook in effect, which the review must have shown. */
   #checkAction() {
     const [{ step }] = this.#drafts;
-    if (!step || spaceNamed(step.space.name)?.actions.some((other) => isSame(other, step.action))) return;
+    if (!step || spaceNamed(step.space.name)?.actions.some((other) => isSame(other, step.action)))
+      return;
     this.#dialog.close();
     toast("The rulebook has changed this action. Reload the page, and start it again.", "warning");
   }

@@ -39,11 +39,8 @@ function workItem(item, agreement) {
 
   // The quotes keep a partner's title from passing for one of the rulebook's tasks.
   const title = el(agreement?.title ? "q" : "span", {}, clipped(item.title, LINE_CHARACTERS));
-  const subject = item.action
-    ? spaceLabel(space)
-    : agreement?.state === "draft"
-      ? "Draft"
-      : "Agreement";
+  const kind = agreement?.state === "draft" ? "Draft" : "Agreement";
+  const subject = item.action ? spaceLabel(space) : `${kind} to sign`;
   const text = el(
     "div",
     { class: "item-text" },

@@ -50,7 +50,11 @@ function fieldsOf(space, row) {
   const names = [...space.fields.map((field) => field.name), ...namesIn(row)];
   const pairs = columnsFor(space.fields, names).map(({ name, field, label }) => [
     el("dt", {}, label),
-    el("dd", {}, shownField(row, name, field, { read: documentsOf(space, row) })),
+    el(
+      "dd",
+      { class: name === space.amount ? "amount" : "" },
+      shownField(row, name, field, { read: documentsOf(space, row) }),
+    ),
   ]);
   return el("dl", { class: "facts card" }, pairs);
 }
