@@ -35,6 +35,7 @@ mod mirror;
 mod problem;
 mod records;
 mod review;
+mod saved;
 pub mod setup;
 mod spaces;
 mod store;

@@ -42,6 +42,7 @@ mod tests;
 mod text;
 mod time;
 mod totals;
+mod typed;
 mod words;
 mod workbook;
 

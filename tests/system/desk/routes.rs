@@ -27,6 +27,12 @@ const STATUSES: &str = "
     401 404 200 200 200 400 400 404 GET /v1/spaces/{space}/records?sort=-price
     401 404 200 200 200 400 400 404 GET /v1/spaces/{space}/records?group_by=log
     401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/records?group_by=sender
+    401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/workbook?locale=en-GB
+    401 404 200 200 200 400 400 404 GET /v1/spaces/{space}/workbook?column=price
+    401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/saved/{kind}
+    401 404 403 200 403 403 403 404 GET /v1/spaces/{space}/saved/layouts
+    401 404 400 400 400 400 400 404 PUT /v1/spaces/{space}/saved/{kind}
+    401 404 204 204 204 204 204 404 DELETE /v1/spaces/{space}/saved/{kind}?name=a
     401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/record?key=1
     401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/history?key=1
     401 404 200 200 200 403 403 404 GET /v1/spaces/{space}/proof?key=1
@@ -99,6 +105,14 @@ async fn each_route_gives_each_caller_only_what_their_rights_allow() {
     writer.until(&search, "/count", 1.into()).await;
     assert_eq!(site.get(&search).await.unwrap()["count"], 0);
 
+    // A saved view can quote a hidden value, so only its owner may get it below.
+    let views = "/v1/spaces/deliveries/saved/views";
+    for name in ["a", "Large"] {
+        let saving = writer.request(reqwest::Method::PUT, &format!("{views}?name={name}"));
+        let response = saving.json(&json!({"text": SECRET})).send().await.unwrap();
+        assert_eq!(response.status(), 204);
+    }
+
     for line in STATUSES.trim().lines() {
         let words = Vec::from_iter(line.split_whitespace());
         let (statuses, [method, route]) = words.split_last_chunk().unwrap();
@@ -106,6 +120,7 @@ async fn each_route_gives_each_caller_only_what_their_rights_allow() {
             .replace("{space}", "deliveries")
             .replace("{id}", id)
             .replace("{index}", "0")
+            .replace("{kind}", "views")
             .replace("{file}", text(&log["sha256"]))
             .replace("{cursor}", text(&cursor));
 
@@ -127,6 +142,9 @@ async fn each_route_gives_each_caller_only_what_their_rights_allow() {
             assert!(may_see_all || !has_secret, "{line}, {index}: {body}");
         }
     }
+
+    let kept = writer.get(views).await.unwrap();
+    assert_eq!(kept["items"], json!([{"name": "Large", "text": SECRET}]));
 
     no_change_tests_or_drops_a_hidden_value(site).await;
     let note = writer.get("/v1/spaces/notes/record?key=1").await.unwrap();

@@ -7,6 +7,7 @@ mod agreements;
 mod callers;
 mod records;
 mod rulebook;
+mod saved;
 mod writes;
 
 pub(crate) use self::agreements::{
@@ -19,6 +20,7 @@ pub(crate) use self::records::{
     RecordState, Records, Signer, Total,
 };
 pub(crate) use self::rulebook::{Derivation, Field, FieldType, Mode, Rule, Rulebook, Space};
+pub(crate) use self::saved::{SavedItem, SavedItems, SavedText};
 pub(crate) use self::writes::{
     Action, Change, Existing, Import, ImportRow, NewReader, Removal, RowProblem, Trial, Verdict,
     Write, Written,

@@ -25,7 +25,6 @@ use crate::access::rights::Right;
 use crate::api::{self, Decision, Write};
 use crate::documents::DOCUMENT_BYTES_MAX;
 use crate::import::{FILE_BYTES_MAX, Import};
-use crate::listing::{ROWS_DEFAULT, Selection};
 use crate::problem::{Code, Problem};
 use crate::writes::journal::Ticket;
 
@@ -91,30 +90,6 @@ pub(super) async fn rulebook(State(app): Shared, Known(caller): Known) -> Json<a
 pub(super) async fn genesis(State(app): Shared, _: Known) -> Result<Attachment, Problem> {
     let genesis = app.desk.ledger.need_genesis()?;
     Ok(attachment("genesis.json", genesis.to_json()))
-}
-
-pub(super) async fn records(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Answer<api::Records> {
-    let known = ["filter", "search", "sort", "group_by", "offset", "limit"];
-    let parameters = Parameters::only(&uri, &known)?;
-    let selection = Selection {
-        filters: parameters.all("filter"),
-        search: parameters.optional("search")?.unwrap_or_default(),
-        sort: parameters.optional("sort")?.unwrap_or_default(),
-        group_by: parameters.optional("group_by")?,
-        offset: parameters.optional("offset")?.unwrap_or(0),
-        limit: parameters.optional("limit")?.unwrap_or(ROWS_DEFAULT),
-    };
-
-    app.desk.mirror.include_own_writes_and_load(&space).await;
-    let list = app
-        .desk
-        .search(move |desk| desk.list(&caller, &space, &selection));
-    list.await.map(Json)
 }
 
 pub(super) async fn record(
@@ -190,13 +165,23 @@ pub(super) async fn proposed_document(
 
 async fn download(app: &App, caller: &Caller, document: Document) -> Result<Attachment, Problem> {
     let name = document.name().to_owned();
-    let _permit = begin_transfer(app, caller).await?;
     let file = app
         .desk
         .on_thread(async move |desk| desk.download(&document).await);
+    send_file(app, caller, &name, file).await
+}
+
+/// Waits for a place among the transfers, and only then produces the `file`.
+pub(super) async fn send_file(
+    app: &App,
+    caller: &Caller,
+    name: &str,
+    file: impl Future<Output = Result<Vec<u8>, Problem>>,
+) -> Result<Attachment, Problem> {
+    let _permit = begin_transfer(app, caller).await?;
     let file = file.await?;
     Ok(attachment(
-        &name,
+        name,
         Bytes::from_owner(Transfer { file, _permit }),
     ))
 }

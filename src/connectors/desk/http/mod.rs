@@ -3,6 +3,7 @@
 mod app;
 mod guard;
 mod handlers;
+mod lists;
 mod openapi;
 mod parameters;
 mod replies;

@@ -11,31 +11,6 @@ pub(super) const NEXT: Parameter = optional(
 );
 pub(super) const SESSION: Parameter = in_path("id", "The session's id.");
 pub(super) const SPACE: Parameter = in_path("space", "The space's name.");
-pub(super) const FILTER: Parameter = optional(
-    "filter",
-    "`FIELD:OPERATOR:VALUE`, where the operator is `eq`, `ne`, `lt`, `le`, `gt`, `ge`, \
-     `contains`, `starts`, `empty` or `present`. `contains` and `starts` ignore case. For a time, \
-     a date means that whole day in UTC. The field `_key` is the key. All filters must hold.",
-)
-.of::<Vec<String>>();
-pub(super) const SEARCH: Parameter = optional(
-    "search",
-    "Words that must all occur in the key or the values, in any case.",
-);
-pub(super) const SORT: Parameter = optional(
-    "sort",
-    "A field, `_key` (the default) or `_time`. A leading `-` reverses the order.",
-);
-pub(super) const GROUP_BY: Parameter = optional("group_by", "A field.");
-pub(super) const OFFSET: Parameter = optional(
-    "offset",
-    "How many rows to skip. Pages shift when records are added or deleted, so to read every \
-     record, keep the default order and ask for the next page with `filter=_key:gt:LAST_KEY` \
-     instead.",
-)
-.of::<u64>();
-pub(super) const LIMIT: Parameter =
-    optional("limit", "At most 1,000. The default is 100.").of::<u64>();
 pub(super) const KEY: Parameter = required("key", "The key without the space's prefix.");
 pub(super) const FROM: Parameter = optional("from", "The newest version to list.").of::<u64>();
 pub(super) const SHA256: Parameter = required(
@@ -108,13 +83,13 @@ pub(super) struct Parameter {
 }
 
 impl Parameter {
-    const fn of<T: JsonSchema>(mut self) -> Self {
+    pub(super) const fn of<T: JsonSchema>(mut self) -> Self {
         self.schema = T::json_schema;
         self
     }
 }
 
-const fn required(name: &'static str, description: &'static str) -> Parameter {
+pub(super) const fn required(name: &'static str, description: &'static str) -> Parameter {
     Parameter {
         name,
         description,
@@ -124,14 +99,14 @@ const fn required(name: &'static str, description: &'static str) -> Parameter {
     }
 }
 
-const fn optional(name: &'static str, description: &'static str) -> Parameter {
+pub(super) const fn optional(name: &'static str, description: &'static str) -> Parameter {
     Parameter {
         is_required: false,
         ..required(name, description)
     }
 }
 
-const fn in_path(name: &'static str, description: &'static str) -> Parameter {
+pub(super) const fn in_path(name: &'static str, description: &'static str) -> Parameter {
     Parameter {
         location: "path",
         ..required(name, description)

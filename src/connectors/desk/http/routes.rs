@@ -11,12 +11,12 @@ use super::app::App;
 use super::guard::protect;
 use super::openapi::{Route, describe};
 use super::parameters::{
-    AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FILTER, FROM, FUTURE_KEY,
-    GROUP_BY, IDEMPOTENCY_KEY, INDEX, KEY, LIMIT, LOCALE, NEXT, OFFSET, OFFSET_CHANGES, ONLY_SPACE,
-    SEARCH, SESSION, SHA256, SORT, SPACE, UTC_OFFSET, VERSION, WAIT_S,
+    AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FROM, FUTURE_KEY,
+    IDEMPOTENCY_KEY, INDEX, KEY, LOCALE, NEXT, OFFSET_CHANGES, ONLY_SPACE, SESSION, SHA256, SPACE,
+    UTC_OFFSET, VERSION, WAIT_S,
 };
 use super::replies::Attachment;
-use super::{handlers, sign_in, sign_out};
+use super::{handlers, lists, sign_in, sign_out};
 use crate::api;
 
 pub(crate) fn router(app: Arc<App>) -> Router {
@@ -44,9 +44,15 @@ pub fn openapi() -> &'static serde_json::Value {
 }
 
 fn all() -> impl Iterator<Item = Route> {
-    [callers(), records(), writes(), agreements()]
-        .into_iter()
-        .flatten()
+    [
+        callers(),
+        records(),
+        lists::routes(),
+        writes(),
+        agreements(),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn callers() -> Vec<Route> {
@@ -95,9 +101,6 @@ fn records() -> Vec<Route> {
             "getRulebook",
             "Get the spaces, their fields and the caller's rights",
         ),
-        Route::new(Method::GET, "/v1/spaces/{space}/records", handlers::records)
-            .named("listRecords", "List, search and total records")
-            .parameters(&[SPACE, FILTER, SEARCH, SORT, GROUP_BY, OFFSET, LIMIT]),
         Route::new(Method::GET, "/v1/spaces/{space}/record", handlers::record)
             .named("getRecord", "Read the current version of a record")
             .explained("A missing record has the state `absent`.")

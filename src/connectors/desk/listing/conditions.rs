@@ -1,0 +1,202 @@
+//! Parses the filters of a list, and decides which rows belong to it.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, sha256};
+
+use super::Selection;
+use super::column::{Cell, Column, DAY_US, day_of};
+use super::language::Language;
+use super::search::Word;
+use crate::access::view::{View, Visible};
+use crate::mirror::table::{KeyRange, Table};
+use crate::problem::{Code, Problem};
+use crate::spaces::{Book, whole_key};
+
+/// The most filters, and the most words of a search. Each takes a pass over all rows.
+const TERMS_MAX: usize = 16;
+
+enum Test<'a> {
+    /// The cell compares with this one in one of these ways.
+    Compare(Cell<'a>, &'static [Ordering]),
+    /// The same for a time and a whole day in UTC, counted from 1970.
+    CompareDay(i128, &'static [Ordering]),
+    Contains(Cow<'a, str>),
+    Starts(Cow<'a, str>),
+    IsEmpty(bool),
+}
+
+/// The conditions of a list.
+pub(super) struct Conditions<'a> {
+    pub(super) range: KeyRange,
+    pub(super) language: Language<'a>,
+    pub(super) view: &'a View<'a>,
+    /// The filters that `range` does not stand for.
+    filters: Vec<(Column<'a>, Test<'a>)>,
+    words: Vec<Word>,
+    /// The search and those filters, as they were written.
+    terms: Vec<&'a str>,
+}
+
+impl<'a> Conditions<'a> {
+    pub(super) fn of(
+        selection: &'a Selection,
+        book: &'a Book,
+        view: &'a View<'a>,
+        table: &Table,
+    ) -> Result<Self, Problem> {
+        let words_count = selection.search.split_whitespace().count();
+        if selection.filters.len().max(words_count) > TERMS_MAX {
+            return Err(Code::Invalid.because(format!(
+                "a list can have at most {TERMS_MAX} filters and {TERMS_MAX} words"
+            )));
+        }
+
+        let language = Language::new(selection.locale.as_ref(), book)?;
+        let mut conditions = Self {
+            range: KeyRange::default(),
+            words: Word::all_in(&selection.search, &language),
+            language,
+            view,
+            filters: Vec::new(),
+            terms: vec![&selection.search],
+        };
+        for filter in &selection.filters {
+            match parse_filter(filter, view, &conditions.language)? {
+                (Column::Key, Test::Compare(Cell::Text(key), orderings))
+                    if table.has_plain_keys()
+                        && *orderings != [Ordering::Less, Ordering::Greater] =>
+                {
+                    let range = range_of(whole_key(view.space(), &key), orderings);
+                    conditions.range = conditions.range.and(&range);
+                }
+                other => {
+                    conditions.filters.push(other);
+                    conditions.terms.push(filter);
+                }
+            }
+        }
+        Ok(conditions)
+    }
+
+    /// Returns whether every row in the range belongs to the list.
+    pub(super) fn are_only_a_range(&self) -> bool {
+        self.filters.is_empty() && self.words.is_empty()
+    }
+
+    /// Returns a digest of all that decides which rows match, and their order by `column`.
+    pub(super) fn digest(&self, column: Column<'_>) -> Digest {
+        let shown = self
+            .view
+            .fields()
+            .map(|field| (&field.name, &field.kind, &field.choice_labels));
+        let inputs = (
+            &self.terms,
+            column.name(),
+            Vec::from_iter(shown),
+            self.language.fingerprint(),
+        );
+        sha256(&[format!("{inputs:?}").as_bytes()])
+    }
+
+    /// Returns whether a row in the range meets the other conditions.
+    pub(super) fn hold(&self, row: Visible<'_>) -> bool {
+        let declared = &self.view.space().fields;
+        let mut filters = self.filters.iter();
+        filters.all(|(column, test)| test.holds(*column, row, &self.language))
+            && self
+                .words
+                .iter()
+                .all(|word| word.is_in(row, declared, &self.language))
+    }
+}
+
+/// Returns the keys that compare with `key` in one of the adjacent, ascending `orderings`.
+fn range_of(key: Bytes, orderings: &[Ordering]) -> KeyRange {
+    let next_key = Bytes::from([&key[..], &[0]].concat());
+    let from = match orderings.first() {
+        Some(Ordering::Equal) => key.clone(),
+        Some(Ordering::Greater) => next_key.clone(),
+        Some(Ordering::Less) | None => Bytes::new(),
+    };
+    let until = match orderings.last() {
+        Some(Ordering::Less) => Some(key),
+        Some(Ordering::Equal) => Some(next_key),
+        Some(Ordering::Greater) | None => None,
+    };
+    KeyRange { from, until }
+}
+
+fn parse_filter<'a>(
+    text: &'a str,
+    view: &View<'a>,
+    language: &Language<'_>,
+) -> Result<(Column<'a>, Test<'a>), Problem> {
+    use Ordering::{Equal, Greater, Less};
+
+    let mut parts = text.splitn(3, ':');
+    let column = Column::named(parts.next().unwrap_or_default(), view)?;
+    let operator = parts.next().unwrap_or_default();
+    let value = parts.next().unwrap_or_default();
+
+    let orderings: &[Ordering] = match operator {
+        "contains" => return Ok((column, Test::Contains(language.fold(value)))),
+        "starts" => return Ok((column, Test::Starts(language.fold(value)))),
+        "empty" | "present" => return Ok((column, Test::IsEmpty(operator == "empty"))),
+        "eq" => &[Equal],
+        "ne" => &[Less, Greater],
+        "lt" => &[Less],
+        "le" => &[Less, Equal],
+        "gt" => &[Greater],
+        "ge" => &[Equal, Greater],
+        _ => {
+            return Err(Code::Invalid.because(format!(
+                "the filter '{text}' is not FIELD:OPERATOR:VALUE, as in status:eq:due"
+            )));
+        }
+    };
+
+    if column.is_time()
+        && let Some(day) = day_of(value)
+    {
+        return Ok((column, Test::CompareDay(day, orderings)));
+    }
+
+    let cell = column.cell_of(value.into());
+    if !column.admits(&cell) {
+        let message = format!("in the filter '{text}', the value does not fit the field's type");
+        return Err(Code::Invalid.because(message));
+    }
+    Ok((column, Test::Compare(cell, orderings)))
+}
+
+impl Test<'_> {
+    fn holds(&self, column: Column<'_>, row: Visible<'_>, language: &Language<'_>) -> bool {
+        match self {
+            Self::Contains(word) => column
+                .shown(row, language)
+                .is_some_and(|text| language.fold(&text).contains(&**word)),
+            Self::Starts(start) => column
+                .shown(row, language)
+                .is_some_and(|text| language.fold(&text).starts_with(&**start)),
+            Self::IsEmpty(wanted) => column.text(row).is_none_or(|text| text.is_empty()) == *wanted,
+            Self::Compare(other, orderings) => match column.cell(row) {
+                // A missing value differs from every value, but is neither less nor greater.
+                Cell::Empty => **orderings == [Ordering::Less, Ordering::Greater],
+                Cell::Text(_) if column.is_measured() => false,
+                cell @ (Cell::Number(_) | Cell::Text(_) | Cell::Collated(_)) => {
+                    orderings.contains(&cell.cmp(other))
+                }
+            },
+            Self::CompareDay(day, orderings) => match column.cell(row) {
+                Cell::Empty => **orderings == [Ordering::Less, Ordering::Greater],
+                Cell::Text(_) | Cell::Collated(_) => false,
+                Cell::Number((time_us, _)) => {
+                    orderings.contains(&time_us.div_euclid(DAY_US).cmp(day))
+                }
+            },
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Filters and sorts each section of a table, and merges the sections into pages and groups.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Selection;
+use super::column::Column;
+use super::conditions::Conditions;
+use super::language::Language;
+use crate::access::view::View;
+use crate::mirror::row::Row;
+use crate::mirror::section::{Matches, SectionRows};
+use crate::totals::Totals;
+
+/// The rows that meet the conditions of a list, sorted by `column` within each section.
+pub(super) struct Found<'a> {
+    pub(super) sections: Vec<Arc<SectionRows>>,
+    pub(super) matches: Vec<Arc<Matches>>,
+    column: Column<'a>,
+    view: &'a View<'a>,
+    language: Language<'a>,
+}
+
+pub(super) type Group = (Option<String>, Totals);
+
+impl<'a> Found<'a> {
+    /// Examines those of `sections` that do not remember this list.
+    pub(super) fn in_sections(
+        sections: Vec<Arc<SectionRows>>,
+        conditions: Conditions<'a>,
+        column: Column<'a>,
+    ) -> Self {
+        let view = conditions.view;
+        let list = conditions.digest(column);
+
+        let scan = |rows: &[Arc<Row>]| {
+            // The index keeps rows with equal cells in the order of their keys.
+            let mut cells = Vec::new();
+            let mut totals = Totals::of([], view.space());
+            for (row, index) in rows.iter().zip(0..) {
+                if conditions.hold(view.of(row)) {
+                    cells.push((column.sort_cell(view.of(row), &conditions.language), index));
+                    totals.add(row, view.space());
+                }
+            }
+            cells.sort_unstable();
+            let order = cells.into_iter().map(|(_, index)| index).collect();
+            Matches { order, totals }
+        };
+
+        let matches = sections.iter().map(|section| section.matches(list, scan));
+        Self {
+            matches: matches.collect(),
+            sections,
+            column,
+            view,
+            language: conditions.language,
+        }
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        let mut totals = Totals::of([], self.view.space());
+        for matches in &self.matches {
+            totals.merge(&matches.totals);
+        }
+        totals
+    }
+
+    /// Returns the page that `selection` asks for. It merges the sections only up to its end.
+    pub(super) fn page(&self, selection: &Selection) -> Vec<Arc<Row>> {
+        let is_descending = selection.sort.starts_with('-');
+        let row_at = |section: usize, rank: usize| {
+            let mut order = self.matches[section].order.iter();
+            let index = if is_descending {
+                order.nth_back(rank)
+            } else {
+                order.nth(rank)
+            };
+            Some(&self.sections[section].rows[usize::from(*index?)])
+        };
+        let head_at = |section, rank| {
+            let cell = self
+                .column
+                .sort_cell(self.view.of(row_at(section, rank)?), &self.language);
+            Some((cell, section, rank))
+        };
+
+        let mut heads =
+            BTreeSet::from_iter((0..self.sections.len()).filter_map(|section| head_at(section, 0)));
+        let merged = std::iter::from_fn(|| {
+            let (_, section, rank) = if is_descending {
+                heads.pop_last()?
+            } else {
+                heads.pop_first()?
+            };
+            heads.extend(head_at(section, rank + 1));
+            row_at(section, rank)
+        });
+        let page = merged.skip(selection.offset).take(selection.limit);
+        page.cloned().collect()
+    }
+
+    /// Returns the totals for each value of `column`, with the largest group first.
+    pub(super) fn groups(&self, column: Column<'_>) -> Vec<Group> {
+        let space = self.view.space();
+        let mut groups = BTreeMap::new();
+        for (section, matches) in self.sections.iter().zip(&self.matches) {
+            // A group is named as its first row spells the value, whatever the list's order.
+            let mut indexes = matches.order.clone();
+            indexes.sort_unstable();
+
+            for index in indexes {
+                let row = &section.rows[usize::from(index)];
+                let visible = self.view.of(row);
+                let (_, totals) = groups.entry(column.cell(visible)).or_insert_with(|| {
+                    let value = column.text(visible).map(Cow::into_owned);
+                    (value, Totals::of([], space))
+                });
+                totals.add(row, space);
+            }
+        }
+
+        let mut groups = Vec::from_iter(groups.into_values());
+        groups.sort_by_key(|(_, totals)| Reverse(totals.count));
+        groups
+    }
+}

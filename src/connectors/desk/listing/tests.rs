@@ -1,0 +1,356 @@
+//! Tests filters, searches, order and workbooks on tables in memory.
+
+use std::io::Cursor;
+
+use bytes::Bytes;
+use calamine::{Data, Reader, Xlsx};
+use consortium_client::entries::{Hidden, HiddenField};
+use consortium_rulebook::Rulebook;
+
+use super::column::time_of;
+use super::*;
+use crate::access::view::View;
+use crate::json::Json;
+use crate::mirror::row::{Body, Row};
+use crate::mirror::section::Matches;
+use crate::spaces::Book;
+
+const RULEBOOK: &str = r#"
+[spaces.bills]
+owner = "alice"
+
+[spaces.bills.fields]
+status = { one_of = ["due", "paid"] }
+is_urgent = "boolean"
+day = "date"
+sent = "time"
+remark = "text"
+"#;
+
+fn whole(book: &Book) -> View<'_> {
+    let grant = toml::from_str("read = ['*']").unwrap();
+    View::new(&grant, Right::Read, book, "bills").unwrap()
+}
+
+fn select(filters: &str, sort: &str, offset: usize, limit: usize) -> Selection {
+    Selection {
+        filters: filters.split_whitespace().map(Into::into).collect(),
+        search: String::new(),
+        sort: sort.into(),
+        group_by: None,
+        locale: None,
+        offset,
+        limit,
+    }
+}
+
+fn find<'a>(
+    table: &Table,
+    selection: &'a Selection,
+    book: &'a Book,
+    view: &'a View<'a>,
+) -> Found<'a> {
+    let conditions = Conditions::of(selection, book, view, table).ok().unwrap();
+    let column = Column::of_order(&selection.sort, view).ok().unwrap();
+    Found::in_sections(table.sections(&conditions.range), conditions, column)
+}
+
+#[test]
+fn a_filter_compares_only_with_a_value_of_its_fields_type() {
+    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&book);
+    let cases = [
+        ("status:eq:due", true),
+        ("status:ne:Due", false),
+        ("status:contains:du", true),
+        ("is_urgent:eq:false", true),
+        ("is_urgent:eq:yes", false),
+        ("day:lt:2028-02-29", true),
+        ("day:lt:1960-02-29", true),
+        ("day:lt:2027-02-29", false),
+        ("day:lt:2027-2-1", false),
+        ("day:lt:31.01.2027", false),
+        ("day:starts:2027", true),
+        ("sent:ge:2027-01-31T09:30:00Z", true),
+        ("sent:ge:yesterday", false),
+        ("_time:ge:yesterday", false),
+        ("remark:eq:yesterday", true),
+    ];
+    for (filter, is_valid) in cases {
+        let selection = select(filter, "", 0, 1);
+        let conditions = Conditions::of(&selection, &book, view, &Table::default());
+        assert_eq!(conditions.is_ok(), is_valid, "{filter}");
+    }
+}
+
+#[test]
+fn ranges_and_sorted_pages_have_the_rows_that_a_scan_finds() {
+    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&book);
+    let mut table = Table::default();
+    for (key, remark) in [("1", "b"), ("10", "A"), ("2", "B"), ("3", "a"), ("B", "c")] {
+        let fields = Json::parse(format!(r#"{{"remark":"{remark}"}}"#).as_bytes());
+        let row = Row::new(format!("bills/{key}").into(), Body::Fields(fields.unwrap()));
+        table.insert(Arc::new(row), usize::MAX);
+    }
+
+    for (filters, sort, offset, limit, keys) in [
+        ("_key:eq:1", "", 0, 9, "1"),
+        ("_key:ne:1", "", 0, 9, "10 2 3 B"),
+        ("_key:gt:1 _key:le:3", "", 0, 9, "10 2 3"),
+        ("_key:ge:10 _key:lt:3", "-_key", 0, 9, "2 10"),
+        ("_key:gt:3 _key:lt:1", "", 0, 9, ""),
+        ("_key:starts:b", "", 0, 9, "B"),
+        ("", "remark", 0, 3, "10 3 1"),
+        ("", "-remark", 1, 2, "2 1"),
+        ("", "remark", usize::MAX, 1, ""),
+    ] {
+        let selection = select(filters, sort, offset, limit);
+        let page = find(&table, &selection, &book, view).page(&selection);
+        let found = Vec::from_iter(page.iter().map(|row| short_key(view.space(), &row.key)));
+        assert_eq!(found.join(" "), keys, "{filters} {sort}");
+    }
+}
+
+#[test]
+fn a_further_page_examines_only_the_sections_that_have_changed() {
+    const ROWS: usize = 3000;
+    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&book);
+    let key = |number: usize| Bytes::from(format!("bills/{number:04}"));
+    let remark = |number: usize| number * 7 % 10;
+    let mut table = Table::default();
+    for number in 0..ROWS {
+        let status = ["due", "paid", "paid"][number % 3];
+        let text = format!(r#"{{"status":"{status}","remark":"{}"}}"#, remark(number));
+        let fields = Json::parse(text.as_bytes()).unwrap();
+        table.insert(
+            Arc::new(Row::new(key(number), Body::Fields(fields))),
+            usize::MAX,
+        );
+    }
+
+    let mut due = Vec::from_iter((0..ROWS).step_by(3));
+    due.sort_by_key(|number| remark(*number));
+    let mut known: Vec<Arc<Matches>> = Vec::new();
+    let mut rows_examined = |table: &Table, sort, offset, expected: &[usize]| {
+        let selection = select("status:eq:due", sort, offset, 150);
+        let found = find(table, &selection, &book, view);
+        let keys = found
+            .page(&selection)
+            .into_iter()
+            .map(|row| row.key.clone());
+        assert!(keys.eq(expected.iter().skip(offset).take(150).copied().map(key)));
+        assert_eq!(found.totals().count, expected.len());
+
+        let mut count = 0;
+        for (section, matches) in found.sections.iter().zip(&found.matches) {
+            if !known.iter().any(|earlier| Arc::ptr_eq(earlier, matches)) {
+                count += section.rows.len();
+            }
+        }
+        known = found.matches;
+        count
+    };
+
+    assert_eq!(rows_examined(&table, "remark", 0, &due), ROWS);
+    assert_eq!(rows_examined(&table, "remark", 900, &due), 0);
+    due.reverse();
+    assert_eq!(rows_examined(&table, "-remark", 30, &due), 0);
+
+    let removed = key(due.remove(0));
+    let row = Arc::downgrade(table.get(&removed).unwrap());
+    table.remove(&removed);
+    assert!(row.upgrade().is_none());
+    assert!((1..=512).contains(&rows_examined(&table, "-remark", 0, &due)));
+
+    // A caller from whom a field is hidden must not get the result of another's search.
+    let grant = toml::from_str("read = ['*']\nhide = ['bills.status']").unwrap();
+    let narrow = &View::new(&grant, Right::Read, &book, "bills").unwrap();
+    let search = Selection {
+        search: "due".into(),
+        ..select("", "", 0, 1)
+    };
+    assert_eq!(find(&table, &search, &book, view).totals().count, due.len());
+    assert_eq!(find(&table, &search, &book, narrow).totals().count, 0);
+}
+
+#[test]
+fn a_filter_finds_old_times_whole_days_and_other_spellings() {
+    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&book);
+    let fields = br#"{"sent":"1969-12-31T12:00:00Z","remark":"Mu\u0308ller"}"#;
+    let row = Row::with_fields(Json::parse(fields).unwrap());
+
+    for (filter, holds) in [
+        ("sent:lt:1970-01-01T00:00:00Z", true),
+        ("sent:gt:1955-06-01T00:00:00Z", true),
+        ("sent:eq:1969-12-31T13:00:00+01:00", true),
+        ("sent:le:1969-12-31", true),
+        ("sent:eq:1969-12-31", true),
+        ("sent:gt:1969-12-31", false),
+        ("sent:ge:1970-01-01", false),
+        ("remark:contains:üll", true),
+        ("remark:starts:MÜ", true),
+        ("remark:starts:ller", false),
+    ] {
+        let selection = select(filter, "", 0, 1);
+        let conditions = Conditions::of(&selection, &book, view, &Table::default()).unwrap();
+        assert_eq!(conditions.hold(view.of(&row)), holds, "{filter}");
+    }
+    assert_eq!(time_of("1969-12-31T23:59:59Z"), Some(-1_000_000));
+}
+
+const LABELLED: &str = r#"
+edition = 2
+members = ["alice", "bob"]
+labels = { alice = "Zinc Works", bob = "Foundry" }
+
+[spaces.bills]
+owner = "alice"
+
+[spaces.bills.fields]
+payee = "member"
+town = "text"
+net = { type = "decimal", places = 2, unit = "GBP", label = "Net sum" }
+day = "date"
+items = { lines = { remark = "text", scan = "document" } }
+"#;
+
+fn labelled(records: &[(&str, &str)]) -> (Book, Table) {
+    let book = Book::new(Rulebook::parse(LABELLED).unwrap(), LABELLED.into());
+    let mut table = Table::default();
+    for (key, fields) in records {
+        let body = Body::Fields(Json::parse(fields.as_bytes()).unwrap());
+        table.insert(
+            Arc::new(Row::new(format!("bills/{key}").into(), body)),
+            usize::MAX,
+        );
+    }
+    (book, table)
+}
+
+#[test]
+fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
+    let (book, table) = labelled(&[
+        (
+            "1",
+            r#"{"payee":"alice","town":"\u00d6rebro","net":23040.38,"day":"2027-06-06"}"#,
+        ),
+        (
+            "2",
+            r#"{"payee":"bob","town":"Ystad","net":750,"day":"2027-06-16"}"#,
+        ),
+        (
+            "10",
+            r#"{"town":"O\u0308rebro","items":[{"scan":{"name":"a.pdf","at":"beef"}}]}"#,
+        ),
+    ]);
+    let view = &whole(&book);
+
+    // All cases use one table, so a list that is remembered for another locale would show.
+    for (locale, filters, search, sort, keys) in [
+        ("", "", "", "", "1 10 2"),
+        ("en", "", "", "", "1 2 10"),
+        ("", "", "", "town", "1 10 2"),
+        ("de", "", "", "town", "1 10 2"),
+        ("sv", "", "", "town", "2 1 10"),
+        ("", "", "", "payee", "10 1 2"),
+        ("en", "", "", "payee", "10 2 1"),
+        ("", "town:eq:Örebro", "", "", "1 10"),
+        ("en", "town:eq:Orebro", "", "", ""),
+        ("en", "payee:eq:alice payee:starts:zinc", "", "", "1"),
+        ("", "", "alice", "", "1"),
+        ("en", "", "alice", "", ""),
+        ("en", "", "works orebro", "", "1"),
+        ("", "", "a.pdf", "", "10"),
+        ("", "", "beef", "", ""),
+        ("en-GB", "", "£23,040.38", "", "1"),
+        ("de-DE", "", "23.040", "", "1"),
+        ("en-GB", "", "23.040", "", ""),
+        ("es-419", "", "750", "", "2"),
+        ("en-GB", "", "750.00", "", "2"),
+        ("en-GB", "", "6 Jun 2027", "", "1"),
+        ("en-US", "", "Jun 16, 2027", "", "2"),
+        ("de", "", "Juni 2027", "", "1 2"),
+    ] {
+        let selection = Selection {
+            locale: locale.parse().ok(),
+            search: search.into(),
+            ..select(filters, sort, 0, 9)
+        };
+        let page = find(&table, &selection, &book, view).page(&selection);
+        let found = Vec::from_iter(page.iter().map(|row| short_key(view.space(), &row.key)));
+        assert_eq!(found.join(" "), keys, "{locale} {filters} {search} {sort}");
+    }
+
+    let all = select("", "", 0, 9);
+    let groups = find(&table, &all, &book, view).groups(Column::named("town", view).unwrap());
+    assert!(groups.iter().map(|(_, totals)| totals.count).eq([2, 1]));
+}
+
+fn export(book: &Book, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
+    let rows = Vec::from_iter(table.rows(Default::default()).cloned());
+    let file = workbook::write(book, view, &[], &rows, &["2026/".into()]).unwrap();
+    let sheets = Xlsx::new(Cursor::new(file)).unwrap().worksheets();
+    let cells = sheets
+        .iter()
+        .map(|(_, sheet)| sheet.rows().map(<[Data]>::to_vec).collect());
+    cells.collect()
+}
+
+#[test]
+fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
+    let long = format!(r#"{{"town":"{}"}}"#, "😀".repeat(20_000));
+    let (book, mut table) = labelled(&[
+        (
+            "007",
+            r#"{"payee":"bob","town":"=1+1","net":18.75,"day":"2027-01-01"}"#,
+        ),
+        (
+            "1",
+            r#"{"town":"<r>&</r>","net":12345678901234567.5,"day":"1899-01-01"}"#,
+        ),
+        (
+            "2",
+            r#"{"items":[{"remark":"1e3","scan":{"name":"a.pdf","secret":"beef"}}]}"#,
+        ),
+        ("3", &long),
+    ]);
+    let mut doubtful = Row::clone(table.get(b"bills/2").unwrap());
+    doubtful.hidden_fields = vec![HiddenField::new("net", Hidden::Forgotten)];
+    doubtful.breach = Some("too much".into());
+    table.insert(Arc::new(doubtful), usize::MAX);
+
+    let sheets = export(&book, &table, &whole(&book));
+    let [bills, items, closed] = &sheets[..] else {
+        panic!("there are {} sheets", sheets.len());
+    };
+    assert_eq!(
+        bills[0],
+        ["Key", "Payee", "Town", "Net sum (GBP)", "Day", "Warning"]
+    );
+    assert_eq!(bills[1][..3], ["007", "Foundry", "=1+1"]);
+    assert_eq!(bills[1][3], Data::Float(18.75));
+    // Spreadsheets count from 30 December 1899, which is 25,569 days before 1970.
+    let serial = f64::from(25_569 + 57 * 365 + 14);
+    assert!(matches!(bills[1][4], Data::DateTime(day) if day.as_f64() == serial));
+    assert_eq!(
+        bills[2][2..5],
+        ["<r>&</r>", "12345678901234567.5", "1899-01-01"]
+    );
+    assert_eq!(bills[3][3], "(erased)");
+    assert_eq!(bills[3][5], "too much");
+    assert!(bills[4][2].to_string().ends_with("(cut off)"));
+    assert_eq!(items[1], ["2", "1e3", "a.pdf"]);
+    assert_eq!(closed[1], ["2026/"]);
+
+    let grant = toml::from_str("read = ['*']\nhide = ['bills.net', 'bills.items']").unwrap();
+    let narrow = export(
+        &book,
+        &table,
+        &View::new(&grant, Right::Read, &book, "bills").unwrap(),
+    );
+    assert_eq!(narrow.len(), 2);
+    assert_eq!(narrow[0][0], ["Key", "Payee", "Town", "Day"]);
+}
