@@ -1,6 +1,6 @@
 //! A parsed rulebook and its limits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_application::records::unstable::DERIVED_MARK;
 use consortium_application::records::{Declarations, DeclaredFields, PARTS_FIELD};
@@ -38,6 +38,7 @@ pub struct Rulebook {
     pub(crate) title: Option<String>,
     pub(crate) time_zone: Option<String>,
     pub(crate) members: BTreeSet<String>,
+    pub(crate) labels: BTreeMap<String, String>,
     pub(crate) spaces: Vec<Space>,
     /// The entries that exist in all test cases.
     pub(crate) case_state: Values,
@@ -99,6 +100,21 @@ impl Rulebook {
     /// They are the values of a field of the type `member`.
     pub fn members(&self) -> &BTreeSet<String> {
         &self.members
+    }
+
+    /// Returns the names by which people know the companies, as far as the file states them.
+    pub fn labels(&self) -> &BTreeMap<String, String> {
+        &self.labels
+    }
+
+    /// Returns the label of the choice or company that is the `value` of `field`, or else `value`.
+    pub fn label_of<'a>(&'a self, field: &'a Field, value: &'a str) -> &'a str {
+        let labels = if field.kind == Kind::Member {
+            &self.labels
+        } else {
+            &field.choice_labels
+        };
+        labels.get(value).map_or(value, String::as_str)
     }
 
     /// Returns the spaces in the order of the file.

@@ -1,5 +1,7 @@
 //! The typed fields of a space's records.
 
+use std::collections::BTreeMap;
+
 pub(crate) use crate::kind::Kind;
 
 /// A field of a record, which is a JSON object.
@@ -16,6 +18,14 @@ pub struct Field {
     pub is_fixed: bool,
     /// What the field means, as one line of text.
     pub description: Option<String>,
+    /// The name for people, if the rulebook states one.
+    pub label: Option<String>,
+    /// The labels of its choices, as far as the rulebook states them.
+    pub choice_labels: BTreeMap<String, String>,
+    /// The unit of a number. Three capital letters are a currency.
+    pub unit: Option<String>,
+    /// Whether a form offers several lines for this text.
+    pub is_multiline: bool,
     /// The fields that name the companies which can read it, and further companies that always
     /// can. They are sorted. It is empty if the field is public.
     pub readers: Vec<String>,
@@ -50,11 +60,20 @@ impl Field {
             is_optional: false,
             is_fixed: false,
             description: None,
+            label: None,
+            choice_labels: BTreeMap::new(),
+            unit: None,
+            is_multiline: false,
             readers: Vec::new(),
             is_erasable: false,
             derivation: None,
             states_readers: false,
         }
+    }
+
+    /// Returns the label, or else the name as words, such as `Net due`.
+    pub fn title(&self) -> String {
+        title_of(&self.name, self.label.as_deref())
     }
 
     /// Returns whether the field has a formula, so that a writer cannot choose its value.
@@ -65,5 +84,13 @@ impl Field {
     /// Returns whether only the field's readers can see its values.
     pub fn is_private(&self) -> bool {
         !self.readers.is_empty()
+    }
+}
+
+/// Returns `label`, or else makes one from `name`, which begins with an ASCII letter.
+pub(crate) fn title_of(name: &str, label: Option<&str>) -> String {
+    match label {
+        Some(label) => label.into(),
+        None => name[..1].to_uppercase() + &name[1..].replace('_', " "),
     }
 }

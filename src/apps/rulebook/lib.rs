@@ -12,6 +12,7 @@
 //! - Parsing an exported rulebook gives exactly the spaces that were exported. Tested by
 //!   `any_spaces_are_exported_exactly`.
 
+mod action;
 mod book;
 mod check;
 mod compile;
@@ -28,6 +29,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 
+pub use self::action::{Action, Availability, Deadline, Expression};
 pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 pub use self::check::{Finding, Report};
 pub use self::derive::{

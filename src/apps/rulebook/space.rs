@@ -9,10 +9,11 @@ use consortium_confidential::PRIVATE;
 use consortium_rules::Record;
 use consortium_rules::{Context, Reason, RuleSet, Scratch, Steps, Stopped, Stored};
 
+use crate::action::Action;
 use crate::compile::{Generated, RuleKind, others_message};
 use crate::derive::{Formula, SpaceTotal};
 use crate::error::suggestion;
-use crate::field::Field;
+use crate::field::{Field, title_of};
 use crate::key::KeyTemplate;
 use crate::private::{Group, PrivateRule};
 use crate::read::TestCase;
@@ -27,6 +28,16 @@ pub struct Space {
     pub prefix: Bytes,
     /// What the space is for, as one line of text.
     pub description: Option<String>,
+    /// The name for people, if the rulebook states one.
+    pub label: Option<String>,
+    /// The fields that a list shows. It is empty if the rulebook leaves that to the desk.
+    pub columns: Vec<String>,
+    /// The fields that a list adds up.
+    pub sums: Vec<String>,
+    /// The field whose figure stands for a record, for example in an inbox.
+    pub amount: Option<String>,
+    /// The writes that are offered on its records.
+    pub actions: Vec<Action>,
     /// The owner, which can be several joint owners.
     pub owner: Who,
     /// The writers, the mode and the retention.
@@ -91,6 +102,11 @@ impl Mismatch {
 }
 
 impl Space {
+    /// Returns the label, or else the name as words.
+    pub fn title(&self) -> String {
+        title_of(&self.name, self.label.as_deref())
+    }
+
     /// Returns whether members enforce the fields and the key template. They cannot in a
     /// confidential or forgettable space, because they do not see its values.
     pub fn is_enforced(&self) -> bool {

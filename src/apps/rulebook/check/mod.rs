@@ -4,6 +4,7 @@
 //! meet. Anything that only might be a mistake is a *warning*.
 
 mod access;
+mod actions;
 mod cases;
 mod operations;
 mod rules;
@@ -81,9 +82,22 @@ impl Rulebook {
             });
         }
 
+        for name in self
+            .labels
+            .keys()
+            .filter(|name| !self.members.contains(*name))
+        {
+            report.warnings.push(Finding {
+                line: 1,
+                space: String::new(),
+                message: format!("{name:?} has a label, but is not a company of this file"),
+            });
+        }
+
         for space in &self.spaces {
             access::check(self, space, &mut report);
             rules::check(self, space, &mut report);
+            actions::check(self, space, &mut report);
             cases::run(self, space, &mut report);
         }
         report

@@ -23,7 +23,7 @@ use consortium_application::records::unstable::{Measure, Total};
 pub use self::complete::{Completed, Incomplete};
 pub(crate) use self::complete::{Fields, is_same};
 pub(crate) use self::formulas::Formula;
-pub(crate) use self::names::Names;
+pub(crate) use self::names::{Input, Names, Purpose};
 use crate::book::Rulebook;
 use crate::space::Space;
 
@@ -36,6 +36,12 @@ pub const PRIVATE_TOTAL_RECORDS_MAX: usize = 256;
 pub struct SpaceTotal {
     /// The name, which no field of the space has.
     pub name: String,
+    /// The name for people, if the rulebook states one.
+    pub label: Option<String>,
+    /// The unit of the field that it adds up.
+    pub unit: Option<String>,
+    /// The decimal places of that field.
+    pub places: u8,
     /// The total's definition, and the keys under which rules find the results.
     pub total: Total,
     /// Whether it needs a private field, so that readers work it out instead of the members.

@@ -36,7 +36,7 @@ pub(crate) struct Names<'a> {
 pub(crate) enum Purpose<'a> {
     /// A rule, which sees the totals after the transaction.
     Rule,
-    /// The formula of a field, which sees the totals before the transaction.
+    /// The formula of a field or an action, which sees the totals before the transaction.
     Formula,
     /// A rule that is checked for the record which this expression names, such as `new.order`.
     RuleOf(&'a str),
@@ -182,6 +182,7 @@ impl<'a> Names<'a> {
         found.built_in.insert(first.into());
         match (first, purpose) {
             ("today", _) => return Ok((self.today(), 1)),
+            ("written", Purpose::Formula) => return Ok(("written(key)".into(), 1)),
             ("key", Purpose::RuleOf(name)) => {
                 return Ok((format!("({})", whole_key(space, name)), 1));
             }

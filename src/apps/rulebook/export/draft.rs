@@ -98,6 +98,7 @@ impl<'a> Draft<'a> {
             self.document.set_trailing(trailing);
         }
 
+        self.remove_dependents(&space.name);
         let table = self.space(&space.name);
         for setting in ["key", "deletable", "fields", "totals"] {
             table.remove(setting);
@@ -110,6 +111,22 @@ impl<'a> Draft<'a> {
             if space.key.is_some() && !test.has_steps && !table.contains_key("key") {
                 let name = &example.key[example.space.len()..];
                 set(table, "key", Some(values::string(name)));
+            }
+        }
+    }
+
+    /// Removes the columns and the actions that need the fields of the space `name`.
+    fn remove_dependents(&mut self, name: &str) {
+        for setting in ["columns", "sums", "amount"] {
+            self.space(name).remove(setting);
+        }
+
+        for space in &self.before.spaces {
+            for action in &space.actions {
+                let is_dependent = action.target == name || action.inputs.contains_key(name);
+                if is_dependent && self.spaces().contains_key(&space.name) {
+                    subtable(self.space(&space.name), "actions").remove(&action.name);
+                }
             }
         }
     }
@@ -138,6 +155,8 @@ impl<'a> Draft<'a> {
 
     /// Removes a space, and its entries from the test cases of the others.
     fn remove_space(&mut self, name: &str) {
+        self.remove_dependents(name);
+
         let remove_from = |table: &mut dyn TableLike, setting: &str| {
             if let Some(entries) = table.get_mut(setting).and_then(Item::as_table_like_mut) {
                 entries.remove(name);

@@ -6,6 +6,7 @@ use consortium_application::records::FIELD_PARTIES_MAX;
 
 use super::derived;
 use super::item::{Item, Table};
+use super::labels::FIELD_SETTINGS;
 use super::settings::NAME_BYTES_MAX;
 use crate::error::{Error, suggestion};
 use crate::field::{Field, Kind};
@@ -83,7 +84,7 @@ impl Reader<'_> {
             return Err(item.must_be("a type such as \"text\", or a table such as { one_of = [] }"));
         }
 
-        let settings = [&KINDS[..], &OPTIONS, &derived::SETTINGS].concat();
+        let settings = [&KINDS[..], &OPTIONS, &derived::SETTINGS, &FIELD_SETTINGS].concat();
         let table = item.table()?.only(&settings)?;
         let is_fixed = table.flag("fixed")?;
         if is_fixed && self.is_in_lines {
@@ -110,11 +111,10 @@ impl Reader<'_> {
             readers,
             is_erasable,
             derivation,
-            name: name.into(),
-            kind,
             is_optional: table.flag("optional")?,
             is_fixed,
             description: table.read("description", Item::prose)?,
+            ..Field::new(name, kind)
         })
     }
 
@@ -164,7 +164,7 @@ impl Reader<'_> {
     }
 }
 
-/// Reads the name of a field or a total.
+/// Reads the name of a field, a total or an action.
 pub(super) fn name(item: Item<'_>) -> Result<&str, Error> {
     let name = item.name();
     if !is_name(name) {

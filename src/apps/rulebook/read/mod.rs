@@ -3,10 +3,12 @@
 //! It takes two passes. The first reads what each space declares. The second compiles the rules and
 //! reads the test cases, which can depend on spaces that come later in the file.
 
+mod actions;
 mod cases;
 mod derived;
 mod fields;
 mod item;
+mod labels;
 mod private;
 mod rules;
 mod settings;
@@ -28,6 +30,7 @@ pub(crate) use self::settings::{MODES, NAME_BYTES_MAX, UNITS, default_prefix};
 use crate::book::Edition;
 use crate::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 use crate::compile::Compiler;
+use crate::derive::Names;
 use crate::error::Error;
 use crate::space::{Space, owners};
 
@@ -60,6 +63,7 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         "title",
         "time_zone",
         "members",
+        "labels",
         "spaces",
         "case_state",
     ])?;
@@ -83,12 +87,23 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
     let members = members(&top, &spaces)?;
     compile(&items, &mut spaces, &members, edition, &zone)?;
 
+    labels::require_edition(&top, &["labels"], edition)?;
+    labels::add(&items, &mut spaces, edition)?;
+    for (index, item) in items.iter().enumerate() {
+        let names = Names {
+            spaces: &spaces,
+            zone: &zone,
+        };
+        spaces[index].actions = actions::actions(&item.table()?, &spaces[index], names)?;
+    }
+
     let case_state = top.read("case_state", |item| cases::values(item, &spaces))?;
     Ok(Rulebook {
         edition,
         title: top.read("title", Item::prose)?,
         time_zone: top.read("time_zone", Item::prose)?,
         case_state: case_state.unwrap_or_default(),
+        labels: labels::Siblings::new(&members).all(&top)?,
         members,
         spaces,
     })

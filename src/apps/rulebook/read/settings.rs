@@ -8,6 +8,7 @@ use consortium_confidential::PRIVATE;
 use consortium_rules::{Revision, RuleSet};
 
 use super::item::{Item, Table};
+use super::labels::SPACE_SETTINGS;
 use crate::error::{Error, suggestion};
 use crate::space::{Space, owners};
 
@@ -67,7 +68,9 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         )));
     }
 
-    let table = item.table()?.only(&SETTINGS)?;
+    let table = item
+        .table()?
+        .only(&[&SETTINGS[..], &SPACE_SETTINGS].concat())?;
     let Some(owner) = table.read("owner", owner)? else {
         return Err(item.key_error(&format!("the space {name} needs owner = \"MEMBER\"")));
     };
@@ -84,6 +87,11 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         name: name.into(),
         prefix: prefix(item, &table, &owner, is_confidential)?,
         description: table.read("description", Item::prose)?,
+        label: None,
+        columns: Vec::new(),
+        sums: Vec::new(),
+        amount: None,
+        actions: Vec::new(),
         settings: settings(&table, &owner, is_confidential)?,
         owner,
         readers,

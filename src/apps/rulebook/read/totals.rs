@@ -17,7 +17,9 @@ pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<
         return Err(item.key_error(&format!("the space already has a field {name}")));
     }
 
-    let table = item.table()?.only(&["sum", "count", "by", "where"])?;
+    let table = item
+        .table()?
+        .only(&["sum", "count", "by", "where", "label"])?;
     let (source, summed) = match (table.get("sum"), table.get("count")) {
         (Some(sum), None) => {
             let Some((space, field)) = sum.string()?.split_once('.') else {
@@ -55,6 +57,9 @@ pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<
     };
     Ok(SpaceTotal {
         name: name.into(),
+        label: None,
+        unit: None,
+        places: 0,
         total: Total {
             source: source.prefix.clone(),
             measure,
@@ -67,7 +72,14 @@ pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<
     })
 }
 
-fn named_field<'a>(item: Item<'_>, name: &str, space: &'a Space) -> Result<&'a Field, Error> {
+pub(super) fn named_field<'a>(
+    item: Item<'_>,
+    name: &str,
+    space: &'a Space,
+) -> Result<&'a Field, Error> {
+    if space.total(name).is_some() {
+        return Err(item.error(&format!("{name} is a total, but this needs a field")));
+    }
     let found = space.field(name);
     found.ok_or_else(|| item.error(&space.no_such_field(name)))
 }

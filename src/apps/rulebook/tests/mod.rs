@@ -1,5 +1,6 @@
 //! Tests of reading, compiling and checking rulebooks.
 
+mod actions;
 mod checks;
 mod derived;
 mod editions;

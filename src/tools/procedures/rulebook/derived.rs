@@ -28,7 +28,7 @@ pub(super) fn add_totals(section: &mut Section, space: &Space, before: Option<&S
         let name = &total.name;
         let words = total_in_words(total);
         let verb = match before.and_then(|before| before.total(name)) {
-            Some(old) if old == total => continue,
+            Some(old) if old.total == total.total && total_in_words(old) == words => continue,
             Some(_) => "becomes",
             None => "is",
         };

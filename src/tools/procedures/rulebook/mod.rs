@@ -13,6 +13,7 @@ mod documents;
 mod edition;
 mod export;
 mod governing;
+mod labels;
 mod plan;
 mod private_fields;
 mod sentences;

@@ -12,7 +12,7 @@ use consortium_rules::RuleSet;
 use super::edition;
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
-use super::{Error, agreements, declared_at, derived, documents, private_fields};
+use super::{Error, agreements, declared_at, derived, documents, labels, private_fields};
 use crate::frozen;
 
 /// The entries of one space that a plan names. It counts the others.
@@ -134,6 +134,7 @@ impl Plan {
         let edition_before = previous.as_ref().map(Rulebook::edition).unwrap_or_default();
         sections.push(edition::section(records, &book, edition_before).await?);
         sections.push(derived::time_zone(&book, previous.as_ref()));
+        sections.push(labels::section(&book, previous.as_ref()));
         sections.retain(|section| !section.sentences.is_empty());
 
         let voters = records.voters();

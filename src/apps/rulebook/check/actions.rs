@@ -1,0 +1,62 @@
+//! Finds the actions that would never be offered, or never get their deadline.
+
+use consortium_rules::outline;
+
+use super::shapes::{Analysis, Write};
+use super::types::simplify;
+use super::{Finding, Report};
+use crate::action::Action;
+use crate::book::Rulebook;
+use crate::error::suggestion;
+use crate::private::PrivateRule;
+use crate::space::Space;
+
+pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
+    for action in &space.actions {
+        if let Some(problem) = problem(book, space, action) {
+            let message = format!("the action {} {problem}", action.name);
+            report
+                .problems
+                .push(Finding::new(space, action.line, &message));
+        }
+    }
+}
+
+fn problem(book: &Rulebook, space: &Space, action: &Action) -> Option<String> {
+    for party in &action.by {
+        let name = &party.source;
+        if party.formula.is_none() && !book.members.contains(name) {
+            let fields = space.fields.iter().map(|field| &field.name);
+            let advice = suggestion(name, fields.chain(&book.members).map(String::as_str));
+            return Some(format!(
+                "is for '{name}', which is no field or company: {advice}"
+            ));
+        }
+    }
+
+    let mut conditions = Vec::new();
+    if let Some(when) = &action.when {
+        conditions.push((when.formula.clone()?, "is never open"));
+    }
+    if let Some(due) = &action.due {
+        let value = due.formula.as_ref()?.expression.strip_prefix("string")?;
+        let is_time = PrivateRule::of_formula(space, "due", &format!("timestamp{value} != null"));
+        conditions.push((is_time.ok()?, "never has a deadline"));
+    }
+
+    for (condition, problem) in conditions {
+        let plain = outline(&condition.compiled, &space.prefix).pop()?;
+        let simplified = simplify(space, &condition.compiled.rules()[0])?;
+        let term = simplified.term.as_ref().unwrap_or(&plain);
+        if Analysis::can_be_true(book, space, term, Write::Change) {
+            continue;
+        }
+
+        let doubts = Analysis::notes(book, space, &plain).doubts;
+        return Some(match simplified.doubts.first().or(doubts.first()) {
+            Some(doubt) => format!("{problem}. It {doubt}"),
+            None => problem.into(),
+        });
+    }
+    None
+}

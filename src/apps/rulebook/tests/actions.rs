@@ -1,0 +1,234 @@
+//! Labels, units, columns and actions.
+
+use bytes::Bytes;
+use consortium_blocks::time;
+use consortium_rules::RuleSet;
+
+use super::derived::CONSTRUCTION;
+use super::parse;
+use crate::{Availability, ExistingSpace, PrivateWrite, Rulebook, View, export};
+
+/// Notes, and the start of the space `jobs` to which they refer.
+const JOBS: &str = "edition = 2
+time_zone = 'Europe/London'
+members = ['a', 'b']
+[spaces.notes]
+owner = 'a'
+key = '{text}'
+fields = { job.refers_to = 'jobs', text = 'text' }
+[spaces.jobs]
+owner = 'a'
+fields.worker = { type = 'member', fixed = true }
+fields.day = 'date'
+fields.net_pay = 'integer'
+fields.status.one_of = ['open', 'done']
+";
+
+fn with_action(settings: &str) -> String {
+    format!("{JOBS}actions.act = {{ by = ['worker'], {settings} }}")
+}
+
+fn view(json: &str) -> View {
+    View::Value {
+        json: Bytes::copy_from_slice(json.as_bytes()),
+        hidden: [].into(),
+    }
+}
+
+fn seconds(text: &str) -> i64 {
+    (time::read(text).unwrap() / 1_000_000) as i64
+}
+
+fn record(key: &'static str, json: &str) -> PrivateWrite {
+    PrivateWrite {
+        key: key.into(),
+        old: view(json),
+        new: view(json),
+        written: [(key.into(), seconds("2027-06-01T23:30:00Z"))].into(),
+        ..PrivateWrite::default()
+    }
+}
+
+#[test]
+fn a_label_or_unit_that_could_mislead_is_refused() {
+    for (rest, part) in [
+        ("label = 'NOTES'", "mistaken for notes"),
+        ("label = ' '", "1 to 60"),
+        (r#"label = "\u3164""#, "1 to 60"),
+        (r#"label = "a\u202Eb""#, "control"),
+        (
+            r#"fields.x = { type = 'text', label = "Net\u00A0p\u200Day" }"#,
+            "for net_pay",
+        ),
+        (
+            "fields.x = { type = 'text', label = 'Wage (net_pay)' }",
+            "for net_pay",
+        ),
+        ("totals.t = { count = 'notes', label = 'Day' }", "for day"),
+        ("fields.status.labels.open = 'Done'", "for done"),
+        ("fields.status.labels.opne = 'New'", "did you mean 'open'"),
+        (
+            "fields.x.lines = { a = 'text', b = { type = 'text', label = 'A' } }",
+            "for a",
+        ),
+        (
+            "[labels]\na = 'Acme'\nb = 'acme'",
+            "b could be mistaken for a",
+        ),
+        (
+            "fields.x = { type = 'integer', unit = '000' }",
+            "without digits",
+        ),
+        ("fields.x = { type = 'text', unit = 'kg' }", "only a number"),
+        (
+            "fields.x = { type = 'date', multiline = true }",
+            "only text",
+        ),
+        ("sums = ['day']", "not a number"),
+        ("amount = 'status'", "not a number"),
+        ("columns = ['day', 'day']", "twice"),
+        ("totals.t.count = 'notes'\ncolumns = ['t']", "is a total"),
+    ] {
+        let error = Rulebook::parse(&format!("{JOBS}{rest}")).expect_err(rest);
+        assert!(error.message.contains(part), "{rest}: {error}");
+    }
+}
+
+#[test]
+fn labels_and_actions_need_edition_2() {
+    for text in [
+        "labels.a = 'Acme'",
+        "spaces.s = { owner = 'a', actions = {} }",
+        "spaces.s = { owner = 'a', fields.x.lines.y = { type = 'integer', unit = 'm' } }",
+    ] {
+        let error = Rulebook::parse(text).expect_err(text);
+        assert!(error.message.contains("needs edition = 2"), "{error}");
+    }
+}
+
+#[test]
+fn an_action_that_cannot_work_is_refused() {
+    for (settings, part) in [
+        ("task = true", "needs `creates`"),
+        ("asks = ['worker']", "fixed or computed"),
+        ("sets.status = 'gone'", "one of open, done"),
+        ("sets.status = 'done', asks = ['status']", "both"),
+        ("creates = 'notes'", "text is required"),
+        (
+            "creates = 'notes', asks = ['text', 'job']",
+            "exactly one reference",
+        ),
+        ("creates = 'jobs'", "needs `key`"),
+        (
+            "asks = ['day'], when = 'get(day) == null'",
+            "cannot use get()",
+        ),
+        ("asks = ['day'], when = 'now > 0'", "cannot use now"),
+    ] {
+        let error = Rulebook::parse(&with_action(settings)).expect_err(settings);
+        assert!(error.message.contains(part), "{settings}: {error}");
+    }
+
+    for (settings, part) in [
+        ("by = ['wroker']", "did you mean 'worker'"),
+        ("by = ['a'], when = 'status == \"opne\"'", "never open"),
+        ("by = ['a'], when = 'net_pay'", "never open"),
+        ("by = ['a'], due = 'day + 5'", "never has a deadline"),
+    ] {
+        let text = format!("{JOBS}actions.act = {{ asks = ['day'], {settings} }}");
+        let problems = parse(&text).check().problems;
+        assert!(
+            problems.iter().any(|found| found.message.contains(part)),
+            "{settings}: {problems:?}"
+        );
+    }
+}
+
+#[test]
+fn a_deadline_is_a_time_or_the_end_of_a_day_in_the_time_zone() {
+    for (due, day, expected) in [
+        ("day", "2027-01-31", "2027-01-31T23:59:59Z"),
+        (
+            "day // summer time begins",
+            "2027-03-28",
+            "2027-03-28T22:59:59Z",
+        ),
+        ("addDays(date(written), 5)", "", "2027-06-07T22:59:59Z"),
+        ("written + duration(\"2h\")", "", "2027-06-02T01:30:00Z"),
+    ] {
+        let book = parse(&with_action(&format!("asks = ['day'], due = '{due}'")));
+        assert_eq!(book.check().problems, []);
+
+        let job = record("jobs/1", &format!(r#"{{"worker":"b","day":"{day}"}}"#));
+        let found = book.space("jobs").actions[0].availability("b", &job);
+        let Ok(Availability::Open(Some(deadline))) = found else {
+            panic!("{due}: {found:?}");
+        };
+        assert_eq!(deadline.time_s, seconds(expected), "{due}");
+    }
+}
+
+#[test]
+fn only_the_payer_is_asked_to_certify_and_only_once() {
+    let book = parse(CONSTRUCTION);
+    let certify = &book.space("applications").actions[0];
+    assert!(certify.is_task);
+    assert_eq!(certify.reference.as_deref(), Some("application"));
+    assert_eq!(Vec::from_iter(&certify.looks_up), ["certificates"]);
+    assert!(
+        book.space("orders")
+            .actions
+            .iter()
+            .all(|action| !action.is_task)
+    );
+
+    let mut application = record("applications/E1/1", r#"{"payer":"mason","payee":"sparks"}"#);
+    let total = certify.availability("mason", &application).unwrap_err();
+    for (company, count, is_open) in [
+        ("mason", 0, true),
+        ("mason", 1, false),
+        ("sparks", 0, false),
+    ] {
+        let value = view(&format!(r#"{{"total":{count}}}"#));
+        application
+            .others
+            .insert(total.clone(), (value.clone(), value));
+        let found = certify.availability(company, &application).unwrap();
+        assert_eq!(
+            found != Availability::Unavailable,
+            is_open,
+            "{company} {count}"
+        );
+    }
+}
+
+#[test]
+fn an_export_keeps_the_actions_whose_spaces_keep_their_types() {
+    let text = format!(
+        "{JOBS}columns = ['day']
+        actions.finish = {{ by = ['worker'], sets.status = 'done' }}
+        actions.note = {{ by = ['worker'], creates = 'notes', asks = ['text'] }}"
+    );
+    for (untyped, removed, expected) in [("notes", "", 1), ("", "notes", 1), ("jobs", "", 0)] {
+        let mut existing = Vec::new();
+        for mut space in parse(&text).spaces {
+            if space.name == untyped {
+                space.rule_set = RuleSet::default();
+            }
+            if space.name != removed {
+                existing.push(ExistingSpace::from_parts(
+                    space.prefix,
+                    space.owner,
+                    space.settings,
+                    space.rule_set,
+                    None,
+                    false,
+                ));
+            }
+        }
+
+        let exported = parse(&export(Some(&text), &existing).unwrap());
+        assert_eq!(exported.space("jobs").actions.len(), expected);
+        assert_eq!(exported.space("jobs").columns.len(), expected);
+    }
+}
