@@ -19,6 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 
 use crate::access::files::Files;
+use crate::actions::scan::Scans;
+use crate::agreements::inbox::Gists;
+use crate::agreements::obstacles::Obstacles;
 use crate::agreements::two_people;
 use crate::compat::create_memberships;
 use crate::config::Config;
@@ -119,6 +122,9 @@ pub(crate) struct Desk {
     pub(crate) files: Files,
     pub(crate) store: Arc<Store>,
     pub(crate) mirror: Mirror,
+    pub(crate) gists: Gists,
+    pub(crate) obstacles: Obstacles,
+    pub(crate) scans: Scans,
     pub(crate) two_people_prefixes: Mutex<two_people::Prefixes>,
     pub(crate) unconfirmed: Unconfirmed,
     locks: Mutex<HashMap<Digest, Weak<Semaphore>>>,
@@ -193,6 +199,9 @@ impl Desk {
             keystore,
             files,
             store,
+            gists: Gists::default(),
+            obstacles: Obstacles::default(),
+            scans: Scans::default(),
             two_people_prefixes: Mutex::new(prefixes),
             unconfirmed: Unconfirmed::default(),
             locks: Mutex::default(),

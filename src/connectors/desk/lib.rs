@@ -17,11 +17,13 @@
 //! Only the command line uses this crate, so nothing here is public API.
 
 mod access;
+mod actions;
 mod agreements;
 mod api;
 mod compat;
 mod config;
 mod decimal;
+mod describe;
 mod desk;
 mod documents;
 pub mod example;
@@ -29,6 +31,7 @@ mod feed;
 mod health;
 mod http;
 mod import;
+mod inbox;
 mod json;
 mod listing;
 mod mirror;

@@ -1,22 +1,21 @@
-//! Reads and proves single records, and shows records and spaces in the form of the API.
+//! Reads and proves single records, and shows them in the form of the API.
 
 use std::collections::BTreeMap;
 
-use consortium_application::records::{Condition, Mode, Query, Who};
+use consortium_application::records::{Condition, Query};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_client::closing_query;
 use consortium_client::entries::{Entry, Hidden, HiddenField, QueryOptions};
 use consortium_client::unstable::erasure_condition;
-use consortium_rulebook::{Derivation, Edition, Field, Form, Kind, Space};
+use consortium_rulebook::{Edition, Space};
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::access::view::{View, Visible};
-use crate::api::{self, FieldType, HiddenReason};
+use crate::api::{self, HiddenReason};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, text_of, whole_key};
@@ -24,50 +23,6 @@ use crate::spaces::{Book, text_of, whole_key};
 const HISTORY_VERSIONS_MAX: u16 = 100;
 
 impl Desk {
-    pub(crate) fn rulebook(&self, caller: &Caller) -> api::Rulebook {
-        let book = self.mirror.book();
-        let writers = [&self.company, &self.signer];
-        let is_us = |who: &Who| *who == Who::Everybody || writers.contains(&&who.to_string());
-
-        let mut spaces = Vec::new();
-        for space in book.spaces() {
-            let Ok(view) = caller.view(Right::Read, &book, &space.name) else {
-                continue;
-            };
-
-            let rules = space.written_rules.iter().cloned();
-            let key_fields = space.key.iter().flat_map(|key| key.fields());
-            spaces.push(api::Space {
-                name: space.name.clone(),
-                prefix: text_of(&space.prefix),
-                description: space.description.clone(),
-                key_template: space.key.as_ref().map(ToString::to_string),
-                key_fields: key_fields.map(str::to_owned).collect(),
-                mode: show_mode(space.settings.mode),
-                is_confidential: space.readers.is_some(),
-                fields: view.fields().map(show_field).collect(),
-                has_hidden_fields: !view.is_whole(),
-                rules: rules
-                    .map(|(message, expression)| api::Rule {
-                        message,
-                        expression,
-                    })
-                    .collect(),
-                may_write: caller.may(Right::Write, &book, &space.name),
-                is_writer: space.settings.actual_writers().any(is_us),
-                may_approve: caller.may(Right::Approve, &book, &space.name),
-                approvers: self.approvers_max(&space.name, &book),
-            });
-        }
-
-        let title = book.rulebook.as_ref().and_then(|rulebook| rulebook.title());
-        api::Rulebook {
-            title: title.map(str::to_owned),
-            members: book.members().cloned().collect(),
-            spaces,
-        }
-    }
-
     pub(crate) async fn record(
         &self,
         caller: &Caller,
@@ -92,10 +47,16 @@ impl Desk {
         }
 
         let entry = self.read_current(&key).await?;
-        let mut record = self.show_entry(entry, &view);
+        let version = entry.version;
+        let row = Row::of(entry, space);
+        let mut record = self.show_row(view.of(&row));
+        record.version = version;
         record.erasures = erasures;
         if record.state == api::RecordState::Present && !space.totals.is_empty() {
             record.totals = Some(Box::pin(self.totals_of(&key, space, caller, &book)).await?);
+        }
+        if !space.actions.is_empty() {
+            record.actions = Some(Box::pin(self.open_actions(caller, &row, space, &book)).await?);
         }
         Ok(record)
     }
@@ -110,18 +71,11 @@ impl Desk {
     ) -> Result<Vec<api::Total>, Problem> {
         let mut values = BTreeMap::from_iter(self.entries.totals(key).await?);
 
-        let mut shown = Vec::new();
-        for total in &space.totals {
-            let mut inputs = total.inputs.iter().chain([&total.reference]);
-            let source = caller.view(Right::Read, book, &total.source);
-            if source.is_ok_and(|view| inputs.all(|name| view.shows(name))) {
-                shown.push(api::Total {
-                    name: total.name.clone(),
-                    value: values.remove(&total.name).flatten(),
-                });
-            }
-        }
-        Ok(shown)
+        let shown = caller.totals(book, space).map(|total| api::Total {
+            name: total.name.clone(),
+            value: values.remove(&total.name).flatten(),
+        });
+        Ok(shown.collect())
     }
 
     /// Fails if the answer may be out of date, because a caller would overlook a mere note.
@@ -258,6 +212,7 @@ impl Desk {
             breach: row.breach().cloned(),
             erasures: None,
             totals: None,
+            actions: None,
         }
     }
 
@@ -285,78 +240,4 @@ pub(crate) fn show_hidden(field: &HiddenField) -> api::HiddenField {
         name: field.name.clone(),
         reason,
     }
-}
-
-fn show_mode(mode: Mode) -> api::Mode {
-    if mode == Mode::Once {
-        api::Mode::Once
-    } else if mode == Mode::Grow {
-        api::Mode::AppendOnly
-    } else {
-        api::Mode::Changeable
-    }
-}
-
-fn show_field(field: &Field) -> api::Field {
-    let mut default_value = None;
-    let derivation = field
-        .derivation
-        .as_ref()
-        .map(|derivation| match derivation {
-            Derivation::Constant(json) => {
-                let value = Json::parse(json.as_bytes()).unwrap_or(Json::Null);
-                default_value = value.text().map(str::to_owned);
-                api::Derivation::Constant
-            }
-            Derivation::Today => api::Derivation::Today,
-            Derivation::Next => api::Derivation::Next,
-            Derivation::Computed(_) | _ => api::Derivation::Computed,
-        });
-
-    let mut shown = api::Field {
-        name: field.name.clone(),
-        kind: FieldType::Text,
-        description: field.description.clone(),
-        is_optional: field.is_optional,
-        is_fixed: field.is_fixed,
-        readers: field.readers.clone(),
-        is_erasable: field.is_erasable,
-        derivation,
-        default_value,
-        places: None,
-        choices: None,
-        refers_to: None,
-        lines: None,
-    };
-
-    shown.kind = match Form::of(&field.kind) {
-        Form::Integer => FieldType::Integer,
-        Form::Boolean => FieldType::Boolean,
-        Form::Date => FieldType::Date,
-        Form::Time => FieldType::Time,
-        Form::Document => FieldType::Document,
-        Form::Decimal(places) => {
-            shown.places = places;
-            FieldType::Decimal
-        }
-        Form::Choice(choices) => {
-            shown.choices = Some(choices.to_vec());
-            FieldType::Choice
-        }
-        Form::Lines(inner) => {
-            shown.lines = Some(inner.iter().map(show_field).collect());
-            FieldType::Lines
-        }
-        Form::Text => {
-            if let Kind::Reference { space } = &field.kind {
-                shown.refers_to = Some(space.clone());
-                FieldType::Reference
-            } else if field.kind == Kind::Member {
-                FieldType::Member
-            } else {
-                FieldType::Text
-            }
-        }
-    };
-    shown
 }

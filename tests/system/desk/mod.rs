@@ -5,6 +5,7 @@
     reason = "the helpers fail the test that calls them"
 )]
 
+mod actions;
 mod agreements;
 mod computed;
 mod events;

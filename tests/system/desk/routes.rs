@@ -37,6 +37,8 @@ const STATUSES: &str = "
     401 404 403 409 403 403 403 404 POST /v1/spaces/{space}/imports?digest={id}
     401 404 403 200 403 200 200 404 POST /v1/dry-runs
     401 404 403 200 403 200 200 404 POST /v1/writes
+    401 404 404 404 404 404 404 404 POST /v1/spaces/{space}/actions/{action}
+    401 404 404 404 404 404 404 404 POST /v1/spaces/{space}/actions/{action}/dry-runs
     401 404 403 200 403 200 200 404 POST /v1/proposals
     401 200 200 200 200 200 200 200 GET /v1/inbox
     401 404 200 200 200 404 404 404 GET /v1/agreements/{id}
@@ -137,6 +139,7 @@ async fn each_route_gives_each_caller_only_what_their_rights_allow() {
 fn body_for(route: &str, id: &str) -> String {
     let changes = [set("notes", &["1"], json!({"amount": 5}))];
     let body = match route.rsplit('/').next().unwrap() {
+        _ if route.contains("/actions/") => json!({"key": "1"}),
         "session" => json!({"code": "unknown"}),
         "dry-runs" | "writes" => json!({"changes": changes}),
         "proposals" => json!({"changes": changes, "parties": ["bob"]}),

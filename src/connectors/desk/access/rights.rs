@@ -49,6 +49,16 @@ pub(crate) enum Denial {
     Unhideable(String),
 }
 
+impl Denial {
+    /// Names the missing right, if this is the answer to [`Right::Write`].
+    pub(crate) fn of_write(self) -> String {
+        if let Self::NoSpace(name) | Self::NotGranted(name) = &self {
+            return format!("you lack the right to write in '{name}', so ask the desk's operator");
+        }
+        self.to_string()
+    }
+}
+
 impl From<Denial> for Problem {
     fn from(denial: Denial) -> Self {
         if matches!(denial, Denial::NoSpace(_)) {

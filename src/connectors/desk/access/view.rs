@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use consortium_client::entries::HiddenField;
-use consortium_rulebook::{Field, Space};
+use consortium_rulebook::{Field, Space, SpaceTotal};
 
 use super::caller::Caller;
 use super::rights::{Denial, Right, split};
@@ -42,6 +42,25 @@ impl Caller {
         name: &str,
     ) -> Result<View<'b>, Denial> {
         View::new(&self.grant, right, book, name)
+    }
+
+    pub(crate) fn sees(&self, book: &Book, space: &str, field: &str) -> bool {
+        self.view(Right::Read, book, space)
+            .is_ok_and(|view| view.shows(field))
+    }
+
+    /// Returns the totals of `space` whose inputs are all visible.
+    pub(crate) fn totals<'b>(
+        &self,
+        book: &Book,
+        space: &'b Space,
+    ) -> impl Iterator<Item = &'b SpaceTotal> {
+        space.totals.iter().filter(move |total| {
+            total
+                .inputs
+                .iter()
+                .all(|name| self.sees(book, &total.source, name))
+        })
     }
 }
 

@@ -49,7 +49,7 @@ impl Desk {
             Err(problem) => return self.refuse(ticket, problem).await,
         };
 
-        let id = sha256(&[ticket.id.as_bytes(), ticket.request.as_bytes()]);
+        let id = ticket.draft_id();
         let proposed = self.once(ticket, async |attempt| {
             let _turn = self.lock_case(&id).await;
             if let Some(draft) = self.draft(&id)? {

@@ -3,11 +3,11 @@
 //! An agreement's terms never change, so each is decrypted and summarised once. The ledger limits
 //! the open proposals of each partner, which bounds both the list and the cache.
 //!
-//! A partner chooses how many records its terms name, so the list searches no history. It
-//! omits a summary if the desk's copy cannot rule out an erasure. The full check takes place when
-//! somebody opens or approves the agreement.
+//! A partner chooses how many records its terms name, so a summary searches no history. It is
+//! omitted if the desk's copy cannot rule out an erasure. The full check takes place when somebody
+//! opens or approves the agreement.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -19,14 +19,17 @@ use consortium_blocks::time;
 use consortium_client::confidential::is_private;
 use consortium_crypto::Digest;
 use consortium_procedures::agreements::query;
+use consortium_rulebook::Space;
 use futures_util::{StreamExt, stream};
 
 use super::case::{Case, Draft, awaits_approval_of, may, may_approve};
 use super::terms::outline;
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
-use crate::api::{self, AgreementSummary, Inbox, Signer};
+use crate::api::{self, AgreementSummary, Amount, Inbox, InboxItem, ItemKind, Signer};
 use crate::desk::Desk;
+use crate::inbox::{amount_of, tasks_performed_by};
+use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::Book;
 use crate::store::Shelf;
@@ -34,6 +37,8 @@ use crate::store::Shelf;
 const LOADS_AT_ONCE: usize = 8;
 /// How long the desk waits before it tries again to open terms, for which it may get a key.
 const HIDDEN_RETENTION: Duration = Duration::from_secs(10);
+/// Terms with more keys are tried only when somebody opens them.
+const TRIED_KEYS_MAX: usize = 32;
 const LINES_MAX: usize = 4;
 const LINE_CHARS_MAX: usize = 200;
 
@@ -48,6 +53,11 @@ struct Gist {
     /// The erasable records of which the terms require a version, and may therefore have a copy.
     copied_keys: Vec<Bytes>,
     made_at: Instant,
+    is_small: bool,
+    /// The ids of the tasks that it would perform.
+    tasks: Vec<Digest>,
+    /// The key of its only record with an amount, and the amount if the terms have it.
+    amount: Option<(Bytes, Option<Amount>)>,
 }
 
 /// The gists of the open agreements, with the rulebook by which their spaces were named.
@@ -67,6 +77,21 @@ impl Gist {
             Err(_) => vec!["The terms cannot be shown".into()],
         };
 
+        let mut tasks = Vec::new();
+        let mut amounts = Vec::new();
+        for (key, value) in case
+            .opened
+            .iter()
+            .flat_map(|opened| opened.outline().into_owned().changes)
+        {
+            let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
+            tasks.extend(tasks_performed_by(&key, &fields, book));
+            if let Some(space) = book.space_of(&key).filter(|space| space.amount.is_some()) {
+                amounts.push((key, amount_of(space, |name| fields.get(name))));
+            }
+        }
+
+        let all = case.sealed.outline();
         let more = lines.len().saturating_sub(LINES_MAX);
         let first = lines.into_iter().take(LINES_MAX).map(abbreviated);
         let rest = (more > 0).then(|| format!("and {more} more"));
@@ -78,6 +103,13 @@ impl Gist {
             is_hidden: case.opened.is_err(),
             copied_keys: copied_keys(case, book),
             made_at: Instant::now(),
+            is_small: all.changes.len() + all.conditions.len() <= TRIED_KEYS_MAX,
+            tasks,
+            amount: if amounts.len() == 1 {
+                amounts.pop()
+            } else {
+                None
+            },
         }
     }
 }
@@ -109,64 +141,92 @@ impl Gists {
 }
 
 impl Desk {
-    pub(crate) async fn inbox(&self, caller: &Caller, cache: &Gists) -> Result<Inbox, Problem> {
-        let book = self.mirror.book();
+    /// Returns the inbox without the actions, and our draft or agreement for each id of a task.
+    pub(crate) async fn list_agreements(
+        &self,
+        caller: &Caller,
+        book: &Arc<Book>,
+    ) -> Result<(Inbox, BTreeMap<Digest, Digest>), Problem> {
         let open = self.open_agreements().await?;
-        let known = cache.retain(&open, &book);
+        let known = self.gists.retain(&open, book);
 
         let gist_of = async |id: Digest| {
             if let Some(gist) = known.get(&id) {
                 return Ok(Some(Arc::clone(gist)));
             }
-            let Some(case) = self.load_unchecked(id, &book).await? else {
+            let Some(case) = self.load_unchecked(id, book).await? else {
                 return Ok(None);
             };
 
-            let approvers = self.approvers_needed(&case, &book).await?;
-            let gist = Arc::new(Gist::of(&case, approvers, &book));
-            cache.insert(id, &gist, &book);
+            let approvers = self.approvers_needed(&case, book).await?;
+            let gist = Arc::new(Gist::of(&case, approvers, book));
+            self.gists.insert(id, &gist, book);
             Ok::<_, Problem>(Some(gist))
         };
         let gists = stream::iter(&open).map(|agreement| gist_of(agreement.id));
         let gists: Vec<_> = gists.buffered(LOADS_AT_ONCE).collect().await;
 
-        let mut waiting = Vec::new();
-        let mut sent = Vec::new();
+        let mut listed = Vec::new();
         let mut problems = BTreeSet::new();
-        for (agreement, gist) in open.iter().zip(gists) {
+        for (agreement, gist) in open.into_iter().zip(gists) {
             match gist {
-                Ok(Some(gist)) if self.is_awaited(agreement) => {
-                    waiting.extend(self.list_item(caller, &book, agreement, &gist, true)?);
-                }
-                Ok(Some(gist)) => {
-                    sent.extend(self.list_item(caller, &book, agreement, &gist, false)?);
-                }
-                Ok(None) => {}
+                Ok(gist) => listed.extend(gist.map(|gist| (agreement, gist))),
                 Err(problem) => drop(problems.insert(problem.message)),
             }
         }
 
-        for mut case in self.open_drafts(&book)? {
-            if let Err(problem) = Box::pin(self.hide_if_erased(&mut case, &book)).await {
+        for mut case in self.open_drafts(book)? {
+            if let Err(problem) = Box::pin(self.hide_if_erased(&mut case, book)).await {
                 problems.insert(problem.message);
                 continue;
             }
 
-            let approvers = self.approvers_needed(&case, &book).await?;
-            let gist = Gist::of(&case, approvers, &book);
-            waiting.extend(self.list_item(caller, &book, &case.sealed, &gist, true)?);
+            let approvers = self.approvers_needed(&case, book).await?;
+            let gist = Gist::of(&case, approvers, book);
+            listed.push((case.sealed, Arc::new(gist)));
         }
+
+        let small = listed.iter().filter(|(_, gist)| gist.is_small);
+        let ids = small.map(|(agreement, _)| agreement.id).collect();
+        self.refresh_obstacles(&ids, book).await;
+
+        let mut items = Vec::new();
+        let mut waiting = Vec::new();
+        let mut sent = Vec::new();
+        let mut proposals = BTreeMap::new();
+        for (agreement, gist) in &listed {
+            let is_draft = gist.state == api::AgreementState::Draft;
+            let is_our_turn = is_draft || self.is_awaited(agreement);
+            let Some(summary) = self.list_item(caller, book, agreement, gist, is_our_turn)? else {
+                continue;
+            };
+
+            if (is_draft || !is_our_turn) && summary.obstacle.is_none() {
+                proposals.extend(gist.tasks.iter().map(|task| (*task, agreement.id)));
+            }
+            if is_our_turn {
+                items.push(item_of(&summary, agreement, book));
+                waiting.push(summary);
+            } else {
+                sent.push(summary);
+            }
+        }
+        let is_complete = problems.is_empty();
 
         let mut tasks = Vec::new();
         if caller.is_administrator() {
             tasks = self.tasks(&mut problems).await;
         }
-        Ok(Inbox {
+        let inbox = Inbox {
+            items,
+            items_left_out: 0,
+            is_complete,
             agreements: waiting,
             sent,
             tasks,
             problems,
-        })
+        };
+        Ok((inbox, proposals))
     }
 
     pub(crate) fn open_drafts(&self, book: &Book) -> Result<Vec<Case>, Problem> {
@@ -214,7 +274,6 @@ impl Desk {
         book: &Book,
         agreement: &Agreement,
         gist: &Gist,
-
         is_our_turn: bool,
     ) -> Result<Option<AgreementSummary>, Problem> {
         if !may(caller, Right::ReadWhole, book, &gist.spaces) {
@@ -227,11 +286,24 @@ impl Desk {
                 is_older && !row.has_erasure() && !row.follows_erasure
             })
         };
+        let mut amount = None;
         let summary = if gist.copied_keys.iter().all(is_intact) {
+            amount = self.amount_in(gist, book);
             gist.lines.clone()
         } else {
             vec!["A record may have been changed or erased, so open the agreement".to_owned()]
         };
+
+        let names = agreement.parties.iter().map(|party| party.who.to_string());
+        let names = names.chain(agreement.proposer.signer.clone());
+        let mut parties =
+            BTreeSet::from_iter(names.filter_map(|name| name.split('/').next().map(str::to_owned)));
+        parties.remove(&self.company);
+
+        let mut obstacle = None;
+        if may(caller, Right::SeeVerdicts, book, &gist.spaces) {
+            obstacle = self.obstacles.of(&agreement.id);
+        }
 
         let approved = self.approvals(&agreement.id, book, &gist.spaces)?.by;
         let may_decide = is_our_turn
@@ -247,10 +319,54 @@ impl Desk {
             deadline: time::write(agreement.deadline_us),
             spaces: gist.spaces.clone(),
             summary,
+            parties,
+            amount,
+            obstacle,
             waiting_for: agreement.missing().map(Who::to_string).collect(),
             may_decide,
             approved_by: approved.into_iter().map(|approver| approver.name).collect(),
         }))
+    }
+
+    /// Our own draft that leaves the amount as it is, such as a payment, shows the present one.
+    fn amount_in(&self, gist: &Gist, book: &Book) -> Option<Amount> {
+        let (key, stated) = gist.amount.as_ref()?;
+        if stated.is_some() || gist.state != api::AgreementState::Draft {
+            return stated.clone();
+        }
+        let row = self.mirror.row(key)?;
+        amount_of(book.space_of(key)?, |name| row.fields()?.get(name))
+    }
+}
+
+fn item_of(summary: &AgreementSummary, agreement: &Agreement, book: &Book) -> InboxItem {
+    let is_draft = summary.state == api::AgreementState::Draft;
+    let title_of = |name: &String| {
+        book.named(name)
+            .map_or("Other records".into(), Space::title)
+    };
+    let spaces = Vec::from_iter(summary.spaces.iter().map(title_of)).join(", ");
+    InboxItem {
+        id: summary.id,
+        kind: if is_draft {
+            ItemKind::Draft
+        } else {
+            ItemKind::Agreement
+        },
+        title: summary.title.clone().unwrap_or(spaces),
+        space: None,
+        key: None,
+        action: None,
+        proposal: None,
+        parties: summary.parties.clone(),
+        amount: summary.amount.clone(),
+        since: Some(summary.proposed.clone()),
+        due: Some(summary.deadline.clone()),
+        due_date: None,
+        due_s: Some((agreement.deadline_us / 1_000_000).cast_signed()),
+        obstacle: summary.obstacle.clone(),
+        may_act: summary.may_decide,
+        is_private: is_draft,
     }
 }
 

@@ -9,20 +9,17 @@ mod approvals;
 mod case;
 mod drafts;
 pub(crate) mod inbox;
+pub(crate) mod obstacles;
 mod present;
 mod purge;
 mod terms;
 pub(crate) mod two_people;
 
-use std::collections::BTreeSet;
-
-use consortium_application::records::{Agreement, Operation, Query, Update, Who};
+use consortium_application::records::Update;
 use consortium_blocks::time;
 use consortium_client::unstable::Acceptance;
-use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_documents::Document;
-use consortium_procedures::prospects::Prospects;
 
 use self::approvals::Approvals;
 use self::case::{Case, Stage, awaits_approval_of, may, may_approve};
@@ -36,9 +33,8 @@ use crate::problem::{Code, Problem};
 use crate::review::unreadable_among;
 use crate::spaces::Book;
 use crate::writes::journal::Failure;
-use crate::writes::plan::{check_types, encode, proposal_of, terms_of};
+use crate::writes::plan::check_types;
 use crate::writes::rejection::{self, PROPOSE_AGAIN};
-use crate::writes::trial::TRIAL_SECONDS;
 
 impl Desk {
     pub(crate) async fn agreement(
@@ -80,11 +76,8 @@ impl Desk {
             && may_approve(caller, &book, &case.spaces, needed)
             && awaits_approval_of(caller, &approvals.by, needed);
 
-        if obstacle.is_none() && case.state() == State::Open {
-            obstacle = self.why_futile(&case).await;
-        }
-        if may_see_verdicts && obstacle.is_none() && case.state() == State::Open {
-            obstacle = Box::pin(self.why_failing(&case.sealed, &book)).await;
+        if obstacle.is_none() {
+            obstacle = Box::pin(self.why_stuck(&case, may_see_verdicts, &book)).await;
         }
 
         let parties = agreement.parties.iter().map(|party| api::Party {
@@ -245,59 +238,6 @@ impl Desk {
         }
         Err(Code::Changed
             .because("the agreement's records have changed since it was shown, so read it again"))
-    }
-
-    /// Returns why an open agreement can no longer take effect. This rests partly on one member's
-    /// word, so it stops nobody from trying.
-    async fn why_futile(&self, case: &Case) -> Option<String> {
-        let space_of = async |key| {
-            let query = Query::Confidential {
-                key,
-                reader: None,
-                from: 1,
-                limit: 1,
-            };
-            let page = self.client.query(query).await;
-            page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
-        };
-
-        let mut prospects = Prospects::new(self.ledger.signers().await.ok()?);
-        let found = prospects.obstacle(&case.sealed, Height(u64::MAX), space_of);
-        let reason = found.await.ok()??;
-        Some(format!(
-            "it cannot take effect, because {reason}. {PROPOSE_AGAIN}"
-        ))
-    }
-
-    /// Returns the condition or the rule that an open agreement would fail now.
-    ///
-    /// The members cannot try an acceptance, so the desk tries the stored terms as its own proposal
-    /// to the other signers. That says nothing if the desk may not write the records itself, and
-    /// the records can change again, so the result is only a warning.
-    async fn why_failing(&self, agreement: &Agreement, book: &Book) -> Option<String> {
-        let proposer: Who = agreement.proposer.signer.as_deref()?.parse().ok()?;
-        let mut others = BTreeSet::from([proposer]);
-        others.extend(agreement.parties.iter().map(|party| party.who.clone()));
-        others.retain(|party| !self.answers_for(party));
-
-        let mut terms = terms_of(agreement);
-        terms.transaction = terms.transaction.without_title().without_people();
-        let proposal = proposal_of(terms.clone(), others, TRIAL_SECONDS);
-        let operation = encode(&Operation::Propose(proposal)).ok()?;
-        let tried = self.client.dry_run(&operation).await.ok()?;
-        if tried.result.code == 0 {
-            return None;
-        }
-
-        let problem = rejection::of_outcome(&tried.result, &terms, None, book);
-        let reason = if problem.code == Code::Changed {
-            "a record does not have the version or the values that the terms require".to_owned()
-        } else if problem.code == Code::Rule {
-            format!("it breaks a rule: {}", problem.message)
-        } else {
-            return None;
-        };
-        Some(format!("it would fail now, because {reason}"))
     }
 
     /// Like [`Desk::check_terms`], but does not blame the proposer for what the desk cannot read.

@@ -85,7 +85,7 @@ impl Desk {
     }
 
     /// Reads a record from the members, and returns `None` if it is missing or unreadable.
-    pub(super) async fn read_existing(&self, key: &[u8]) -> Result<Option<Entry>, Problem> {
+    pub(crate) async fn read_existing(&self, key: &[u8]) -> Result<Option<Entry>, Problem> {
         match self.read_current(key).await {
             Ok(entry) if entry.content != Content::Absent => Ok(Some(entry)),
             Err(problem) if problem.code.is_inconclusive() => Err(problem),

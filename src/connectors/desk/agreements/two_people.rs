@@ -12,7 +12,6 @@ use consortium_crypto::{Digest, sha256};
 
 use super::case::Case;
 use crate::access::caller::Caller;
-use crate::access::rights::Right;
 use crate::config::{ALL_SPACES, Config, covers};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
@@ -128,15 +127,10 @@ impl Desk {
 
         let thresholds = &self.config.two_people_for;
         for name in names {
-            let sees = |author: &Caller, field: &str| {
-                author
-                    .view(Right::Read, book, name)
-                    .is_ok_and(|view| view.shows(field))
-            };
             if let Some(space) = book.named(name)
                 && let Some(threshold) = thresholds.get(name).or(thresholds.get(ALL_SPACES))
                 && let (Some(field), Some(limit)) = (&threshold.field, threshold.limit())
-                && author.is_none_or(|author| sees(author, field))
+                && author.is_none_or(|author| author.sees(book, name, field))
                 && Box::pin(self.is_within(terms, space, field, limit)).await?
             {
                 continue;

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use super::{Action, Change, Fields, HiddenField, Signer};
+use super::{Action, Amount, Change, Fields, HiddenField, InboxItem, Signer};
 
 /// Changes that take effect when all parties have accepted them.
 #[derive(Deserialize, JsonSchema)]
@@ -168,6 +168,12 @@ pub(crate) struct AgreementDocument {
 /// What waits for the caller.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Inbox {
+    /// The open actions that are tasks, and the `agreements`, with the earliest deadline first.
+    pub(crate) items: Vec<InboxItem>,
+    /// The less urgent tasks beyond 200 of one action on one company's records.
+    pub(crate) items_left_out: usize,
+    /// It is false while items may be missing for the moment, so ask again soon.
+    pub(crate) is_complete: bool,
     /// Those that wait for our company, and that the caller may read.
     pub(crate) agreements: Vec<AgreementSummary>,
     /// Open ones that our company has signed, and that wait for partners.
@@ -195,6 +201,12 @@ pub(crate) struct AgreementSummary {
     /// A few lines such as `holder: maker → haulier, 600 packs`.
     pub(crate) summary: Vec<String>,
     pub(crate) waiting_for: Vec<String>,
+    /// The other companies.
+    pub(crate) parties: BTreeSet<String>,
+    /// It is present if exactly one of the records has an amount.
+    pub(crate) amount: Option<Amount>,
+    /// Why it would have failed when the desk last tried it.
+    pub(crate) obstacle: Option<String>,
     /// Whether the caller can approve it now.
     pub(crate) may_decide: bool,
     /// The colleagues who have approved it so far.

@@ -3,12 +3,14 @@
 //! `/openapi.json` is generated from these types, so their comments are for the API's users, and
 //! their names become those of the classes in generated clients.
 
+mod actions;
 mod agreements;
 mod callers;
 mod records;
 mod rulebook;
 mod writes;
 
+pub(crate) use self::actions::{ActionRequest, Amount, InboxItem, ItemKind, OpenAction, Performed};
 pub(crate) use self::agreements::{
     Agreement, AgreementDocument, AgreementState, AgreementSummary, Decided, Decision, Inbox,
     Party, Proposal, Summary, Task, TaskKind, Term, Terms,
@@ -18,7 +20,9 @@ pub(crate) use self::records::{
     Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
     RecordState, Records, Signer, Total,
 };
-pub(crate) use self::rulebook::{Derivation, Field, FieldType, Mode, Rule, Rulebook, Space};
+pub(crate) use self::rulebook::{
+    Derivation, Field, FieldType, Mode, Relation, Rule, Rulebook, Space, SpaceAction, SpaceTotal,
+};
 pub(crate) use self::writes::{
     Action, Change, Existing, Import, ImportRow, NewReader, Removal, RowProblem, Trial, Verdict,
     Write, Written,

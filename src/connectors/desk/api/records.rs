@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use super::Fields;
+use super::{Fields, OpenAction};
 
 /// One version of a record.
 #[skip_serializing_none]
@@ -36,6 +36,8 @@ pub(crate) struct Record {
     /// The rulebook's totals over the records that refer to this one, as far as the caller may read
     /// those. Only a read of one record has them.
     pub(crate) totals: Option<Vec<Total>>,
+    /// The actions that are open to our company. Only a read of one record has them.
+    pub(crate) actions: Option<Vec<OpenAction>>,
 }
 
 /// A sum or a count of the records that refer to a record.

@@ -1,8 +1,12 @@
 //! The types that describe the spaces and their fields.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_with::skip_serializing_none;
+
+use super::Fields;
 
 /// The spaces that the caller may read.
 #[skip_serializing_none]
@@ -11,6 +15,9 @@ pub(crate) struct Rulebook {
     pub(crate) title: Option<String>,
     /// The values of a field of the type `member`.
     pub(crate) members: Vec<String>,
+    /// The names by which people know those companies, as far as the rulebook states them.
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) time_zone: Option<String>,
     pub(crate) spaces: Vec<Space>,
 }
 
@@ -20,6 +27,16 @@ pub(crate) struct Rulebook {
 pub(crate) struct Space {
     pub(crate) name: String,
     pub(crate) prefix: String,
+    pub(crate) label: Option<String>,
+    /// The fields that a list shows, if the rulebook chooses them.
+    pub(crate) columns: Vec<String>,
+    /// The fields that a list adds up.
+    pub(crate) sums: Vec<String>,
+    /// The field whose figure stands for a record.
+    pub(crate) amount: Option<String>,
+    pub(crate) totals: Vec<SpaceTotal>,
+    pub(crate) related: Vec<Relation>,
+    pub(crate) actions: Vec<SpaceAction>,
     pub(crate) description: Option<String>,
     /// For example `{batch}/{serial}`. Without one, a form must ask for the key.
     pub(crate) key_template: Option<String>,
@@ -33,6 +50,8 @@ pub(crate) struct Space {
     pub(crate) may_write: bool,
     /// Whether the company is among the space's writers.
     pub(crate) is_writer: bool,
+    /// The right that the caller or the company lacks in order to write.
+    pub(crate) write_obstacle: Option<String>,
     pub(crate) may_approve: bool,
     /// How many different people may have to approve a change, which is 1 or 2.
     pub(crate) approvers: usize,
@@ -55,6 +74,11 @@ pub(crate) struct Field {
     pub(crate) name: String,
     #[serde(rename = "type")]
     pub(crate) kind: FieldType,
+    pub(crate) label: Option<String>,
+    pub(crate) choice_labels: Option<BTreeMap<String, String>>,
+    /// Three capital letters are a currency.
+    pub(crate) unit: Option<String>,
+    pub(crate) is_multiline: bool,
     pub(crate) description: Option<String>,
     pub(crate) is_optional: bool,
     pub(crate) is_fixed: bool,
@@ -98,6 +122,41 @@ pub(crate) enum FieldType {
     Reference,
     Document,
     Lines,
+}
+
+/// A total that each record of a space has.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct SpaceTotal {
+    pub(crate) name: String,
+    pub(crate) label: Option<String>,
+    pub(crate) unit: Option<String>,
+    pub(crate) places: u8,
+    /// The space whose records it adds up.
+    pub(crate) source: String,
+}
+
+/// A field that refers to the records of a space. List its own with `filter=FIELD:eq:KEY`.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Relation {
+    pub(crate) space: String,
+    pub(crate) field: String,
+}
+
+/// A prepared write that is offered on the records of a space.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct SpaceAction {
+    pub(crate) name: String,
+    pub(crate) label: String,
+    /// The space that it writes, whose fields the other properties name.
+    pub(crate) space: String,
+    pub(crate) is_creation: bool,
+    pub(crate) asks: Vec<String>,
+    pub(crate) sets: Fields,
+    /// The field of a new record that gets the key of the action's record.
+    pub(crate) reference: Option<String>,
+    pub(crate) is_task: bool,
 }
 
 /// A written rule.

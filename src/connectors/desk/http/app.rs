@@ -18,7 +18,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::replies::Attachment;
 use crate::access::provider::Provider;
-use crate::agreements::inbox::Gists;
 use crate::desk::Desk;
 use crate::health::Health;
 use crate::problem::{Code, Problem};
@@ -36,7 +35,6 @@ pub(crate) struct App {
     pub(crate) health: Health,
     pub(crate) provider: Option<Provider>,
     pub(crate) sign_in_failed: Notify,
-    pub(crate) gists: Gists,
     /// The scheme, host and port at which people reach the desk.
     pub(crate) origin: String,
     /// Bounds the files that are in memory at once.

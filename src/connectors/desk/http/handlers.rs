@@ -22,6 +22,7 @@ use super::guard::{Known, text};
 use super::replies::{Answer, Attachment, Metrics};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
+use crate::actions::Call;
 use crate::api::{self, Decision, Write};
 use crate::documents::DOCUMENT_BYTES_MAX;
 use crate::import::{FILE_BYTES_MAX, Import};
@@ -362,6 +363,42 @@ pub(super) async fn propose(
     proposed.await.map(Json)
 }
 
+pub(super) async fn try_action(
+    State(app): Shared,
+    Known(caller): Known,
+    Path((space, name)): Path<(String, String)>,
+    body: Body,
+) -> Answer<api::Trial> {
+    let request = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
+    let call = Call {
+        space,
+        name,
+        request,
+    };
+    app.desk.try_action(&caller, &call).await.map(Json)
+}
+
+pub(super) async fn perform(
+    State(app): Shared,
+    Known(caller): Known,
+    Path((space, name)): Path<(String, String)>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<api::Performed> {
+    let body = read_body(body, JSON_BYTES_MAX).await?;
+    let ticket = ticket(&caller, &headers, &format!("action {space} {name}"), &body)?;
+    let call = Call {
+        space,
+        name,
+        request: parse(&body)?,
+    };
+
+    let outcome = app
+        .desk
+        .on_thread(async move |desk| desk.perform(&caller, ticket, &call).await);
+    Ok(Json(outcome.await?.into()))
+}
+
 fn ticket(
     caller: &Caller,
     headers: &HeaderMap,
@@ -382,8 +419,9 @@ fn ticket(
 }
 
 pub(super) async fn inbox(State(app): Shared, Known(caller): Known) -> Answer<api::Inbox> {
-    let desk = Arc::clone(&app.desk);
-    let inbox = desk.on_thread(async move |desk| desk.inbox(&caller, &app.gists).await);
+    let inbox = app
+        .desk
+        .on_thread(async move |desk| desk.inbox(&caller).await);
     inbox.await.map(Json)
 }
 

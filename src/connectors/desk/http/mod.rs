@@ -86,7 +86,6 @@ impl Server {
                 .map_err(|error| StartError::file(&dir, error))?,
             desk: Arc::new(desk),
             health: Health::new(),
-            gists: Default::default(),
             origin,
             sign_in_failed: Notify::new(),
             transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),

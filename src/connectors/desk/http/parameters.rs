@@ -11,6 +11,7 @@ pub(super) const NEXT: Parameter = optional(
 );
 pub(super) const SESSION: Parameter = in_path("id", "The session's id.");
 pub(super) const SPACE: Parameter = in_path("space", "The space's name.");
+pub(super) const ACTION: Parameter = in_path("action", "The action's name.");
 pub(super) const FILTER: Parameter = optional(
     "filter",
     "`FIELD:OPERATOR:VALUE`, where the operator is `eq`, `ne`, `lt`, `le`, `gt`, `ge`, \

@@ -11,7 +11,7 @@ use super::app::App;
 use super::guard::protect;
 use super::openapi::{Route, describe};
 use super::parameters::{
-    AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FILTER, FROM, FUTURE_KEY,
+    ACTION, AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FILTER, FROM, FUTURE_KEY,
     GROUP_BY, IDEMPOTENCY_KEY, INDEX, KEY, LIMIT, LOCALE, NEXT, OFFSET, OFFSET_CHANGES, ONLY_SPACE,
     SEARCH, SESSION, SHA256, SORT, SPACE, UTC_OFFSET, VERSION, WAIT_S,
 };
@@ -191,6 +191,24 @@ fn writes() -> Vec<Route> {
                  result.",
             )
             .body::<Json<api::Write>>(),
+        Route::new(
+            Method::POST,
+            "/v1/spaces/{space}/actions/{action}/dry-runs",
+            handlers::try_action,
+        )
+        .named("tryAction", "Try an action, and get its computed figures")
+        .explained("If the action is not open, the response is 409 `changed`.")
+        .parameters(&[SPACE, ACTION])
+        .body::<Json<api::ActionRequest>>(),
+        Route::new(
+            Method::POST,
+            "/v1/spaces/{space}/actions/{action}",
+            handlers::perform,
+        )
+        .named("performAction", "Perform an action on a record")
+        .explained("If it needs a partner or a colleague, it becomes an agreement or a draft.")
+        .parameters(&[SPACE, ACTION, IDEMPOTENCY_KEY])
+        .body::<Json<api::ActionRequest>>(),
         Route::new(Method::POST, "/v1/writes", handlers::write)
             .named("write", "Sign and write changes")
             .explained(

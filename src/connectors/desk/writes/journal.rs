@@ -94,6 +94,10 @@ impl Ticket {
             request: sha256(&[route.as_bytes(), b"\0", body]),
         })
     }
+
+    pub(crate) fn draft_id(&self) -> Digest {
+        sha256(&[self.id.as_bytes(), self.request.as_bytes()])
+    }
 }
 
 impl Failure {
@@ -185,6 +189,17 @@ impl Desk {
         });
         self.save(ticket, &note).await?;
         outcome
+    }
+
+    /// Returns the outcome of an earlier attempt, if one has finished.
+    pub(crate) async fn saved_outcome<T: DeserializeOwned>(
+        &self,
+        ticket: Ticket,
+    ) -> Result<Option<T>, Problem> {
+        match self.note_of(ticket)? {
+            Some(note) if note.outcome.is_some() => Ok(Some(self.replay(ticket, note).await?)),
+            Some(_) | None => Ok(None),
+        }
     }
 
     /// Answers a request that is not allowed now. An earlier attempt may have been, if the records,

@@ -115,7 +115,7 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
     }
 }
 
-pub(super) fn changed_meanwhile() -> Problem {
+pub(crate) fn changed_meanwhile() -> Problem {
     Code::Changed.because(
         "somebody has created, changed or deleted the record meanwhile, so nothing was written",
     )

@@ -10,8 +10,7 @@ use consortium_application::records::{Condition, FieldSet, Operation, PARTIES_MA
 use consortium_client::entries::Content;
 use consortium_client::failed_key_of;
 use consortium_client::unstable::erasure_condition;
-use consortium_rulebook::Edition;
-use consortium_rulebook::Space;
+use consortium_rulebook::{Edition, Kind, Space};
 
 use super::plan::{Plan, check_types, encode, proposal_of, write_of};
 use super::rejection;
@@ -20,7 +19,7 @@ use crate::api::Change;
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, text_of};
+use crate::spaces::{Book, text_of, whole_key};
 
 /// The lifetime of a proposal that is only tried.
 pub(crate) const TRIAL_SECONDS: u32 = 3600;
@@ -291,28 +290,30 @@ impl Desk {
     /// records or their rules mention come first.
     fn candidates(&self, terms: &Update, book: &Book) -> BTreeSet<Who> {
         let mut texts = Vec::new();
-        let mut keys = Vec::new();
-        for (key, value) in &terms.transaction.changes {
-            texts.extend(
-                value
-                    .iter()
-                    .map(|value| String::from_utf8_lossy(value).into_owned()),
-            );
-            keys.push(key);
-        }
-        for set in &terms.sets {
-            texts.push(set.fields.clone());
-            keys.extend(&set.keys);
+        let mut spaces = BTreeSet::new();
+        let mut keys = BTreeSet::new();
+        for (key, value) in terms.outline().changes {
+            let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
+            texts.push(fields.to_string());
+            spaces.insert(book.name_for(&key));
+
+            // The parties of a new record can be computed from one that it refers to.
+            for field in book
+                .space_of(&key)
+                .into_iter()
+                .flat_map(|space| &space.fields)
+            {
+                if let Kind::Reference { space } = &field.kind
+                    && let Some(named) = fields.get(&field.name).and_then(Json::text)
+                {
+                    keys.extend(book.named(space).map(|space| whole_key(space, named)));
+                }
+            }
+            keys.insert(key);
         }
 
-        let mut spaces = BTreeSet::new();
-        for key in keys {
-            spaces.insert(book.name_for(key));
-            texts.extend(
-                self.mirror
-                    .row(key)
-                    .and_then(|row| row.fields().map(Json::to_string)),
-            );
+        for row in keys.iter().filter_map(|key| self.mirror.row(key)) {
+            texts.extend(row.fields().map(Json::to_string));
         }
         for space in spaces.into_iter().filter_map(|name| book.named(name)) {
             texts.extend(space.written_rules.iter().map(|(_, text)| text.clone()));

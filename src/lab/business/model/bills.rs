@@ -15,6 +15,8 @@ pub(crate) const BILLS: &str = "bills/";
 const LIMIT_CENTS: i64 = 10_000;
 /// A bill's gross amount and its cost add up to this, so that either limit can be reached first.
 const GROSS_AND_COST_CENTS: i64 = 5_000;
+/// The action `bill` is open while the due bills add up to less than this.
+const BILLABLE_CENTS: i64 = 5_000;
 const RETENTION_PER_MILLE: i64 = 25;
 
 /// The spaces of the flag `totals`. They end with `orders`, so that [`COUNT`] can follow.
@@ -32,6 +34,8 @@ fields.retention = { type = 'decimal', places = 2, \
 fields.net = { type = 'decimal', places = 2, computed = 'gross - retention' }
 fields.cost = { type = 'decimal', places = 2, readers = ['order.payer', 'order.payee'] }
 fields.status = { one_of = ['due', 'paid'], default = 'due' }
+amount = 'gross'
+actions.pay = { by = ['order.payer', 'order.payee'], when = 'status == \"due\"', sets.status = 'paid' }
 [spaces.orders]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
@@ -42,6 +46,8 @@ fields.limit = { type = 'decimal', places = 2, fixed = true }
 fields.budget = { type = 'decimal', places = 2, readers = ['payer', 'payee'] }
 rules.'the bills stay within the order' = 'billed <= limit'
 rules.'the costs stay within the order' = 'costs <= budget'
+actions.bill = { by = ['payer', 'payee'], when = 'billed < 50', creates = 'bills', \
+    asks = ['gross', 'cost'] }
 totals.billed = { sum = 'bills.net', where = { status = 'due' } }
 totals.costs = { sum = 'bills.cost', where = { status = 'due' } }
 ";
@@ -84,6 +90,15 @@ fn cents(number: Option<&Value>) -> Option<i64> {
     Some((number?.as_f64()? * 100.0).round() as i64)
 }
 
+/// Returns the key and the amount of an item of an inbox, if it is a task.
+pub(crate) fn task_in(item: &Value) -> Option<(String, Option<i64>)> {
+    let key = format!("{}/{}", item["space"].as_str()?, item["key"].as_str()?);
+    let amount = item["amount"]["value"]
+        .as_str()
+        .and_then(|digits| digits.parse().ok());
+    Some((key, cents(amount.as_ref())))
+}
+
 impl Bills {
     /// Returns the gross amount of a new bill of about `units`. Each tenth one has a tie to round.
     pub(crate) fn next_gross(&mut self, units: u8) -> i64 {
@@ -100,6 +115,16 @@ impl Bills {
     pub(crate) fn due_key(&self) -> Option<String> {
         let (key, _) = self.present.iter().find(|(_, bill)| bill.is_due)?;
         Some(key.clone())
+    }
+
+    /// Returns the sorted tasks of either party, in the form of [`task_in`].
+    pub(crate) fn tasks(&self) -> Vec<(String, Option<i64>)> {
+        let due = self.present.iter().filter(|(_, bill)| bill.is_due);
+        let mut tasks = Vec::from_iter(due.map(|(key, bill)| (key.clone(), Some(bill.gross))));
+        if self.recount("billed") < BILLABLE_CENTS {
+            tasks.push((ORDER.into(), None));
+        }
+        tasks
     }
 
     /// Takes note of the bills that the ledger has now, and returns what is wrong with them.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::swarm::Dice;
-use super::{Arguments, Company, Flag, Kind, Plan, Step};
+use super::{Arguments, Company, Flag, Kind, Plan, Step, Via};
 
 /// The probability of a step on bills before each other step.
 const BILL_PERCENT: u32 = 15;
@@ -70,6 +70,8 @@ impl Plan {
                 step.arguments
                     .flags
                     .extend(dice.maybe(40, &[Flag::Together]));
+            } else {
+                step.arguments.via = dice.maybe(50, &[Via::Desk]);
             }
             self.steps.insert(index, step);
         }

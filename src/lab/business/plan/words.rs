@@ -155,6 +155,7 @@ words! {
         Audit = "audit",
         /// Writes a bill of about `count`, and leaves its number and its figures to the rulebook.
         Bill = "bill",
+        /// With `via=desk`, this is an action of the rulebook.
         PayBill = "pay-bill",
     }
 }

@@ -25,13 +25,12 @@ impl World {
             return Err("the control value was not found in the requests and blocks".into());
         }
 
+        self.check_bills().await?;
         for &company in Company::ALL {
             let records = self.check_lists(company).await?;
             self.check_histories(company).await?;
             self.check_copies(company, &records, height).await?;
         }
-
-        self.check_bills().await?;
 
         for file in files::below("logs") {
             let log = fs::read_to_string(&file)?;

@@ -7,15 +7,17 @@ use consortium_client::entries::Entries;
 use futures_util::future::join_all;
 use serde_json::json;
 
-use super::ledger::{APP, home};
+use super::copies::CATCH_UP_TIME;
+use super::ledger::{APP, POLL_PAUSE, home};
 use super::library::outcome_of;
 use super::observer::object_of;
 use super::{Outcome, World};
 use crate::Result;
 use crate::findings::{Fact, Symptom};
+use crate::machines::Patience;
 use crate::model::Origin;
 use crate::model::bills::{self, BILLS, ORDER};
-use crate::plan::{Company, Flag, Step};
+use crate::plan::{Company, Flag, Step, Via};
 
 /// The approximate gross amount of a bill whose step has no `count`.
 const GROSS_UNITS: u8 = 20;
@@ -71,10 +73,65 @@ impl World {
             return Ok(Outcome::Skipped);
         };
 
+        if step.arguments.via == Some(Via::Desk) {
+            return self.pay_at_desk(step.company, &key).await;
+        }
+
         let client = self.new_client(step.company)?;
         let written = client.set(key, &json!({"status": "paid"})).await;
         self.check_bills().await?;
         Ok(outcome_of(written))
+    }
+
+    /// Performs the action, and repeats the request although the action is then no longer open.
+    async fn pay_at_desk(&mut self, company: Company, key: &str) -> Result<Outcome> {
+        self.prepare(company, Via::Desk).await?;
+        let desk = self.offices[&company].desk();
+
+        // A bill that is due has never been changed.
+        let request = json!({"key": key.strip_prefix(BILLS), "version": 1});
+        let first = desk.perform("bills/actions/pay", &request).await?.outcome;
+        let second = desk.perform("bills/actions/pay", &request).await?.outcome;
+
+        self.check_bills().await?;
+        let is_paid = self.model.bills.due_key().as_deref() != Some(key);
+        for outcome in [&first, &second] {
+            let symptom = match (is_paid, outcome) {
+                (false, Outcome::Done) => Symptom::AcknowledgedInVain,
+                (true, Outcome::Refused(_)) => Symptom::EffectDenied,
+                _ => continue,
+            };
+            self.report_bills(symptom, &format!("the payment of {key}: {outcome:?}"));
+        }
+        self.check_tasks(company).await?;
+        Ok(first)
+    }
+
+    /// Requires the company's desk to list exactly the tasks that follow from the bills.
+    pub(super) async fn check_tasks(&mut self, company: Company) -> Result<()> {
+        if !self.model.rulebook.has_totals {
+            return Ok(());
+        }
+        let mut expected = Vec::new();
+        if matches!(company, Company::Alice | Company::Bob) && self.has_order().await? {
+            expected = self.model.bills.tasks();
+        }
+
+        let patience = Patience::new(CATCH_UP_TIME, POLL_PAUSE);
+        loop {
+            let inbox = self.offices[&company].desk().get("/v1/inbox").await?.body;
+            let items = inbox["items"].as_array().into_iter().flatten();
+            let mut tasks = Vec::from_iter(items.filter_map(bills::task_in));
+            tasks.sort();
+            if tasks == expected {
+                return Ok(());
+            }
+            if !patience.pause().await {
+                let detail = format!("{company} has the tasks {tasks:?} instead of {expected:?}");
+                self.report_bills(Symptom::CopyDiffers, &detail);
+                return Ok(());
+            }
+        }
     }
 
     pub(super) async fn check_bills(&mut self) -> Result<()> {

@@ -13,7 +13,7 @@ use crate::model::{Content, Origin, Place, View};
 use crate::plan::{Company, Program};
 
 /// A delivery pauses for up to a minute between attempts, and other jobs for less.
-const CATCH_UP_TIME: Duration = Duration::from_secs(75);
+pub(super) const CATCH_UP_TIME: Duration = Duration::from_secs(75);
 /// A follower pauses for only a few seconds, and a simulated one is never short of processor time.
 const FOLLOWER_TIME: Duration = Duration::from_secs(15);
 /// The manual promises a warning about a job that has been unable to work for two minutes.
@@ -73,6 +73,7 @@ impl World {
 
             if program == Program::Desk && differences.is_empty() {
                 self.check_hidden_fields(company, records).await?;
+                self.check_tasks(company).await?;
             }
             for difference in differences {
                 self.report_difference(company, program, &difference);

@@ -79,6 +79,13 @@ impl Desk {
         .await
     }
 
+    /// Performs the action at `path`. Equal bodies get the same idempotency key.
+    pub(super) async fn perform(&self, path: &str, body: &Value) -> Result<Reply> {
+        let request = self.http.post(format!("{}/v1/spaces/{path}", self.url));
+        let request = request.header("Idempotency-Key", body.to_string());
+        call(request.json(body), &self.approver_token).await
+    }
+
     pub(super) async fn send(&self, write: &Write, mode: Mode) -> Result<Reply> {
         let mut body = json!({"changes": [change_of(write)]});
         let mut path = if mode == Mode::DryRun {

@@ -1,0 +1,206 @@
+//! Puts a caller's tasks, agreements and drafts into the order of their urgency.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use consortium_blocks::time;
+use consortium_crypto::{Digest, sha256};
+use consortium_rulebook::{Action, Field, Kind, Space};
+
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::access::view::View;
+use crate::actions::scan::Task;
+use crate::actions::{constants, show_deadline};
+use crate::api::{Amount, Inbox, InboxItem, ItemKind};
+use crate::desk::Desk;
+use crate::json::Json;
+use crate::problem::Problem;
+use crate::spaces::{Book, short_key, whole_key};
+
+/// The most tasks of one action on the records of one company, so that none crowds out another's.
+const TASKS_MAX: usize = 200;
+/// This is enough for 38 digits. A partner can pad a number with thousands of zeros.
+const AMOUNT_BYTES_MAX: usize = 48;
+
+impl Desk {
+    pub(crate) async fn inbox(&self, caller: &Caller) -> Result<Inbox, Problem> {
+        self.mirror.include_own_writes().await;
+        let book = self.mirror.book();
+        let (mut inbox, proposals) = Box::pin(self.list_agreements(caller, &book)).await?;
+
+        for space in book.spaces() {
+            for action in &space.actions {
+                if action.is_task
+                    && caller.see_action(action, &book).is_ok()
+                    && let Err(problem) = self
+                        .add_tasks(&mut inbox, caller, space, action, &book)
+                        .await
+                {
+                    inbox.is_complete &= !problem.code.is_inconclusive();
+                    inbox.problems.insert(problem.message);
+                }
+            }
+        }
+
+        link_proposals(&mut inbox.items, &proposals);
+        inbox
+            .items
+            .sort_by_cached_key(|item| (item.due_s.unwrap_or(i64::MAX), item.since.clone()));
+        Ok(inbox)
+    }
+
+    async fn add_tasks(
+        &self,
+        inbox: &mut Inbox,
+        caller: &Caller,
+        space: &Space,
+        action: &Action,
+        book: &Arc<Book>,
+    ) -> Result<(), Problem> {
+        let view = caller.view(Right::Read, book, &space.name)?;
+        let obstacle = caller.obstacle_to(action, book);
+        let mut found = Box::pin(self.find_tasks(space, action, book)).await?;
+        inbox.is_complete &= found.is_complete;
+
+        let due_s = |task: &Task| task.deadline.as_ref().map_or(i64::MAX, |due| due.time_s);
+        found
+            .tasks
+            .sort_by_key(|task| (due_s(task), task.written_us));
+        let mut counts = BTreeMap::new();
+        for task in &found.tasks {
+            let count = counts.entry(&task.writer).or_insert(0);
+            *count += 1;
+            if *count > TASKS_MAX {
+                inbox.items_left_out += 1;
+            } else {
+                inbox
+                    .items
+                    .extend(self.show_task(task, action, &view, obstacle.clone(), book));
+            }
+        }
+        Ok(())
+    }
+
+    fn show_task(
+        &self,
+        task: &Task,
+        action: &Action,
+        view: &View<'_>,
+        obstacle: Option<String>,
+        book: &Book,
+    ) -> Option<InboxItem> {
+        let space = view.space();
+        let row = self.mirror.row(&task.key)?;
+        let record = view.of(&row);
+
+        let mut parties = BTreeSet::new();
+        for field in view
+            .fields()
+            .filter(|field| field.kind == Kind::Member && !field.is_private())
+        {
+            let name = record.field(&field.name).and_then(Json::text);
+            parties.extend(
+                book.members()
+                    .find(|member| Some(member.as_str()) == name)
+                    .cloned(),
+            );
+        }
+        parties.remove(&self.company);
+
+        let is_private = action.inputs.iter().any(|(name, fields)| {
+            book.named(name).is_none_or(|input| {
+                !input.is_enforced()
+                    || fields
+                        .iter()
+                        .any(|name| input.field(name).is_some_and(Field::is_private))
+            })
+        });
+        let deadline = task.deadline.as_ref();
+        Some(InboxItem {
+            id: task_id(action, &task.key),
+            kind: ItemKind::Task,
+            title: action.label.clone(),
+            space: Some(space.name.clone()),
+            key: Some(short_key(space, &task.key)),
+            action: Some(action.name.clone()),
+            proposal: None,
+            parties,
+            amount: amount_of(space, |name| record.field(name)),
+            since: task.written_us.map(time::write),
+            due: deadline.map(show_deadline),
+            due_date: deadline.and_then(|due| due.date.clone()),
+            due_s: deadline.map(|due| due.time_s),
+            may_act: obstacle.is_none(),
+            obstacle,
+            is_private,
+        })
+    }
+}
+
+/// Points each task to the draft or agreement that would perform it, which becomes as urgent.
+fn link_proposals(items: &mut [InboxItem], proposals: &BTreeMap<Digest, Digest>) {
+    let positions = BTreeMap::from_iter(items.iter().map(|item| item.id).zip(0..));
+    for index in 0..items.len() {
+        items[index].proposal = proposals.get(&items[index].id).copied();
+        if let Some(position) = items[index].proposal.and_then(|id| positions.get(&id))
+            && let Ok([task, draft]) = items.get_disjoint_mut([index, *position])
+            && task.due_s.is_some()
+            && task.due_s < draft.due_s
+        {
+            draft.due.clone_from(&task.due);
+            draft.due_date.clone_from(&task.due_date);
+            draft.due_s = task.due_s;
+        }
+    }
+}
+
+fn task_id(action: &Action, key: &[u8]) -> Digest {
+    sha256(&[b"task\0", action.name.as_bytes(), b"\0", key])
+}
+
+/// Returns the ids of the tasks that writing `fields` to `key` would perform.
+pub(crate) fn tasks_performed_by(key: &[u8], fields: &Json, book: &Book) -> Vec<Digest> {
+    let target = book.name_for(key);
+    let mut ids = Vec::new();
+    for space in book.spaces() {
+        for action in space
+            .actions
+            .iter()
+            .filter(|action| action.target == target)
+        {
+            let sets = constants(action);
+            if sets
+                .fields()
+                .iter()
+                .any(|(name, value)| fields.get(name) != Some(value))
+            {
+                continue;
+            }
+
+            match &action.reference {
+                None => ids.push(task_id(action, key)),
+                Some(reference) => {
+                    let named = fields.get(reference).and_then(Json::text);
+                    ids.extend(named.map(|named| task_id(action, &whole_key(space, named))));
+                }
+            }
+        }
+    }
+    ids
+}
+
+pub(crate) fn amount_of<'a>(
+    space: &Space,
+    value_of: impl FnOnce(&str) -> Option<&'a Json>,
+) -> Option<Amount> {
+    let field = space.field(space.amount.as_ref()?)?;
+    let Json::Number(digits) = value_of(&field.name)? else {
+        return None;
+    };
+    (digits.len() <= AMOUNT_BYTES_MAX).then(|| Amount {
+        value: digits.to_string(),
+        unit: field.unit.clone(),
+        is_private: field.is_private() || !space.is_enforced(),
+    })
+}
