@@ -11,6 +11,7 @@ pub(super) const NEXT: Parameter = optional(
 );
 pub(super) const SESSION: Parameter = in_path("id", "The session's id.");
 pub(super) const SPACE: Parameter = in_path("space", "The space's name.");
+pub(super) const ACTION: Parameter = in_path("action", "The action's name.");
 pub(super) const KEY: Parameter = required("key", "The key without the space's prefix.");
 pub(super) const FROM: Parameter = optional("from", "The newest version to list.").of::<u64>();
 pub(super) const SHA256: Parameter = required(

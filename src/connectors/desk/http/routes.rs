@@ -11,7 +11,7 @@ use super::app::App;
 use super::guard::protect;
 use super::openapi::{Route, describe};
 use super::parameters::{
-    AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FROM, FUTURE_KEY,
+    ACTION, AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FROM, FUTURE_KEY,
     IDEMPOTENCY_KEY, INDEX, KEY, LOCALE, NEXT, OFFSET_CHANGES, ONLY_SPACE, SESSION, SHA256, SPACE,
     UTC_OFFSET, VERSION, WAIT_S,
 };
@@ -194,6 +194,24 @@ fn writes() -> Vec<Route> {
                  result.",
             )
             .body::<Json<api::Write>>(),
+        Route::new(
+            Method::POST,
+            "/v1/spaces/{space}/actions/{action}/dry-runs",
+            handlers::try_action,
+        )
+        .named("tryAction", "Try an action, and get its computed figures")
+        .explained("If the action is not open, the response is 409 `changed`.")
+        .parameters(&[SPACE, ACTION])
+        .body::<Json<api::ActionRequest>>(),
+        Route::new(
+            Method::POST,
+            "/v1/spaces/{space}/actions/{action}",
+            handlers::perform,
+        )
+        .named("performAction", "Perform an action on a record")
+        .explained("If it needs a partner or a colleague, it becomes an agreement or a draft.")
+        .parameters(&[SPACE, ACTION, IDEMPOTENCY_KEY])
+        .body::<Json<api::ActionRequest>>(),
         Route::new(Method::POST, "/v1/writes", handlers::write)
             .named("write", "Sign and write changes")
             .explained(
