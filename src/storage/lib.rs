@@ -37,7 +37,7 @@ pub use log::{FILE_BYTES_MAX, FILE_BYTES_MIN, Log, LogCounts, Options, Position,
 pub use medium::{Directory, Medium, MediumFile};
 #[doc(hidden)]
 pub use objects::OLD_VERSIONS_ADVICE;
-pub use objects::{Access, Listed, Objects, ObjectsError, ProxyConnector, without_secrets};
+pub use objects::{Access, Listed, Objects, ObjectsError, without_secrets};
 pub use objects::{PARALLEL_REQUESTS, ReadAhead, in_parallel};
 pub use packs::{PackError, Packs, is_pack_name};
 pub use reader::LogReader;

@@ -22,11 +22,14 @@ use crate::pem;
 use crate::renewed::Renewed;
 
 /// The conventional environment variable for the file of trusted root certificates.
-pub const ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
+const ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
+/// The environment variable for a file of roots that are trusted in addition.
+pub const EXTRA_ROOTS_VARIABLE: &str = "CONSORTIUM_EXTRA_ROOTS";
 /// The directories that change when Debian or Fedora updates its root certificates.
 const SYSTEM_DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/ca-trust/extracted/pem"];
 
-/// Returns the system's root certificates, or those in `SSL_CERT_FILE` if that is set.
+/// Returns the system's root certificates, or those in `SSL_CERT_FILE` if that is set, and the
+/// [`extra_roots`].
 pub fn system_roots() -> Vec<CertificateDer<'static>> {
     let mut roots = rustls_native_certs::load_native_certs().certs;
 
@@ -36,7 +39,52 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
     if let Some(file) = named.filter(|file| !file.is_ascii() || file.contains(&0)) {
         roots.extend(pem::certificates(&file).unwrap_or_default());
     }
+
+    roots.extend(extra_roots().unwrap_or_default());
     roots
+}
+
+/// Returns the certificates in [`EXTRA_ROOTS_VARIABLE`].
+///
+/// # Errors
+///
+/// Returns the reason why that file cannot be used.
+pub fn extra_roots() -> Result<Vec<CertificateDer<'static>>, String> {
+    let path = std::env::var_os(EXTRA_ROOTS_VARIABLE).unwrap_or_default();
+    if path.is_empty() {
+        return Ok(Vec::new());
+    }
+    read_roots(path.as_ref())
+        .map_err(|reason| format!("{EXTRA_ROOTS_VARIABLE}={}: {reason}", path.display()))
+}
+
+fn read_roots(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let file = pem::read_file(path).map_err(|error| error.to_string())?;
+    let found = pem::certificates(&file).map_err(|error| error.to_string())?;
+    if found
+        .iter()
+        .any(|certificate| webpki::anchor_from_trusted_cert(certificate).is_err())
+    {
+        return Err("the file contains a damaged certificate".to_owned());
+    }
+    Ok(found)
+}
+
+/// Names the sources of the [`system_roots`].
+fn system_names() -> Vec<String> {
+    let setting = |name: &str| Some(format!("{name}={}", std::env::var_os(name)?.display()));
+    let replacements = [ROOTS_VARIABLE, "SSL_CERT_DIR"]
+        .into_iter()
+        .filter_map(setting);
+    let replacements = Vec::from_iter(replacements).join(" and ");
+
+    let mut names = Vec::from_iter(setting(EXTRA_ROOTS_VARIABLE));
+    if replacements.is_empty() {
+        names.push("the system's roots".into());
+    } else {
+        names.push(format!("{replacements} instead of the system's roots"));
+    }
+    names
 }
 
 /// The trusted certificates from one source.
@@ -114,6 +162,9 @@ fn is_no_authority(certificate: &CertificateDer<'_>) -> bool {
 
 /// A rule that decides whether a certificate belongs to the server that a client wants to reach.
 pub trait ServerCheck: fmt::Debug + Send + Sync + 'static {
+    /// Names the trusted certificates, for an error message.
+    fn describe(&self) -> String;
+
     /// Checks the certificates that the server called `name` presented.
     ///
     /// # Errors
@@ -130,15 +181,22 @@ pub trait ServerCheck: fmt::Debug + Send + Sync + 'static {
 
 /// The sources of trusted certificates. The default trusts no server.
 #[derive(Clone, Debug, Default)]
-pub struct Trust(Vec<Arc<Renewed<Anchors>>>);
+pub struct Trust {
+    sources: Vec<Arc<Renewed<Anchors>>>,
+    names: Vec<String>,
+}
 
 impl Trust {
     /// Trusts the [`system_roots`].
     pub fn system() -> Self {
         let mut paths = Vec::from(SYSTEM_DIRS.map(PathBuf::from));
         paths.extend(std::env::var_os(ROOTS_VARIABLE).map(PathBuf::from));
+        paths.extend(std::env::var_os(EXTRA_ROOTS_VARIABLE).map(PathBuf::from));
         let Ok(source) = Renewed::new(paths, || Ok::<_, Infallible>(Anchors::of(system_roots())));
-        Self(vec![Arc::new(source)])
+        Self {
+            sources: vec![Arc::new(source)],
+            names: system_names(),
+        }
     }
 
     /// Also trusts the certificates in a file.
@@ -147,25 +205,22 @@ impl Trust {
     ///
     /// Returns the reason why the file cannot be used.
     pub fn add_file(&mut self, path: &Path) -> Result<(), String> {
-        let path = path.to_owned();
-        let source = Renewed::new(vec![path.clone()], move || {
-            let file = pem::read_file(&path).map_err(|error| error.to_string())?;
-            let found = pem::certificates(&file).map_err(|error| error.to_string())?;
-            if found
-                .iter()
-                .any(|certificate| webpki::anchor_from_trusted_cert(certificate).is_err())
-            {
-                return Err("the file contains a damaged certificate".to_owned());
-            }
-            Ok(Anchors::of(found))
-        });
+        let file = path.to_owned();
+        let source = Renewed::new(vec![file.clone()], move || {
+            read_roots(&file).map(Anchors::of)
+        })?;
 
-        self.0.push(Arc::new(source?));
+        self.sources.push(Arc::new(source));
+        self.names.insert(0, path.display().to_string());
         Ok(())
     }
 }
 
 impl ServerCheck for Trust {
+    fn describe(&self) -> String {
+        self.names.join(" and ")
+    }
+
     fn check(
         &self,
         leaf: &CertificateDer<'_>,
@@ -175,7 +230,7 @@ impl ServerCheck for Trust {
     ) -> Result<(), rustls::Error> {
         let unknown = rustls::Error::from(CertificateError::UnknownIssuer);
         let mut failure = unknown.clone();
-        for source in &self.0 {
+        for source in &self.sources {
             match source.get().verify(leaf, intermediates, now) {
                 Ok(()) => return verify_server_name(&ParsedCertificate::try_from(leaf)?, name),
                 Err(error) if error == unknown => {}

@@ -9,12 +9,34 @@ mod hybrid;
 
 use rustls::crypto::{CryptoProvider, ring};
 
+/// The environment variable that turns the hybrid group off, because some firewalls drop a first
+/// message that exceeds one packet.
+pub const KEY_EXCHANGE_VARIABLE: &str = "CONSORTIUM_KEY_EXCHANGE";
+
+/// Returns whether this process uses the hybrid group.
+///
+/// # Errors
+///
+/// Fails if [`KEY_EXCHANGE_VARIABLE`] has an unknown value.
+pub fn is_hybrid() -> Result<bool, String> {
+    let value = std::env::var_os(KEY_EXCHANGE_VARIABLE).unwrap_or_default();
+    match value.to_str() {
+        Some("" | "hybrid") => Ok(true),
+        Some("classical") => Ok(false),
+        _ => Err(format!(
+            "{KEY_EXCHANGE_VARIABLE} must be 'hybrid' or 'classical'"
+        )),
+    }
+}
+
 /// Returns the provider from which every TLS configuration must be built.
 ///
 /// A peer that lacks the hybrid group gets X25519 without another round trip, because the first
 /// message offers a key for both.
 pub fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
-    provider.kx_groups.insert(0, &hybrid::X25519MlKem768);
+    if is_hybrid().unwrap_or(true) {
+        provider.kx_groups.insert(0, &hybrid::X25519MlKem768);
+    }
     provider
 }

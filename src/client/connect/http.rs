@@ -1,35 +1,25 @@
-//! Sends HTTP/1.1 requests to one address, and handles TLS, proxies and redirects.
+//! Sends requests to one address, with its credentials, and handles redirects.
 //!
-//! `HTTPS_PROXY` and `NO_PROXY` work as in curl, but only for `https` addresses. An `http` address
-//! is always reached directly, so that members on the loopback address stay reachable. A password
-//! in the URL is sent only to that URL's origin, and never appears in a message. A request with a
-//! token or a client certificate follows no redirect, because one host may serve several members.
+//! A password in the URL is sent only to that URL's origin, and never appears in a message. A
+//! request with a token or a client certificate follows no redirect, because one host may serve
+//! several members.
 
 use std::error::Error;
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use consortium_keyfiles::renewed::Renewed;
+use consortium_keyfiles::trust::ServerCheck;
+use consortium_outbound::{Client, Connector, Proxying, RequestError, cause, root_cause};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
-use hyper::{Method, Request, Response, StatusCode, Uri};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper::{Method, Request, Response, StatusCode};
+use rustls::CertificateError;
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig};
-use tokio::net::TcpStream;
-use tower_service::Service;
 use url::{Host, Url};
 
 use super::credentials::Token;
@@ -63,7 +53,7 @@ pub(crate) struct ConnectionPool {
     /// Whether the pool is for access with the ledger's keys.
     pub(crate) is_for_keys: bool,
     identity: Option<Arc<Renewed<CertifiedKey>>>,
-    client: Client<HttpsConnector<Connector>, Full<Bytes>>,
+    client: Client<Full<Bytes>>,
 }
 
 impl ConnectionPool {
@@ -91,13 +81,17 @@ impl ConnectionPool {
         } else {
             Roots::none()
         };
-        let connector = Connector::new(!is_tls || roots.is_pinned());
+        let proxying = if is_tls && !roots.is_pinned() {
+            Proxying::Https
+        } else {
+            Proxying::Never
+        };
         let identity = if is_tls {
             credentials.identity.clone()
         } else {
             None
         };
-        let client = connector.into_client(roots.config(identity.clone()));
+        let client = client_of(Connector::new(roots, identity.clone(), proxying));
 
         Ok(Self {
             base,
@@ -114,10 +108,10 @@ impl ConnectionPool {
         })
     }
 
-    /// Creates a pool for an `https` address whose certificate is checked by `tls` alone.
+    /// Creates a pool for an `https` address whose certificate is verified by `check` alone.
     pub(crate) fn for_keys(
         address: &str,
-        tls: ClientConfig,
+        check: impl ServerCheck,
         token: Option<Arc<Token>>,
     ) -> Result<Self, String> {
         Ok(Self {
@@ -126,7 +120,7 @@ impl ConnectionPool {
             token,
             identity: None,
             is_for_keys: true,
-            client: Connector::new(false).into_client(tls),
+            client: client_of(Connector::new(check, None, Proxying::Https)),
         })
     }
 
@@ -233,23 +227,32 @@ impl ConnectionPool {
     }
 
     /// Converts the error of a request that got no response.
-    fn failed(&self, error: &(dyn Error + 'static)) -> AskError {
+    fn failed(&self, error: &RequestError) -> AskError {
         let is_plain = self.base.starts_with("http://");
-        let denied = causes(error).find_map(|cause| {
-            if is_plain && cause.downcast_ref().is_some_and(hyper::Error::is_parse) {
-                return Some(denial::not_plain_http(&self.base));
-            }
+        if is_plain && cause(&error.inner).is_some_and(hyper::Error::is_parse) {
+            return AskError::Problem(denial::not_plain_http(&self.base));
+        }
 
+        let denied = cause::<rustls::Error>(&error.inner).and_then(|tls| {
             let unsigned = rustls::Error::from(CertificateError::ApplicationVerificationFailure);
-            if self.is_for_keys && cause.downcast_ref() == Some(&unsigned) {
+            if self.is_for_keys && *tls == unsigned {
                 return Some(denial::unsigned_certificate(&self.base));
             }
 
             let identity = self.identity.as_deref().map(Renewed::get);
-            denial::of_tls(&self.base, cause.downcast_ref()?, identity.as_deref())
+            denial::of_tls(&self.base, tls, identity.as_deref())
         });
-        denied.map_or_else(|| broken(error), AskError::Problem)
+        let Some(mut denied) = denied else {
+            return AskError::Broken(error.to_string());
+        };
+        denied.message = format!("{} ({})", denied.message, error.route);
+        AskError::Problem(denied)
     }
+}
+
+fn client_of(mut connector: Connector) -> Client<Full<Bytes>> {
+    connector.connect_timeout = CONNECT_TIMEOUT;
+    Client::new(connector, IDLE)
 }
 
 /// Returns the URL of a member and its form for messages, which has no user name, password or
@@ -335,98 +338,11 @@ fn authorization(url: &Url) -> Option<HeaderValue> {
 }
 
 pub(crate) fn broken(error: &(dyn Error + 'static)) -> AskError {
-    AskError::Broken(innermost(error))
+    AskError::Broken(root_cause(error))
 }
 
-fn was_not_sent(error: &(dyn Error + 'static)) -> bool {
-    causes(error).any(|cause| cause.downcast_ref().is_some_and(hyper::Error::is_canceled))
-}
-
-/// Returns the message of the root cause. The outer errors only repeat the address.
-fn innermost(error: &(dyn Error + 'static)) -> String {
-    causes(error).last().unwrap_or(error).to_string()
-}
-
-/// Returns `error` and the errors that caused it, from the outside in.
-fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |&cause| {
-        // `io::Error::source` skips the error that it wraps, so unwrap that explicitly.
-        match cause.downcast_ref().and_then(io::Error::get_ref) {
-            Some(hidden) => Some(hidden),
-            None => cause.source(),
-        }
-    })
-}
-
-/// Opens TCP connections. For an `https` address, it tunnels through the proxy in the environment.
-#[derive(Clone, Debug)]
-struct Connector {
-    sockets: HttpConnector,
-    proxies: Option<Arc<Matcher>>,
-}
-
-impl Connector {
-    fn new(is_direct: bool) -> Self {
-        let mut sockets = HttpConnector::new();
-        sockets.enforce_http(false);
-        sockets.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        sockets.set_nodelay(true);
-        Self {
-            sockets,
-            proxies: (!is_direct).then(|| Arc::new(Matcher::from_env())),
-        }
-    }
-
-    fn into_client(self, tls: ClientConfig) -> Client<HttpsConnector<Self>, Full<Bytes>> {
-        let https = HttpsConnectorBuilder::new().with_tls_config(tls);
-        Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE)
-            .build(https.https_or_http().enable_http1().wrap_connector(self))
-    }
-
-    fn proxy(&self, to: &Uri) -> Option<Intercept> {
-        self.proxies.as_ref()?.intercept(to)
-    }
-}
-
-type Connected = Result<TokioIo<TcpStream>, Box<dyn Error + Send + Sync>>;
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<TcpStream>;
-    type Error = Box<dyn Error + Send + Sync>;
-    type Future = Pin<Box<dyn Future<Output = Connected> + Send>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.sockets.poll_ready(cx).map_err(Into::into)
-    }
-
-    fn call(&mut self, to: Uri) -> Self::Future {
-        let Some(proxy) = self.proxy(&to) else {
-            let connected = self.sockets.call(to);
-            return Box::pin(async move { Ok(connected.await?) });
-        };
-        if proxy.uri().scheme_str() != Some("http") {
-            let reason = "HTTPS_PROXY must be an http:// address";
-            return Box::pin(async move { Err(io::Error::other(reason).into()) });
-        }
-
-        let mut tunnel = Tunnel::new(proxy.uri().clone(), self.sockets.clone());
-        if let Some(authorization) = proxy.basic_auth() {
-            tunnel = tunnel.with_auth(authorization.clone());
-        }
-        let connected = tunnel.call(to);
-        Box::pin(async move {
-            connected.await.map_err(|error| {
-                let address = proxy
-                    .uri()
-                    .authority()
-                    .map_or("", |address| address.as_str());
-                let reason = format!("the proxy {address}: {}", innermost(&error));
-                io::Error::other(reason).into()
-            })
-        })
-    }
+fn was_not_sent(error: &RequestError) -> bool {
+    cause(&error.inner).is_some_and(hyper::Error::is_canceled)
 }
 
 #[cfg(test)]

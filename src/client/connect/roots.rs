@@ -4,16 +4,13 @@
 //! file alone (see `trust_root`).
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use consortium_crypto::sha256;
 use consortium_keyfiles::pem;
-use consortium_keyfiles::renewed::Renewed;
-use consortium_keyfiles::trust::{ServerCheck, Trust, client_config};
+use consortium_keyfiles::trust::{ServerCheck, Trust};
 use consortium_util::text_file;
+use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig};
 
 use crate::ClientError;
 use crate::error::bad_file;
@@ -52,7 +49,8 @@ impl Pinned {
 }
 
 impl Roots {
-    /// Returns the system's root certificates, or those in `SSL_CERT_FILE` if that is set.
+    /// Returns the system's root certificates, or those in `SSL_CERT_FILE` if that is set, and
+    /// those in `CONSORTIUM_EXTRA_ROOTS`.
     pub fn system() -> Self {
         Self {
             trust: Trust::system(),
@@ -125,14 +123,16 @@ impl Roots {
     pub(crate) fn is_pinned(&self) -> bool {
         self.pinned.is_some()
     }
-
-    /// Returns a TLS configuration that trusts these roots, and presents `identity` on request.
-    pub(crate) fn config(self, identity: Option<Arc<Renewed<CertifiedKey>>>) -> ClientConfig {
-        client_config(self, identity)
-    }
 }
 
 impl ServerCheck for Roots {
+    fn describe(&self) -> String {
+        match &self.pinned {
+            Some(pinned) => pinned.path.display().to_string(),
+            None => self.trust.describe(),
+        }
+    }
+
     fn check(
         &self,
         leaf: &CertificateDer<'_>,

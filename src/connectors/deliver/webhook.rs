@@ -9,9 +9,7 @@
 //! - No message contains the URL or the response's body, because either can have a secret. Tested
 //!   by `a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret`.
 
-use std::error::Error;
 use std::io;
-use std::iter::successors;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -20,17 +18,12 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
-use consortium_keyfiles::trust::{Trust, client_config};
-use consortium_storage::ProxyConnector;
+use consortium_outbound::{Client, Connector, Proxying};
 use consortium_util::text_file;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{CONTENT_TYPE, DATE, HeaderMap, RETRY_AFTER, USER_AGENT};
 use hyper::http::uri::Authority;
 use hyper::{Request, StatusCode, Uri};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use ring::hmac;
 use tokio::time::timeout;
 
@@ -92,7 +85,7 @@ pub struct Webhook {
     secret_file: PathBuf,
     headers_file: Option<PathBuf>,
     mode: ContentMode,
-    client: Client<HttpsConnector<ProxyConnector>, Full<Bytes>>,
+    client: Client<Full<Bytes>>,
 }
 
 impl Webhook {
@@ -125,26 +118,12 @@ impl Webhook {
             headers::read(path).map_err(WebhookError::Headers)?;
         }
 
-        let mut sockets = HttpConnector::new();
-        sockets.enforce_http(false);
-        sockets.set_nodelay(true);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(client_config(Trust::system(), None))
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(ProxyConnector::new(sockets));
-
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIME_MAX)
-            .build(connector);
-
         Ok(Self {
             url,
             secret_file: secret_file.to_owned(),
             headers_file: headers_file.map(Path::to_owned),
             mode,
-            client,
+            client: Client::new(Connector::system(Proxying::Https), IDLE_TIME_MAX),
         })
     }
 
@@ -187,7 +166,7 @@ impl Webhook {
         let seconds = RESPONSE_TIME_MAX.as_secs();
         let response = response
             .map_err(|_| format!("the receiver has not responded within {seconds} s"))?
-            .map_err(|error| format!("the request has failed: {}", causes(&error)))?;
+            .map_err(|error| format!("the request has failed: {error}"))?;
 
         let (head, body) = response.into_parts();
         let _ignored = timeout(BODY_TIME_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await;
@@ -226,12 +205,6 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let date = |name| httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok();
     let responded_at = date(DATE).unwrap_or(now);
     date(RETRY_AFTER)?.duration_since(responded_at).ok()
-}
-
-/// Returns the causes of a failed request. The error itself only names the phase.
-fn causes(error: &dyn Error) -> String {
-    let all = successors(error.source().or(Some(error)), |&cause| cause.source());
-    Vec::from_iter(all.map(ToString::to_string)).join(": ")
 }
 
 fn read_secrets(path: &Path) -> Result<Vec<hmac::Key>, WebhookError> {

@@ -25,7 +25,6 @@ mod erasure;
 mod location;
 mod parallel;
 mod profile;
-mod proxy;
 mod refusal;
 mod signing;
 mod transport;
@@ -38,7 +37,6 @@ use std::time::Duration;
 
 pub use self::erasure::OLD_VERSIONS_ADVICE;
 pub use self::parallel::{PARALLEL_REQUESTS, ReadAhead, in_parallel};
-pub use self::proxy::Connector as ProxyConnector;
 use bytes::Bytes;
 pub use consortium_util::without_secrets;
 use futures_util::TryStreamExt;

@@ -4,9 +4,9 @@
 //! Responses that `object_store` handles itself are not translated. These are a missing object, a
 //! failed precondition and an overloaded store.
 
-use std::error::Error as StdError;
 use std::io;
 
+use consortium_outbound::cause;
 use hyper::{HeaderMap, StatusCode};
 
 use self::Retry::{Later, Never, Now};
@@ -234,26 +234,4 @@ impl StoreRefusal {
 fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once("</").map(|(value, _)| value.trim())
-}
-
-/// Searches the chain of causes of `error` for an error of type `E`.
-pub(super) fn cause<'a, E: StdError + 'static>(
-    error: &'a (dyn StdError + 'static),
-) -> Option<&'a E> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if let Some(found) = error.downcast_ref() {
-            return Some(found);
-        }
-
-        // `io::Error::source` skips the wrapped error itself, so use `get_ref`.
-        let wrapped = error
-            .downcast_ref::<io::Error>()
-            .and_then(io::Error::get_ref);
-        next = match wrapped {
-            Some(wrapped) => Some(wrapped),
-            None => error.source(),
-        };
-    }
-    None
 }

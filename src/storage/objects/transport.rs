@@ -1,5 +1,4 @@
-//! The HTTP client for cloud stores: HTTP/1.1 over rustls, with ring and the system's root
-//! certificates.
+//! The HTTP client for cloud stores.
 //!
 //! `object_store` builds the requests and retries them. This layer enforces timeouts, rejects plain
 //! HTTP unless it is allowed, and turns error responses into a [`StoreRefusal`] with advice. If the
@@ -13,16 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use consortium_keyfiles::obstacles;
-use consortium_keyfiles::trust::{ROOTS_VARIABLE, Trust, client_config};
+use consortium_keyfiles::trust::EXTRA_ROOTS_VARIABLE;
+use consortium_outbound::{Client, Connector, Proxying, RequestError, cause};
 use futures_util::stream;
 use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::RETRY_AFTER;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector as Sockets;
-use hyper_util::rt::TokioExecutor;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
@@ -31,12 +27,11 @@ use object_store::{ClientConfigKey, ClientOptions};
 use rustls::CertificateError;
 use tokio::time::{sleep, timeout};
 
-use super::proxy::Connector;
-use super::refusal::{Retry, StoreRefusal, cause};
+use super::refusal::{Retry, StoreRefusal};
 use super::signing::Signing;
 
-/// The time limit for opening a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an idle connection may be reused.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(90);
 /// The time limit for the response to a request without a body, and for each further chunk of any
 /// response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,7 +72,7 @@ pub(super) struct Transport {
 
 #[derive(Debug)]
 struct Service {
-    client: Client<HttpsConnector<Connector>, HttpRequestBody>,
+    client: Client<HttpRequestBody>,
     is_plain_allowed: bool,
     permission: &'static str,
     peer: Peer,
@@ -106,28 +101,10 @@ impl Transport {
 
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let config = client_config(Trust::system(), None);
-
-        let mut sockets = Sockets::new();
-        sockets.enforce_http(false);
-        sockets.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        sockets.set_nodelay(true);
-
         let allowed = options.get_config_value(&ClientConfigKey::AllowHttp);
-        let builder = HttpsConnectorBuilder::new().with_tls_config(config);
-        let is_plain_allowed = allowed.as_deref() == Some("true");
-        let builder = if is_plain_allowed {
-            builder.https_or_http()
-        } else {
-            builder.https_only()
-        };
-        let connector = builder
-            .enable_http1()
-            .wrap_connector(Connector::new(sockets));
-
         Ok(HttpClient::new(Service {
-            client: Client::builder(TokioExecutor::new()).build(connector),
-            is_plain_allowed,
+            client: Client::new(Connector::system(Proxying::Https), IDLE_TIME_MAX),
+            is_plain_allowed: allowed.as_deref() == Some("true"),
             permission: self.permission,
             peer: self.peer.clone(),
             answer_timeout: self.answer_timeout,
@@ -238,9 +215,9 @@ impl Service {
     }
 
     /// Classifies a connection error, which determines whether the request is retried.
-    fn classify_error(&self, error: hyper_util::client::legacy::Error) -> HttpError {
-        let Some(tls) = cause::<rustls::Error>(&error) else {
-            let kind = if error.is_connect() {
+    fn classify_error(&self, error: RequestError) -> HttpError {
+        let Some(tls) = cause::<rustls::Error>(&error.inner) else {
+            let kind = if error.inner.is_connect() {
                 HttpErrorKind::Connect
             } else {
                 HttpErrorKind::Interrupted
@@ -252,7 +229,7 @@ impl Service {
         let next = if matches!(tls, rustls::Error::InvalidCertificate(_)) {
             format!(
                 "the store's certificate must be valid today and match the endpoint's host name; \
-                 if a private CA issued it, name the CA's certificate in {ROOTS_VARIABLE}"
+                 if a private CA issued it, name the CA's certificate in {EXTRA_ROOTS_VARIABLE}"
             )
         } else {
             format!(
@@ -260,8 +237,8 @@ impl Service {
                 self.permission
             )
         };
-        let mut refusal =
-            StoreRefusal::permanent(format!("TLS: {}", obstacles::describe(tls)), next);
+        let what = format!("TLS: {} ({})", obstacles::describe(tls), error.route);
+        let mut refusal = StoreRefusal::permanent(what, next);
 
         // The clock may not have been set yet after a boot.
         let is_early = matches!(

@@ -55,6 +55,50 @@ fn the_api_prefers_the_hybrid_group_and_serves_older_clients() {
     assert_eq!(older, NamedGroup::X25519);
 }
 
+#[test]
+fn a_dropped_handshake_names_the_setting_that_shortens_it() {
+    const PACKET_BYTES: u16 = 1448;
+    let place = Place::new();
+    for (setting, is_long) in [("hybrid", true), ("classical", false)] {
+        let firewall = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("https://{}", firewall.local_addr().expect("an address"));
+        let (sender, lengths) = std::sync::mpsc::sync_channel(1);
+        std::thread::spawn(move || {
+            for mut socket in firewall.incoming().map_while(Result::ok) {
+                let mut head = [0; 5];
+                if std::io::Read::read_exact(&mut socket, &mut head).is_ok() {
+                    sender.try_send(u16::from_be_bytes([head[3], head[4]])).ok();
+                }
+            }
+        });
+
+        let mut command = place.program(&["status", "--api", &url]);
+        command.env("CONSORTIUM_KEY_EXCHANGE", setting);
+        let message = crate::support::err(&command.output().expect("the program runs"));
+        assert!(message.contains("without a proxy"), "{message}");
+        assert_eq!(message.contains("=classical"), is_long, "{message}");
+        assert_eq!(
+            lengths.try_recv().expect("a handshake") > PACKET_BYTES,
+            is_long
+        );
+    }
+}
+
+#[test]
+fn an_invalid_setting_for_connections_stops_a_command_at_its_start() {
+    let place = Place::new();
+    for name in [
+        "HTTPS_PROXY",
+        "CONSORTIUM_EXTRA_ROOTS",
+        "CONSORTIUM_KEY_EXCHANGE",
+    ] {
+        let output = place.program(&["engines"]).env(name, "not valid").output();
+        let output = output.expect("the program runs");
+        crate::support::assert_error(&output, 2, "invalid_config");
+        assert!(crate::support::err(&output).contains(name));
+    }
+}
+
 /// Returns a command of OpenSSL 3.5 or later that allows only the hybrid group.
 fn openssl(command: &str) -> Command {
     let program = std::env::var_os("TEST_OPENSSL").unwrap_or_else(|| "openssl".into());

@@ -187,6 +187,7 @@ fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
     let untrusted = place.run(&get);
     assert_eq!(code(&untrusted), 1);
     assert!(err(&untrusted).contains("--ca FILE"), "{}", err(&untrusted));
+    assert!(err(&untrusted).contains("without a proxy, trusting "));
     let tail = [
         "--api", &url, "--ca", CA, "tail", "--from", "0", "-o", "json",
     ];
@@ -210,6 +211,7 @@ fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
     let proxy = format!("http://{}", runtime.block_on(tunnel()));
     let named = format!("https://ledger.example:{port}{PREFIX}");
     with(&get, &[("CONSORTIUM_CA", CA)]);
+    with(&get, &[("CONSORTIUM_EXTRA_ROOTS", CA)]);
     with(
         &["--api", &named, "get", "a//b"],
         &[("CONSORTIUM_CA", CA), ("HTTPS_PROXY", &proxy)],

@@ -14,7 +14,7 @@ use consortium_api::statements::{
     Greeting, KeyToken, SignedGreeting, Statement, StatementError, Unverified, host_of,
 };
 use consortium_crypto::{Digest, PublicKey, SecretKey};
-use consortium_keyfiles::trust::{ServerCheck, client_config};
+use consortium_keyfiles::trust::ServerCheck;
 use ring::rand::{SecureRandom, SystemRandom};
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -52,24 +52,24 @@ impl Session {
         let (identity, greeting) = greet(url, chain).await?;
         let token = KeyToken::new(identity, greeting.iat.saturating_add(TOKEN_SECONDS));
         let credentials = Credentials::default().with_token(&token.sign(key, chain));
+        let token = credentials.map_err(malformed)?.token;
 
-        let tls = if greeting.certificates.is_empty() {
-            roots.cloned().unwrap_or_else(Roots::system).config(None)
+        let pool = if greeting.certificates.is_empty() {
+            let roots = roots.cloned().unwrap_or_else(Roots::system);
+            ConnectionPool::for_keys(&greeting.url, roots, token)
         } else {
             let decoded = greeting
                 .certificates
                 .iter()
                 .map(|certificate| BASE64_STANDARD.decode(certificate));
             let signed = decoded.collect::<Result<_, _>>().map_err(malformed)?;
-            client_config(Accept::Signed(signed), None)
+            ConnectionPool::for_keys(&greeting.url, Accept::Signed(signed), token)
         };
 
-        let token = credentials.map_err(malformed)?.token;
-        let pool = ConnectionPool::for_keys(&greeting.url, tls, token).map_err(malformed)?;
         Ok(Self {
             identity,
             greeting,
-            api: Api::of_pool(pool, None),
+            api: Api::of_pool(pool.map_err(malformed)?, None),
             opened: Instant::now(),
         })
     }
@@ -81,7 +81,7 @@ impl Session {
 
 /// Returns a pool that accepts any certificate, and therefore has no credentials.
 pub(super) fn anonymous(url: &str) -> Result<ConnectionPool, AskError> {
-    ConnectionPool::for_keys(url, client_config(Accept::Any, None), None).map_err(malformed)
+    ConnectionPool::for_keys(url, Accept::Any, None).map_err(malformed)
 }
 
 async fn greet(url: &str, chain: &Digest) -> Result<(PublicKey, Greeting), AskError> {
@@ -132,6 +132,10 @@ enum Accept {
 }
 
 impl ServerCheck for Accept {
+    fn describe(&self) -> String {
+        "the certificates that the member has signed".into()
+    }
+
     fn check(
         &self,
         leaf: &CertificateDer<'_>,

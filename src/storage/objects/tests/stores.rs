@@ -412,7 +412,8 @@ fn a_certificate_that_does_not_hold_is_looked_at_once() {
         panic!("{error}");
     };
     assert!(what.contains("invalid peer certificate"), "{what}");
-    assert!(next.contains("SSL_CERT_FILE"), "{next}");
+    assert!(what.contains("the system's roots"), "{what}");
+    assert!(next.contains("CONSORTIUM_EXTRA_ROOTS"), "{next}");
     assert_eq!(shown.load(Ordering::Relaxed), 1);
 }
 

@@ -6,14 +6,9 @@ use std::iter::successors;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_keyfiles::trust::{Trust, client_config};
-use consortium_storage::ProxyConnector;
+use consortium_outbound::{Client, Connector, Proxying};
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
 use tokio::time::timeout;
 use url::Url;
@@ -23,20 +18,14 @@ use crate::config::is_protected;
 pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-pub(super) struct Transport(Client<HttpsConnector<ProxyConnector>, Full<Bytes>>);
+pub(super) struct Transport(Client<Full<Bytes>>);
 
 impl Transport {
     pub(super) fn new() -> Self {
-        let mut sockets = HttpConnector::new();
-        sockets.enforce_http(false);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(client_config(Trust::system(), None))
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(ProxyConnector::new(sockets));
-
-        let mut builder = Client::builder(TokioExecutor::new());
-        Self(builder.pool_max_idle_per_host(0).build(connector))
+        Self(Client::new(
+            Connector::system(Proxying::Https),
+            Duration::ZERO,
+        ))
     }
 
     pub(super) async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
@@ -47,7 +36,7 @@ impl Transport {
 
         let exchange = async {
             let response = self.0.request(request.map(Full::from)).await;
-            let response = response.map_err(|error| io::Error::other(causes(error)))?;
+            let response = response.map_err(io::Error::other)?;
             let (head, body) = response.into_parts();
             let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
             let body = body.map_err(io::Error::other)?.to_bytes();

@@ -1,30 +1,22 @@
 //! Obtains a token from a time-stamping authority over HTTP, and verifies it as a reader will.
 //!
 //! Most authorities use plain HTTP, which is safe because tokens are signed. Verifying each one at
-//! once tells the operator about a wrong authority today, and not at an audit years later. The
-//! connection uses the same roots and proxy as one to an object store, and follows no redirect.
+//! once tells the operator about a wrong authority today, and not at an audit years later.
 //!
 //! Invariants:
 //! - No message contains the URL, which may have a password. Tested by
 //!   `an_authority_that_fails_leaves_no_stamp_and_reveals_no_password`.
 
-use std::error::Error;
-use std::iter::successors;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use consortium_keyfiles::trust::{Trust, client_config};
-use consortium_storage::ProxyConnector;
+use consortium_outbound::{Client, Connector, Proxying};
 use consortium_timestamps::{RESPONSE_BYTES_MAX, Request, Roots, Token, TokenError, Trusted};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use percent_encoding::percent_decode_str;
 use tokio::runtime::Builder;
 use url::Url;
@@ -102,14 +94,8 @@ impl Authority {
     }
 
     async fn post(&self, body: Vec<u8>) -> Result<Bytes, StampError> {
-        let mut sockets = HttpConnector::new();
-        sockets.enforce_http(false);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(client_config(Trust::system(), None))
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(ProxyConnector::new(sockets));
-        let client = Client::builder(TokioExecutor::new()).build(connector);
+        let connector = Connector::system(Proxying::All);
+        let client = Client::new(connector.clone(), Duration::ZERO);
 
         let mut request =
             hyper::Request::post(&self.uri).header(CONTENT_TYPE, "application/timestamp-query");
@@ -118,11 +104,11 @@ impl Authority {
         }
         let request = request.body(Full::new(Bytes::from(body))).map_err(failed)?;
 
-        let response = client.request(request).await;
-        let response = response.map_err(|error| failed(root_cause(&error)))?;
+        let response = client.request(request).await.map_err(failed)?;
         if !response.status().is_success() {
             return Err(StampError::Status {
                 status: response.status(),
+                route: connector.route(&self.uri),
                 retry_after: retry_after(response.headers()),
             });
         }
@@ -135,12 +121,4 @@ impl Authority {
 fn failed(what: impl ToString) -> StampError {
     let what = what.to_string();
     StampError::Request { what }
-}
-
-/// Returns the innermost cause of a failed request. The outer errors only name the phase.
-fn root_cause(error: &dyn Error) -> String {
-    let causes = successors(error.source(), |&cause| cause.source());
-    causes
-        .last()
-        .map_or_else(|| error.to_string(), ToString::to_string)
 }

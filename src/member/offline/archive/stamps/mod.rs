@@ -78,10 +78,12 @@ pub enum StampError {
         what: String,
     },
     /// The authority has responded with an HTTP error.
-    #[error("the request to the authority has failed: it responded with {status}")]
+    #[error("the request to the authority has failed: it responded with {status} ({route})")]
     Status {
         /// The status of the response.
         status: StatusCode,
+        /// Names the proxy, if any, because the response may be its own.
+        route: String,
         /// The pause that the authority has asked for.
         retry_after: Option<Duration>,
     },

@@ -73,6 +73,7 @@ mod tests {
         headers.insert(DATE, "Thu, 01 Jan 2026 10:00:00 GMT".parse().unwrap());
         Err(StampError::Status {
             status: StatusCode::TOO_MANY_REQUESTS,
+            route: String::new(),
             retry_after: retry_after(&headers),
         })
     }
