@@ -17,3 +17,11 @@ groups:
         annotations:
           summary: The desk at {{ $labels.instance }} fails its check of {{ $labels.check }}.
           runbook: docs/operate/desk.md#monitoring
+
+      - alert: ConsortiumDeskMailRefused
+        expr: consortium_desk_mail_refused_addresses > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Some people get no email from the desk at {{ $labels.instance }}.
+          runbook: docs/operate/desk.md#email

@@ -14,6 +14,7 @@ use url::{Host, Url};
 
 use crate::compat::implied_provider_groups;
 use crate::decimal::Decimal;
+use crate::mail::settings::MailConfig;
 
 /// The name of the settings in the desk's directory.
 pub const CONFIG_FILE: &str = "desk.toml";
@@ -45,6 +46,7 @@ pub struct Config {
     /// Declares that a proxy ends the TLS of `url`, and that the way from there is protected.
     behind_proxy: bool,
     pub(crate) tls: Option<TlsFiles>,
+    pub(crate) mail: Option<MailConfig>,
     pub(crate) provider: Option<ProviderConfig>,
     provider_groups: Option<ProviderGroups>,
     #[serde(skip)]
@@ -152,6 +154,7 @@ impl Default for Config {
             url: None,
             behind_proxy: false,
             tls: None,
+            mail: None,
             provider: None,
             provider_groups: None,
             implied_provider_groups: BTreeMap::new(),
@@ -212,6 +215,11 @@ impl Config {
         }
         if let Some(provider) = &mut config.provider
             && let Some(file) = &mut provider.client_secret_file
+        {
+            *file = dir.join(&*file);
+        }
+        if let Some(mail) = &mut config.mail
+            && let Some(file) = &mut mail.password_file
         {
             *file = dir.join(&*file);
         }
@@ -304,7 +312,7 @@ impl Config {
         if self.memory_mib == 0 {
             return Err("`memory_mib` must be at least 1");
         }
-        Ok(())
+        self.mail.as_ref().map_or(Ok(()), MailConfig::check)
     }
 }
 

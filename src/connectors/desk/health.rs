@@ -59,7 +59,11 @@ const PARTNER: Failure = (
     "some private fields cannot be written until the desk's operator accepts the new key of",
 );
 const CLOCK: Failure = ("clock", "the desk's clock differs from the ledger's");
-const CHECKS: [Failure; 12] = [
+const MAIL: Failure = (
+    "mail",
+    "the desk cannot send email, so check your inbox here",
+);
+const CHECKS: [Failure; 13] = [
     LEDGER,
     LAG,
     WRITES,
@@ -72,6 +76,7 @@ const CHECKS: [Failure; 12] = [
     CLOCK,
     PROVIDER,
     CERTIFICATE,
+    MAIL,
 ];
 
 pub(crate) struct Health(Mutex<Readings>);
@@ -86,6 +91,9 @@ pub(crate) struct Readings {
     /// The companies whose new identity keys have not been accepted.
     unknown_partners: Vec<String>,
     pub(crate) is_provider_down: bool,
+    pub(crate) is_mail_failing: bool,
+    pub(crate) mail_sent: u64,
+    pub(crate) mail_refused: u64,
     pub(crate) certificate_renewal: Option<SystemTime>,
     /// The count and the total time of the responses, by their status.
     responses: BTreeMap<u16, (u64, Duration)>,
@@ -105,6 +113,9 @@ impl Health {
             is_reader: true,
             unknown_partners: Vec::new(),
             is_provider_down: false,
+            is_mail_failing: false,
+            mail_sent: 0,
+            mail_refused: 0,
             certificate_renewal: None,
             responses: BTreeMap::new(),
         }))
@@ -220,6 +231,7 @@ impl Health {
                 CERTIFICATE,
                 renewal.is_some_and(|due| due < SystemTime::now()),
             ),
+            (MAIL, readings.is_mail_failing),
         ];
         let failing = checks.into_iter().filter(|(_, is_failing)| *is_failing);
         failing.map(|(check, _)| check).collect()
@@ -287,6 +299,16 @@ impl Health {
             lag,
         );
         add("rows", "The records in memory.", single(rows as u64));
+        add(
+            "mail_sent_total",
+            "The emails sent.",
+            single(readings.mail_sent),
+        );
+        add(
+            "mail_refused_addresses",
+            "The people whose last email was refused.",
+            single(readings.mail_refused),
+        );
         let counts = by_status(|(count, _)| *count as f64);
         add("responses_total", "The responses to requests.", counts);
         let seconds = by_status(|(_, total)| total.as_secs_f64());

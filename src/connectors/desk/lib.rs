@@ -31,6 +31,7 @@ mod http;
 mod import;
 mod json;
 mod listing;
+mod mail;
 mod mirror;
 mod problem;
 mod records;

@@ -52,6 +52,7 @@ pub(crate) enum Shelf {
     TwoPeople = 7,
     // Release 0.5.0 has used 8 and 9.
     Signed = 20,
+    Mail = 40,
 }
 
 /// The value that is stored under a key.

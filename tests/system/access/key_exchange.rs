@@ -74,7 +74,7 @@ fn a_dropped_handshake_names_the_setting_that_shortens_it() {
 
         let mut command = place.program(&["status", "--api", &url]);
         command.env("CONSORTIUM_KEY_EXCHANGE", setting);
-        let message = crate::support::err(&command.output().expect("the program runs"));
+        let message = err(&command.output().expect("the program runs"));
         assert!(message.contains("without a proxy"), "{message}");
         assert_eq!(message.contains("=classical"), is_long, "{message}");
         assert_eq!(
@@ -94,8 +94,7 @@ fn an_invalid_setting_for_connections_stops_a_command_at_its_start() {
     ] {
         let output = place.program(&["engines"]).env(name, "not valid").output();
         let output = output.expect("the program runs");
-        crate::support::assert_error(&output, 2, "invalid_config");
-        assert!(crate::support::err(&output).contains(name));
+        assert_error(&err(&output), &format!("invalid_config: {name}"));
     }
 }
 

@@ -8,6 +8,7 @@
 mod agreements;
 mod computed;
 mod events;
+mod mail;
 mod once;
 mod programs;
 mod records;

@@ -20,6 +20,8 @@ const STATUSES: &str = "
     401 200 200 200 200 200 200 200 GET /v1/sessions
     401 404 404 404 404 404 404 404 DELETE /v1/sessions/{id}
     401 200 200 200 200 200 200 200 GET /v1/me
+    401 200 200 200 200 200 200 200 GET /v1/me/email
+    401 403 403 403 403 403 403 403 PUT /v1/me/email
     401 200 200 200 200 200 200 200 GET /v1/rulebook
     401 200 200 200 200 200 200 200 GET /v1/genesis
     401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/records
@@ -111,7 +113,7 @@ async fn each_route_gives_each_caller_only_what_their_rights_allow() {
 
         for (index, caller) in callers.iter().enumerate() {
             let mut request = caller.request(method.parse().unwrap(), &path);
-            if *method == "POST" {
+            if matches!(*method, "POST" | "PUT") {
                 request = request
                     .header("content-type", "application/json")
                     .header("idempotency-key", *route)
@@ -137,6 +139,7 @@ async fn each_route_gives_each_caller_only_what_their_rights_allow() {
 fn body_for(route: &str, id: &str) -> String {
     let changes = [set("notes", &["1"], json!({"amount": 5}))];
     let body = match route.rsplit('/').next().unwrap() {
+        "email" => json!({}),
         "session" => json!({"code": "unknown"}),
         "dry-runs" | "writes" => json!({"changes": changes}),
         "proposals" => json!({"changes": changes, "parties": ["bob"]}),

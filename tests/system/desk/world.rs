@@ -133,6 +133,9 @@ impl Desk<'_> {
         let log = self.world.place.path(&format!("{}/desk.log", self.company));
         let line = format!("desk start --key desk{}", self.options);
         let mut command = self.world.command(self.company, &line);
+        if self.world.place.path("roots.pem").exists() {
+            command.env("CONSORTIUM_EXTRA_ROOTS", "roots.pem");
+        }
         if let Some(clock) = clock {
             clock.apply(&mut command);
         }
@@ -253,7 +256,7 @@ impl Caller {
 }
 
 /// Sends `request`, and asserts that the response is as `openapi.json` describes it.
-async fn checked(request: RequestBuilder) -> Result<Value, Value> {
+pub(super) async fn checked(request: RequestBuilder) -> Result<Value, Value> {
     let (client, request) = request.build_split();
     let request = request.unwrap();
     let method = request.method().as_str().to_lowercase();

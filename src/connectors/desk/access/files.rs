@@ -22,7 +22,7 @@ use consortium_crypto::sha256;
 use consortium_util::fs::{FileMode, create_then_rename, draft_path, sync_parent};
 use consortium_util::fs::{replace_file, write_then_rename};
 use ring::hmac;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
@@ -42,8 +42,9 @@ pub(crate) const PEOPLE_JOINT: &str = "+";
 pub(crate) const LINKS: &str = "links";
 const TOKENS: &str = "tokens";
 const PEOPLE: &str = "people";
-/// This is inside [`PEOPLE`], so that a backup of the people includes it.
+// These two are inside `PEOPLE`, so that a backup of the people includes them.
 const RESERVED: &str = "people/reserved";
+pub(crate) const SUBSCRIPTIONS: &str = "people/email";
 const MEMBERSHIPS: &str = "memberships";
 const SIGN_OUTS: &str = "sign-outs";
 const PSEUDONYM_KEY: &str = "pseudonyms.key";
@@ -130,7 +131,15 @@ impl Files {
             return Err(io::Error::other(reason));
         }
 
-        for name in [LINKS, TOKENS, PEOPLE, RESERVED, MEMBERSHIPS, SIGN_OUTS] {
+        for name in [
+            LINKS,
+            TOKENS,
+            PEOPLE,
+            RESERVED,
+            SUBSCRIPTIONS,
+            MEMBERSHIPS,
+            SIGN_OUTS,
+        ] {
             let mut builder = DirBuilder::new();
             builder.recursive(true).mode(0o700).create(dir.join(name))?;
         }
@@ -319,7 +328,8 @@ impl Files {
         }
 
         let count = self.sign_outs(subject)? + 1;
-        write(&self.path_of(SIGN_OUTS, subject), &count)
+        write(&self.path_of(SIGN_OUTS, subject), &count)?;
+        self.remove_subscription(subject)
     }
 
     /// Returns a person with their present rights. It returns `None` if they have no group, or have
@@ -361,13 +371,35 @@ impl Files {
         write(&self.path_of(MEMBERSHIPS, subject), membership)
     }
 
-    /// Deletes the groups of the people whose files the operator has deleted.
+    pub(crate) fn subscription<T: DeserializeOwned>(&self, subject: &str) -> io::Result<Option<T>> {
+        read(&self.path_of(SUBSCRIPTIONS, subject))
+    }
+
+    pub(crate) fn save_subscription(
+        &self,
+        subject: &str,
+        value: &impl Serialize,
+    ) -> io::Result<()> {
+        write(&self.path_of(SUBSCRIPTIONS, subject), value)
+    }
+
+    pub(crate) fn remove_subscription(&self, subject: &str) -> io::Result<()> {
+        let path = self.path_of(SUBSCRIPTIONS, subject);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| sync_parent(&path)),
+        }
+    }
+
+    /// Deletes the groups and addresses of the people whose files the operator has deleted.
     pub(crate) fn remove_erased_memberships(&self) -> io::Result<()> {
         // A person's file is written before their membership, so this order spares a new person.
-        let memberships = self.all::<Membership>(MEMBERSHIPS)?;
-        let mut orphans = BTreeSet::from_iter(memberships.into_iter().map(|(path, _)| path));
+        let mut files = self.all::<IgnoredAny>(MEMBERSHIPS)?;
+        files.extend(self.all(SUBSCRIPTIONS)?);
+        let mut orphans = BTreeSet::from_iter(files.into_iter().map(|(path, _)| path));
         for (_, person) in self.all::<Person>(PEOPLE)? {
             orphans.remove(&self.path_of(MEMBERSHIPS, &person.subject));
+            orphans.remove(&self.path_of(SUBSCRIPTIONS, &person.subject));
         }
         orphans.into_iter().try_for_each(fs::remove_file)
     }

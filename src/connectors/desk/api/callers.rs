@@ -77,3 +77,40 @@ pub(crate) struct Link {
     /// The text after `#sign-in=` in the link.
     pub(crate) code: String,
 }
+
+/// Where and how often a person wants email about their inbox.
+#[skip_serializing_none]
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct EmailChoice {
+    /// Without an address, the person gets no email.
+    pub(crate) address: Option<String>,
+    /// The least time between two messages, up to a week.
+    pub(crate) interval_minutes: u32,
+    /// How long before a deadline the person is reminded, up to 30 days. With 0, they are not.
+    pub(crate) reminder_hours: u32,
+}
+
+impl Default for EmailChoice {
+    fn default() -> Self {
+        Self {
+            address: None,
+            interval_minutes: 60,
+            reminder_hours: 48,
+        }
+    }
+}
+
+/// A person's settings for email.
+#[skip_serializing_none]
+#[derive(Default, Serialize, JsonSchema)]
+pub(crate) struct EmailSettings {
+    /// Whether the desk has a mail server, and the caller is a person.
+    pub(crate) is_available: bool,
+    /// The address must be in one of these.
+    pub(crate) domains: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) choice: EmailChoice,
+    /// Why the last message was refused.
+    pub(crate) problem: Option<String>,
+}

@@ -13,7 +13,9 @@ pub(crate) use self::agreements::{
     Agreement, AgreementDocument, AgreementState, AgreementSummary, Decided, Decision, Inbox,
     Party, Proposal, Summary, Task, TaskKind, Term, Terms,
 };
-pub(crate) use self::callers::{Ledger, Link, Me, Session, Sessions, Status};
+pub(crate) use self::callers::{
+    EmailChoice, EmailSettings, Ledger, Link, Me, Session, Sessions, Status,
+};
 pub(crate) use self::records::{
     Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
     RecordState, Records, Signer, Total,

@@ -1,6 +1,7 @@
 //! Accepts connections, with TLS if the settings ask for it.
 
 mod app;
+mod email;
 mod guard;
 mod handlers;
 mod openapi;
@@ -34,6 +35,7 @@ use crate::access::provider::Provider;
 use crate::config::TlsFiles;
 use crate::desk::{Desk, Setup, StartError};
 use crate::health::Health;
+use crate::mail;
 
 /// Further connections wait in the kernel's queue. This leaves room below the usual limit of 1,024
 /// open files.
@@ -123,6 +125,7 @@ impl Server {
             never = self.app.desk.keep_confirming_writes() => never,
             never = self.app.desk.keep_purging_drafts() => never,
             never = self.app.desk.keep_settling_drafts() => never,
+            never = mail::keep_sending(&self.app.desk, &self.app.health, self.url()) => never,
             never = self.keep_up() => never,
             Some(Err(error)) = follower.join_next() => resume_unwind(error.into_panic()),
         }

@@ -16,7 +16,7 @@ use super::parameters::{
     SEARCH, SESSION, SHA256, SORT, SPACE, UTC_OFFSET, VERSION, WAIT_S,
 };
 use super::replies::Attachment;
-use super::{handlers, sign_in, sign_out};
+use super::{email, handlers, sign_in, sign_out};
 use crate::api;
 
 pub(crate) fn router(app: Arc<App>) -> Router {
@@ -86,6 +86,11 @@ fn callers() -> Vec<Route> {
             .parameters(&[SESSION]),
         Route::new(Method::GET, "/v1/me", sign_in::me)
             .named("getMe", "Get the caller's name and the state of the desk"),
+        Route::new(Method::GET, "/v1/me/email", email::get)
+            .named("getEmail", "Get the caller's settings for email"),
+        Route::new(Method::PUT, "/v1/me/email", email::set)
+            .named("setEmail", "Start, change or stop the caller's email")
+            .body::<Json<api::EmailChoice>>(),
     ]
 }
 

@@ -1,0 +1,174 @@
+//! Tells people by email what waits in their inboxes.
+//!
+//! There is no queue. Each round compares a person's inbox, under their present rights, with what
+//! the mail server has accepted for them. An outage therefore loses nothing, and what follows it is
+//! not out of date. A crash just after the server has accepted a message repeats that message.
+
+mod message;
+mod schedule;
+pub(crate) mod settings;
+mod smtp;
+mod subscriptions;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::IgnoredAny;
+use tokio::time::{Instant, sleep};
+
+use self::message::Letter;
+use self::schedule::{History, Waiting};
+use self::settings::Subscription;
+use self::smtp::Server;
+use crate::access::files::SUBSCRIPTIONS;
+use crate::desk::Desk;
+use crate::health::Health;
+use crate::problem::{Code, Problem};
+use crate::store::{Shelf, now_s};
+
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+/// This is also how often an unused server is checked.
+const PAUSE_MAX: Duration = Duration::from_mins(5);
+/// A pause is this many times as long as its round, so that many subscribers cause little load.
+const PAUSE_FACTOR: u32 = 10;
+/// The store needs a lifetime, but a history is removed with its subscription.
+const HISTORY_LIFETIME: Duration = Duration::from_hours(100 * 365 * 24);
+
+struct Mailer<'a> {
+    desk: &'a Arc<Desk>,
+    health: &'a Health,
+    origin: &'a str,
+    server: Server<'a>,
+    /// When the server was last reached, unless it has failed since.
+    reached_at: Option<Instant>,
+}
+
+pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str) -> Infallible {
+    let Some(config) = &desk.config.mail else {
+        return std::future::pending().await;
+    };
+    let mut mailer = Mailer {
+        desk,
+        health,
+        origin,
+        server: Server::new(config),
+        reached_at: None,
+    };
+
+    let mut pause = Duration::ZERO;
+    loop {
+        let start = Instant::now();
+        let outcome = Box::pin(mailer.round()).await;
+        health.readings().is_mail_failing = outcome.is_err();
+
+        pause = match outcome {
+            Ok(()) => start.elapsed() * PAUSE_FACTOR,
+            Err(problem) => {
+                tracing::warn!(reason = problem.message, "cannot send email");
+                pause * 2
+            }
+        };
+        pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
+        sleep(pause).await;
+    }
+}
+
+impl Mailer<'_> {
+    async fn round(&mut self) -> Result<(), Problem> {
+        if self
+            .reached_at
+            .is_none_or(|time| time.elapsed() > PAUSE_MAX)
+        {
+            self.connect().await?.close().await;
+        }
+
+        let mut outcome = Ok(());
+        let mut ids = BTreeSet::new();
+        let mut refused = 0;
+        for (_, subscription) in self.desk.files.all::<Subscription>(SUBSCRIPTIONS)? {
+            ids.insert(subscription.history_id());
+            match self.notify(&subscription).await {
+                Ok(is_refused) => refused += u64::from(is_refused),
+                Err(problem) if self.reached_at.is_none() => return Err(problem),
+                Err(problem) => outcome = Err(problem),
+            }
+        }
+        self.health.readings().mail_refused = refused;
+
+        for (id, _) in self.desk.store.all::<IgnoredAny>(Shelf::Mail)? {
+            if !ids.contains(&id) {
+                self.desk.store.remove(Shelf::Mail, &id).await?;
+            }
+        }
+        outcome
+    }
+
+    async fn connect(&mut self) -> Result<smtp::Connection, Problem> {
+        let connection = self.server.connect().await;
+        self.reached_at = connection.is_ok().then(Instant::now);
+        connection.map_err(|reason| Code::Unavailable.because(reason))
+    }
+
+    /// Sends the message that is due, and returns whether the person's last one was refused.
+    async fn notify(&mut self, subscription: &Subscription) -> Result<bool, Problem> {
+        let desk = self.desk;
+        let Subscription {
+            identity,
+            sign_outs,
+            choice,
+        } = subscription;
+        let Some(caller) = desk.files.person(identity, *sign_outs, &desk.config)? else {
+            return Ok(false);
+        };
+        // A message that cannot be recorded would be sent in every round.
+        if desk.store.has_failed() {
+            return Err(Code::Unavailable.because("the desk cannot write to its disk"));
+        }
+
+        let reader = caller.clone();
+        let inbox = desk.on_thread(async move |desk| desk.inbox(&reader).await);
+        let inbox = inbox.await?;
+        let open = inbox.items.iter().filter(|item| item.may_act);
+        let waiting = Vec::from_iter(open.map(|item| Waiting {
+            id: item.id,
+            due_s: item.due_s,
+        }));
+
+        let id = subscription.history_id();
+        let saved: History = desk.store.get(Shelf::Mail, &id)?.unwrap_or_default();
+        let mut history = saved.clone();
+        let present = inbox.items.iter().map(|item| item.id).collect();
+        history.retain(&present, inbox.is_complete && inbox.items_left_out == 0);
+
+        if let Some(notices) = history.next(&waiting, choice, now_s()) {
+            let connection = self.connect().await?;
+            desk.confirm(&caller)?;
+
+            let letter = Letter {
+                config: self.server.config,
+                origin: self.origin,
+                book: &desk.mirror.book(),
+                items: &inbox.items,
+                notices: &notices,
+            };
+            let sent = match letter.message(subscription.address()) {
+                Ok(message) => connection.send(&message).await,
+                Err(reason) => Err(reason),
+            };
+            match &sent {
+                Ok(()) => self.health.readings().mail_sent += 1,
+                Err(reason) => tracing::warn!(identity.person, reason, "an email was refused"),
+            }
+            history.record(sent.map(|()| notices), now_s());
+        }
+
+        if history != saved {
+            desk.store
+                .put(Shelf::Mail, &id, &history, HISTORY_LIFETIME)
+                .await?;
+        }
+        Ok(history.refusal.is_some())
+    }
+}

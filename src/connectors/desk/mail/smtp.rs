@@ -1,0 +1,121 @@
+//! Talks to the mail server. `lettre` speaks SMTP over our own TLS, so that the roots, the key
+//! exchange and the errors are those of all other connections.
+
+use std::error::Error;
+use std::fmt::Debug;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use consortium_outbound::{Connector, Proxying, root_cause};
+use consortium_util::text_file;
+use lettre::Message;
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
+use lettre::transport::smtp::commands::{Mail, Rset, Starttls};
+use lettre::transport::smtp::extension::ClientId;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::settings::{MailConfig, Tls};
+
+/// A server may scan a message before it responds, and giving up early would send it twice.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
+const QUIT_TIME_MAX: Duration = Duration::from_secs(2);
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+pub(super) struct Server<'a> {
+    pub(super) config: &'a MailConfig,
+    connector: Connector,
+}
+
+pub(super) struct Connection(AsyncSmtpConnection);
+
+impl<'a> Server<'a> {
+    pub(super) fn new(config: &'a MailConfig) -> Self {
+        let connector = Connector::system(Proxying::Never);
+        Self { config, connector }
+    }
+
+    /// Does all that is the same for every recipient, so a failure here is the server's.
+    pub(super) async fn connect(&self) -> Result<Connection, String> {
+        let error = match timeout(RESPONSE_TIME_MAX, Box::pin(self.sign_in())).await {
+            Ok(Ok(smtp)) => return Ok(Connection(smtp)),
+            Ok(Err(error)) => error,
+            Err(_) => "no response, so check the port and `tls`".into(),
+        };
+        let server = &self.config.server;
+        let route = self.connector.describe(server, &*error);
+        Err(format!("{server}: {} ({route})", root_cause(&*error)))
+    }
+
+    async fn sign_in(&self) -> Result<AsyncSmtpConnection, Failure> {
+        let server = &self.config.server;
+        let socket = self.connector.open(server).await?;
+        let mut smtp = match self.config.tls {
+            Tls::None => self.greet(Box::new(socket)).await?,
+            Tls::Implicit => {
+                let stream = self.connector.secure(server, socket).await?;
+                self.greet(Box::new(stream)).await?
+            }
+            Tls::Starttls => self.start_tls(socket.into_std()?).await?,
+        };
+
+        if let (Some(user), Some(path)) = (&self.config.user, &self.config.password_file) {
+            let password = text_file::read(path, text_file::BYTES_MAX);
+            let password = password.map_err(|error| error.to_string())?;
+            let login = Credentials::new(user.clone(), password.trim().to_owned());
+            smtp.auth(DEFAULT_MECHANISMS, &login).await?;
+        }
+
+        let sender = self.config.from.email.clone();
+        smtp.command(Mail::new(Some(sender), Vec::new())).await?;
+        smtp.command(Rset).await?;
+        Ok(smtp)
+    }
+
+    /// Uses two sessions on one socket, so that nothing from the unprotected one is kept.
+    async fn start_tls(&self, socket: std::net::TcpStream) -> Result<AsyncSmtpConnection, Failure> {
+        let plain = TcpStream::from_std(socket.try_clone()?)?;
+        let started = self.greet(Box::new(plain)).await?.command(Starttls).await;
+        started.map_err(|error| format!("STARTTLS has failed: {error}"))?;
+
+        let socket = TcpStream::from_std(socket)?;
+        let (reader, writer) = split(self.connector.secure(&self.config.server, socket).await?);
+
+        // The library expects the server's greeting, which is not repeated (RFC 3207).
+        let reader = b"220 ready\r\n".as_slice().chain(reader);
+        self.greet(Box::new(join(reader, writer))).await
+    }
+
+    async fn greet(&self, stream: Box<dyn Stream>) -> Result<AsyncSmtpConnection, Failure> {
+        let name = ClientId::Domain(self.config.from.email.domain().to_owned());
+        Ok(AsyncSmtpConnection::connect_with_transport(Box::new(stream), &name).await?)
+    }
+}
+
+impl Connection {
+    pub(super) async fn send(mut self, message: &Message) -> Result<(), String> {
+        let bytes = message.formatted();
+        let sent = timeout(RESPONSE_TIME_MAX, self.0.send(message.envelope(), &bytes)).await;
+        let sent = sent.or(Err("the mail server has not responded"))?;
+        sent.map_err(|error| error.to_string())?;
+        self.close().await;
+        Ok(())
+    }
+
+    pub(super) async fn close(mut self) {
+        timeout(QUIT_TIME_MAX, self.0.abort()).await.ok();
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Stream for T {}
+
+impl AsyncTokioStream for Box<dyn Stream> {
+    fn peer_addr(&self) -> io::Result<SocketAddr> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}

@@ -1,0 +1,185 @@
+//! Email through a real mail server, with both kinds of TLS and a password.
+
+use std::fs;
+use std::path::Path;
+
+use consortium_testing::until_async;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::world::{Caller, Desk, World, checked, problem, put, text};
+use crate::support::Running;
+
+const RULEBOOK: &str = r#"
+edition = 2
+
+[spaces.bills]
+owner = "alice"
+amount = "price"
+fields.status = { one_of = ["due", "paid"] }
+fields.price = { type = "integer", readers = ["alice"], unit = "EUR" }
+
+[spaces.bills.actions.pay]
+by = ["alice"]
+when = 'status == "due"'
+due = "date(written)"
+sets = { status = "paid" }
+"#;
+const PYTHON: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/target/servers/mail/bin/python"
+);
+const SERVER: &str = include_str!("mail_server.py");
+const PRICE: u64 = 73_737_373;
+const SETTINGS: &str = "/v1/me/email";
+
+fn start_server(world: &World, tls: &str) -> (Running, String) {
+    let file = world.place.path("mail.port");
+    fs::write(&file, "").unwrap();
+    let mut command = world.place.other(Path::new(PYTHON), &["-c", SERVER, tls]);
+    let server = Running(command.spawn().unwrap());
+
+    let port: u16 = world.place.until("the mail server", || {
+        fs::read_to_string(&file).ok()?.parse().ok()
+    });
+    let settings = format!(
+        "[mail]\nserver = '127.0.0.1:{port}'\ntls = '{tls}'\nfrom = 'Desk <desk@alice.example>'\n\
+         user = 'desk'\npassword_file = '../../mail.password'\n"
+    );
+    (server, settings)
+}
+
+async fn subscribe(caller: &Caller, address: &str) -> Result<Value, Value> {
+    let choice = json!({"address": address, "interval_minutes": 0});
+    checked(caller.request(Method::PUT, SETTINGS).json(&choice)).await
+}
+
+fn bill(key: &str) -> [Value; 1] {
+    [put(
+        "bills",
+        key,
+        0,
+        json!({"status": "due", "price": PRICE}),
+    )]
+}
+
+async fn until_metric(caller: &Caller, sample: &str) {
+    let poll = async || {
+        let response = caller.request(Method::GET, "/metrics").send().await.ok()?;
+        let metrics = response.text().await.ok()?;
+        metrics
+            .contains(&format!("consortium_desk_{sample}\n"))
+            .then_some(())
+    };
+    until_async(sample, poll).await;
+}
+
+/// Returns the bodies of all messages to `name` as one text.
+fn received(world: &World, name: &str) -> String {
+    let mut bodies = String::new();
+    let lines = fs::read_to_string(world.place.path("mail.jsonl")).unwrap_or_default();
+    for message in lines.lines().flat_map(serde_json::from_str::<Value>) {
+        assert!(text(&message["headers"]["Content-Type"]).starts_with("text/plain"));
+        if message["to"] == json!([format!("{name}@alice.example")]) {
+            bodies += text(&message["body"]);
+        }
+    }
+    bodies
+}
+
+fn until_received(world: &World, name: &str, words: &str) {
+    world.place.until(words, || {
+        received(world, name).contains(words).then_some(())
+    });
+}
+
+fn until_logged(world: &World, words: &str) {
+    world.place.until(words, || {
+        let log = fs::read_to_string(world.place.path("alice/desk.log")).ok()?;
+        log.contains(words).then_some(())
+    });
+}
+
+async fn subscriber(desk: &Desk<'_>, name: &str, group: &str) -> Caller {
+    let person = desk.person(&format!("{name} --group {group}")).await;
+    subscribe(&person, &format!("{name}@alice.example"))
+        .await
+        .unwrap();
+    person
+}
+
+#[tokio::test]
+async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart() {
+    if !Path::new(PYTHON).exists() {
+        return consortium_testing::skip("aiosmtpd is not installed");
+    }
+    let world = World::with_rulebook(RULEBOOK);
+    let save = |name, text: &str| fs::write(world.place.path(name), text).unwrap();
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    save("mail.crt", &issued.cert.pem());
+    save("mail.key", &issued.signing_key.serialize_pem());
+    let (server, settings) = start_server(&world, "starttls");
+
+    // Neither an unknown certificate nor a wrong password gets through.
+    save("mail.password", "wrong");
+    let mut desk = world.desk("alice", &settings);
+    until_logged(&world, "without a proxy, trusting");
+    save("roots.pem", &issued.cert.pem());
+    desk.restart();
+    until_logged(&world, "credentials invalid");
+
+    let erp = desk.program("erp --write *");
+    erp.write(&bill("größe-1")).await.unwrap();
+    erp.propose("bob", &bill("drafted")).await.unwrap();
+    let gone = subscriber(&desk, "gone", "approvers").await;
+    let ann = subscriber(&desk, "ann", "approvers").await;
+    subscriber(&desk, "demoted", "approvers").await;
+    subscriber(&desk, "leaver", "approvers").await;
+    assert_eq!(problem(subscribe(&ann, "ann@bob.example").await), "invalid");
+    assert_eq!(
+        problem(subscribe(&erp, "erp@alice.example").await),
+        "forbidden"
+    );
+
+    // The rights count as they are when a message can be sent.
+    desk.link_code("demoted --group readers");
+    world.run("alice", "desk sign-out leaver");
+    save("mail.password", "hush\n");
+    until_received(&world, "ann", "Due:\r\n- \"Pay\", größe-1, due 2");
+    until_metric(&erp, "mail_refused_addresses 1").await;
+    until_metric(&erp, "problem{check=\"mail\"} 0").await;
+    assert!(text(&gone.get(SETTINGS).await.unwrap()["problem"]).contains("550"));
+    let bodies = received(&world, "ann");
+    assert!(
+        bodies.contains("1 item that only the desk shows"),
+        "{bodies}"
+    );
+    assert!(
+        !bodies.contains(&PRICE.to_string()) && !bodies.contains("Pallet"),
+        "{bodies}"
+    );
+
+    drop(server);
+    erp.write(&bill("second")).await.unwrap();
+    until_metric(&erp, "problem{check=\"mail\"} 1").await;
+    subscribe(&gone, "back@alice.example").await.unwrap();
+    desk.kill();
+
+    let (_server, settings) = start_server(&world, "implicit");
+    let desk = world.desk("alice", &format!("{settings}private_values = true"));
+    until_received(&world, "ann", &format!("second, {PRICE} EUR"));
+    until_received(&world, "back", "größe-1");
+    assert_eq!(received(&world, "ann").matches("größe-1").count(), 1);
+    assert_eq!(
+        received(&world, "demoted") + &received(&world, "leaver"),
+        ""
+    );
+
+    let ann = desk.person("ann --group approvers").await;
+    assert_eq!(
+        ann.get(SETTINGS).await.unwrap()["address"],
+        "ann@alice.example"
+    );
+    let stopped = checked(ann.request(Method::PUT, SETTINGS).json(&json!({}))).await;
+    assert_eq!(stopped.unwrap().get("address"), None);
+}
