@@ -52,17 +52,16 @@ impl Letter<'_> {
     }
 
     fn section(&self, heading: &str, is_listed: fn(&Option<i64>) -> bool) -> String {
-        let mut items = Vec::from_iter(self.items);
-        items.retain(|item| self.notices.get(&item.id).is_some_and(is_listed));
-        if items.is_empty() {
+        let count = self.notices.values().filter(|due| is_listed(due)).count();
+        if count == 0 {
             return String::new();
         }
 
-        let shown = items
-            .iter()
-            .filter(|item| self.config.private_values || !item.is_private);
-        let mut lines = Vec::from_iter(shown.take(LINES_MAX).map(|item| self.line(item)));
-        match items.len() - lines.len() {
+        let mut shown = Vec::from_iter(self.items);
+        shown.retain(|item| self.notices.get(&item.id).is_some_and(is_listed));
+        shown.retain(|item| self.config.private_values || !item.is_private);
+        let mut lines = Vec::from_iter(shown.iter().take(LINES_MAX).map(|item| self.line(item)));
+        match count.saturating_sub(lines.len()) {
             0 => {}
             1 => lines.push("1 item that only the desk shows".into()),
             count => lines.push(format!("{count} items that only the desk shows")),

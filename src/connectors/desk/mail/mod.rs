@@ -15,6 +15,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consortium_crypto::sha256;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 
@@ -23,6 +24,7 @@ use self::schedule::{History, Waiting};
 use self::settings::Subscription;
 use self::smtp::Server;
 use crate::access::files::SUBSCRIPTIONS;
+use crate::api::Inbox;
 use crate::desk::Desk;
 use crate::health::Health;
 use crate::problem::{Code, Problem};
@@ -130,16 +132,13 @@ impl Mailer<'_> {
         let reader = caller.clone();
         let inbox = desk.on_thread(async move |desk| desk.inbox(&reader).await);
         let inbox = inbox.await?;
-        let open = inbox.items.iter().filter(|item| item.may_act);
-        let waiting = Vec::from_iter(open.map(|item| Waiting {
-            id: item.id,
-            due_s: item.due_s,
-        }));
+        let waiting = waiting_in(&inbox);
 
         let id = subscription.history_id();
         let saved: History = desk.store.get(Shelf::Mail, &id)?.unwrap_or_default();
         let mut history = saved.clone();
-        let present = inbox.items.iter().map(|item| item.id).collect();
+        let mut present = BTreeSet::from_iter(inbox.items.iter().map(|item| item.id));
+        present.extend(waiting.iter().map(|item| item.id));
         history.retain(&present, inbox.is_complete && inbox.items_left_out == 0);
 
         if let Some(notices) = history.next(&waiting, choice, now_s()) {
@@ -171,4 +170,19 @@ impl Mailer<'_> {
         }
         Ok(history.refusal.is_some())
     }
+}
+
+fn waiting_in(inbox: &Inbox) -> Vec<Waiting> {
+    let mut waiting = Vec::new();
+    for item in inbox.items.iter().filter(|item| item.may_act) {
+        waiting.push(Waiting {
+            id: item.id,
+            due_s: item.due_s,
+        });
+    }
+    for task in &inbox.tasks {
+        let id = sha256(&[task.title.as_bytes(), task.command.as_bytes()]);
+        waiting.push(Waiting { id, due_s: None });
+    }
+    waiting
 }
