@@ -34,6 +34,7 @@ mod import;
 mod inbox;
 mod json;
 mod listing;
+mod mail;
 mod mirror;
 mod problem;
 mod records;

@@ -53,6 +53,7 @@ pub(crate) enum Shelf {
     // Release 0.5.0 has used 8 and 9.
     Signed = 20,
     Saved = 21,
+    Mail = 40,
 }
 
 /// The value that is stored under a key.

@@ -9,6 +9,7 @@ mod actions;
 mod agreements;
 mod computed;
 mod events;
+mod mail;
 mod once;
 mod programs;
 mod records;
