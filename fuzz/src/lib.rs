@@ -23,6 +23,7 @@ mod frames;
 mod headers;
 mod input;
 mod jsonb;
+mod layouts;
 mod operations;
 mod pgoutput;
 mod proofs;
@@ -34,7 +35,7 @@ mod sheets;
 mod workbooks;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 15] = [
+pub const TARGETS: [&Target; 16] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -45,6 +46,7 @@ pub const TARGETS: [&Target; 15] = [
     &JSONB,
     &RULES,
     &SHEETS,
+    &LAYOUTS,
     &DOCUMENTS,
     &BUNDLES,
     &HEADERS,
@@ -59,6 +61,7 @@ pub use self::documents::DOCUMENTS;
 pub use self::frames::FRAMES;
 pub use self::headers::HEADERS;
 pub use self::jsonb::JSONB;
+pub use self::layouts::LAYOUTS;
 pub use self::operations::OPERATIONS;
 pub use self::pgoutput::PGOUTPUT;
 pub use self::proofs::PROOFS;

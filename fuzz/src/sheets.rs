@@ -2,7 +2,9 @@
 
 use std::io::Cursor;
 
-use consortium_sheets::{Fields, HEADINGS, Kind, Locale, Options, Reader, Writer, is_same_value};
+use consortium_sheets::{
+    Fields, HEADINGS, Kind, Layout, Locale, Options, Reader, Writer, is_same_value,
+};
 
 use crate::budget::{Budget, Cost};
 use crate::{Run, Target};
@@ -62,7 +64,7 @@ fn check_stated_types(input: &[u8]) -> bool {
     for kind in [Kind::Number, Kind::Date] {
         let options = Options {
             types: vec![("x".into(), kind)],
-            locale: "de-DE".parse().ok(),
+            layout: Layout::parse("locale = 'de-DE'").expect("a valid layout"),
             ..options()
         };
         let entries = Reader::open(Cursor::new(&file), options)

@@ -80,6 +80,23 @@ impl<'a> Amount<'a> {
         })
     }
 
+    /// Returns the decimal sign that the digits show, unless they may be thousands, as in `1.250`.
+    pub(crate) fn decimal(&self) -> Option<char> {
+        let readings = ['.', ','].map(|decimal| number::parse(self.digits, decimal));
+        if readings
+            .iter()
+            .flatten()
+            .any(|number| number.is_grouped && !number.has_fraction)
+        {
+            return None;
+        }
+        Some(if matches!(readings, [None, Some(_)]) {
+            ','
+        } else {
+            '.'
+        })
+    }
+
     /// Returns the amount as a JSON number, if its decimal sign is `decimal`.
     pub(crate) fn to_json(&self, decimal: char) -> Option<String> {
         let number = if decimal == '.' && has_indian_groups(self.digits) {
@@ -90,6 +107,15 @@ impl<'a> Amount<'a> {
 
         let sign = if self.is_negative { "-" } else { "" };
         Some([sign, &number?.json].concat())
+    }
+}
+
+/// Returns the spelling by which units are compared.
+pub(crate) fn unit_code(unit: &str) -> &str {
+    match unit.trim_end_matches(['.', ' ']).trim_start() {
+        "€" => "EUR",
+        "£" => "GBP",
+        other => other,
     }
 }
 

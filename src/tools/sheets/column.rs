@@ -4,17 +4,22 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::amount::{self, Amount};
+use consortium_rulebook::{self as rulebook, Field};
+use serde_with::{DeserializeFromStr, SerializeDisplay};
+
+use crate::amount::{self, Amount, unit_code};
 use crate::date::{self, Date, Form, Order};
-use crate::error::{Error, Problem};
+use crate::declared::column_kind;
+use crate::error::Problem;
+use crate::layout::ColumnLayout;
 use crate::options::Options;
-use crate::row::{Origin, Row, tidy};
+use crate::row::{Origin, Row, field_name, tidy};
 use crate::survey::Survey;
 use crate::time::{OffsetChanges, Time, UtcOffset};
 use crate::{json, number, words};
 
 /// The type of a column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SerializeDisplay, DeserializeFromStr)]
 pub enum Kind {
     /// A JSON string.
     Text,
@@ -70,88 +75,76 @@ pub(crate) struct Column {
     /// rulebook cannot do that, because its authors have not seen the file.
     pub(crate) is_confirmed: bool,
     pub(crate) is_key: bool,
-    /// Whether release 0.4.0 stored its cells as text, because it did not know their form.
-    pub(crate) was_text: bool,
     /// Whether its dates must have a time, or must have none. `None` leaves them as they are.
-    pub(crate) needs_time: Option<bool>,
-    decimal: char,
+    needs_time: Option<bool>,
+    /// Its part of the layout, with what the locale decides.
+    pub(crate) layout: ColumnLayout,
     form: Form,
     offset: UtcOffset,
     offset_changes: OffsetChanges,
-    /// Whether some of its dates have a time.
-    has_times: bool,
-    /// Whether its amounts have different units, which no type may then drop.
-    has_mixed_units: bool,
 }
 
 impl Column {
-    pub(crate) fn new(index: usize, name: String, options: &Options) -> Self {
+    pub(crate) fn new(
+        index: usize,
+        mut layout: ColumnLayout,
+        declared: Option<&Field>,
+        options: &Options,
+    ) -> Self {
+        let locale = options.layout.locale;
+        if let Some(locale) = locale {
+            layout.decimal = layout.decimal.or(Some(locale.decimal));
+            layout.order = layout.order.or(locale.order);
+        }
+
+        let declared = declared.map(|field| &field.kind);
+        let kind = layout
+            .kind
+            .or(declared.map(column_kind))
+            .unwrap_or(Kind::Text);
+        let is_confirmed = layout.kind.is_some() && !layout.plain;
+        let is_stated = is_confirmed || declared.is_some();
         Self {
             index,
-            name,
-            kind: Kind::Text,
-            is_stated: false,
-            is_confirmed: false,
+            name: layout
+                .field
+                .clone()
+                .unwrap_or_else(|| field_name(&layout.heading)),
+            kind,
+            is_stated,
+            is_confirmed,
             is_key: false,
-            was_text: false,
-            needs_time: None,
-            decimal: '.',
-            form: Form {
-                locale: options.locale,
-                ..Form::default()
+            needs_time: match declared {
+                Some(rulebook::Kind::Time) => Some(true),
+                Some(rulebook::Kind::Date) => Some(false),
+                Some(_) | None => None,
             },
+            form: Form {
+                order: layout.order.unwrap_or_default(),
+                locale,
+                is_stated: is_stated && kind == Kind::Date,
+            },
+            layout,
             offset: options.utc_offset.unwrap_or_default(),
             offset_changes: options.offset_changes.clone(),
-            has_times: false,
-            has_mixed_units: false,
         }
     }
 
-    pub(crate) fn state(&mut self, kind: Kind) {
-        self.kind = kind;
-        self.is_stated = true;
-        self.form.is_stated = kind == Kind::Date;
+    /// Returns the reader of a single value, such as a constant.
+    pub(crate) fn of_field(name: &str, declared: Option<&Field>, options: &Options) -> Self {
+        let layout = ColumnLayout {
+            field: Some(name.into()),
+            ..ColumnLayout::default()
+        };
+        Self::new(0, layout, declared, options)
+    }
+
+    pub(crate) fn is_field(&self) -> bool {
+        !self.layout.omit && !self.name.is_empty()
     }
 
     pub(crate) fn start_survey(&self) -> Survey {
         Survey::new(self.is_stated.then_some(self.kind), self.form)
-    }
-
-    /// Chooses the decimal sign or the order of day and month, unless the locale decides them.
-    pub(crate) fn choose_format(
-        &mut self,
-        survey: &Survey,
-        may_have_commas: bool,
-    ) -> Result<(), Error> {
-        let column = self.name.clone();
-        let locale = self.form.locale;
-        self.has_mixed_units = survey.other_unit.is_some();
-
-        if matches!(self.kind, Kind::Number | Kind::Integer) {
-            if let Some((line, cell)) = survey.other_unit.clone() {
-                return Err(Problem::TwoUnits { column, cell }.at(line));
-            }
-
-            // Programs write plain numbers with three decimal places, but `1.250 €` is formatted
-            // for people, and `1.000` is an unlikely way to write the integer 1.
-            let may_have_commas =
-                may_have_commas || survey.has_unit() || self.kind == Kind::Integer;
-            self.decimal = match locale {
-                Some(locale) => locale.decimal,
-                None => survey
-                    .decimal(may_have_commas)
-                    .map_err(|(line, cell)| Problem::AmbiguousNumber { column, cell }.at(line))?,
-            };
-        } else if self.kind == Kind::Date {
-            self.has_times = survey.has_local_time;
-            self.form.order = match locale.and_then(|locale| locale.order) {
-                Some(order) => order,
-                None => survey
-                    .order()
-                    .map_err(|(line, cell)| Problem::AmbiguousDate { column, cell }.at(line))?,
-            };
-        }
-        Ok(())
     }
 
     /// Returns this column's cell of `row`, unless no type can make a value of it.
@@ -163,6 +156,10 @@ impl Column {
 
         if cell.contains('\0') {
             return Err(Problem::Control { column: column() });
+        }
+
+        if origin == Origin::DoubtfulZero && !self.is_confirmed {
+            return Err(Problem::DoubtfulZero { column: column() });
         }
 
         // Repeating an amount in each row would multiply it. Integers in the key are exempt.
@@ -183,12 +180,32 @@ impl Column {
             return Err(Problem::Rounded { column, cell });
         }
 
-        if (self.kind == Kind::Text || self.has_mixed_units)
-            && let Some(label) = row.labels.get(&self.index)
-        {
-            return Ok(tidy(&label.text));
+        let label = row.labels.get(&self.index);
+        if self.kind == Kind::Text {
+            return Ok(label.map_or(cell, |label| tidy(&label.text)));
+        }
+
+        // Zero is the same in every unit.
+        if origin.is_number() && cell != "0" {
+            match label {
+                Some(label) => self.check_unit(&label.text, &label.unit)?,
+                None => self.check_unit(&cell, "")?,
+            }
         }
         Ok(cell)
+    }
+
+    fn check_unit(&self, cell: &str, unit: &str) -> Result<(), Problem> {
+        let unit = unit_code(unit);
+        let expected = self.layout.unit.as_deref().map(unit_code);
+        if expected == Some(unit) || unit.is_empty() && !self.layout.needs_unit {
+            return Ok(());
+        }
+        Err(Problem::OtherUnit {
+            column: self.name.clone(),
+            cell: cell.into(),
+            unit: unit.into(),
+        })
     }
 
     /// Appends the JSON for `cell`, which is not empty.
@@ -219,9 +236,7 @@ impl Column {
 
     /// Like [`Column::push`], but appends what release 0.4.0 stored for `cell`.
     pub(crate) fn push_former(&self, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
-        if self.was_text {
-            json::push_string(cell, out);
-        } else if self.kind == Kind::Date {
+        if self.kind == Kind::Date {
             let date = self.date(cell)?;
             json::push_string(&(date.day + date.written_time), out);
         } else {
@@ -231,20 +246,10 @@ impl Column {
     }
 
     pub(crate) fn number(&self, cell: &str, origin: Origin) -> Result<String, Problem> {
-        let amount = || Amount::split(cell)?.to_json(self.decimal);
         let json = if origin.is_number() {
-            Some(cell.to_owned())
-        } else if self.is_stated || amount::is_credit(cell) {
-            amount()
+            cell.to_owned()
         } else {
-            number::parse(cell, self.decimal).map(|number| number.json)
-        };
-
-        let Some(json) = json else {
-            if amount().is_some() {
-                return Err(self.unstated(cell));
-            }
-            return Err(self.wrong(cell, number::example(self.decimal)));
+            self.written_number(cell)?
         };
         if self.kind == Kind::Number {
             return Ok(json);
@@ -252,6 +257,25 @@ impl Column {
 
         let whole = number::without_zero_fraction(&json).map(str::to_owned);
         whole.ok_or_else(|| self.wrong(cell, "a whole number"))
+    }
+
+    fn written_number(&self, cell: &str) -> Result<String, Problem> {
+        let wrong = || self.wrong(cell, number::example(self.layout.decimal.unwrap_or('.')));
+        let amount = Amount::split(cell).ok_or_else(wrong)?;
+        if let Some(currency) = amount.currency {
+            self.check_unit(cell, currency)?;
+        }
+
+        let decimal = self.layout.decimal.or_else(|| amount.decimal());
+        let decimal =
+            decimal.ok_or_else(|| self.ambiguous(cell, "be read as different numbers"))?;
+        let json = amount.to_json(decimal).ok_or_else(wrong)?;
+
+        let is_plain = || number::parse(cell, decimal).is_some() && !number::is_code(cell);
+        if !self.is_stated && !amount::is_credit(cell) && !is_plain() {
+            return Err(self.unstated(cell));
+        }
+        Ok(json)
     }
 
     pub(crate) fn date_text(&self, cell: &str, origin: Origin) -> Result<String, Problem> {
@@ -266,7 +290,7 @@ impl Column {
             .unwrap_or(self.offset);
 
         // A workbook stores midnight like a day without a time.
-        let is_among_times = origin == Origin::Date && self.has_times;
+        let is_among_times = origin == Origin::Date && self.layout.has_times;
         if self.needs_time.unwrap_or(is_among_times) && date.time.is_none() {
             return Ok(format!("{}T00:00:00{offset}", date.day));
         }
@@ -287,7 +311,22 @@ impl Column {
     }
 
     fn date<'a>(&self, cell: &'a str) -> Result<Date<'a>, Problem> {
-        if let Some(date) = date::parse(cell, self.form) {
+        // Only a locale can say that a date with points starts with the month.
+        let has_points = cell.trim_start_matches(char::is_numeric).starts_with('.');
+        let has_local_order = self
+            .form
+            .locale
+            .is_some_and(|locale| locale.order.is_some());
+        let ambiguous = || Err(self.ambiguous(cell, "start with the day or the month"));
+        let date = match self.layout.order {
+            Some(Order::MonthFirst) if has_points && !has_local_order => return ambiguous(),
+            Some(_) => date::parse(cell, self.form),
+            None => match date::readings(cell, self.form) {
+                [Some(one), Some(other)] if one != other => return ambiguous(),
+                [one, other] => one.or(other),
+            },
+        };
+        if let Some(date) = date {
             return Ok(date);
         }
 
@@ -311,6 +350,14 @@ impl Column {
             column: self.name.clone(),
             cell: cell.to_owned(),
             expected,
+        }
+    }
+
+    fn ambiguous(&self, cell: &str, readings: &'static str) -> Problem {
+        Problem::Ambiguous {
+            column: self.name.clone(),
+            cell: cell.to_owned(),
+            readings,
         }
     }
 

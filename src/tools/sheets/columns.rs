@@ -1,300 +1,107 @@
-//! Applies the user's options to the columns of an ordinary table, and converts its rows to keys
-//! and JSON objects.
+//! Converts the rows of a table to keys and JSON objects, as its layout says.
 
 use std::collections::BTreeSet;
 
-use crate::column::{Column, Kind};
-use crate::declared;
-use crate::error::{Error, Problem, shown};
-use crate::header::{COLUMNS_MAX, Header};
-use crate::json;
-use crate::options::{Options, Totals};
-use crate::row::{Row, Rows, field_name, tidy};
-use crate::splitter::check_swallowed;
-use crate::survey::Survey;
-use crate::totals::Detector;
+use consortium_rulebook::Field;
 
-/// Bounds the memory for the lines of skipped totals.
-const TOTALS_MAX: usize = 1 << 20;
-/// How many of those lines a note lists.
-const LISTED_TOTALS_MAX: usize = 20;
+use crate::column::{Column, Kind};
+use crate::declared::is_required;
+use crate::error::{Error, Problem, shown};
+use crate::header::Header;
+use crate::layout::invalid;
+use crate::options::Options;
+use crate::row::{Origin, Row, tidy};
+use crate::{json, record};
 
 /// The columns of a table.
 pub(crate) struct Columns {
     /// All columns, in the order of the file.
-    all: Vec<Column>,
+    pub(crate) all: Vec<Column>,
     /// The indices of those that become fields, sorted by name.
     fields: Vec<usize>,
-    keys: Vec<usize>,
-    /// The indices of those that an option gives by their number.
+    pub(crate) keys: Vec<usize>,
+    /// The indices of those that have no heading, but may have cells.
     pub(crate) numbered: Vec<usize>,
-    /// The lines of the rows of totals, in ascending order.
-    total_lines: Vec<u64>,
-    /// Whether release 0.4.0 stored other values for the same file and options.
-    has_former_values: bool,
 }
 
 impl Columns {
-    /// Reads all `rows` to choose what `options` do not state. Assumptions are added to `notes`.
-    pub(crate) fn survey(
-        rows: &mut impl Rows,
-        header: &Header,
-        options: &Options,
-        notes: &mut Vec<String>,
-    ) -> Result<Self, Error> {
-        let mut columns = Self::named(header, options)?;
-        let surveys = columns.read_all(rows, header, options)?;
+    pub(crate) fn new(options: &Options) -> Self {
+        let layout = &options.layout;
+        let mut all = Vec::new();
+        let mut keys = Vec::from_iter(layout.key_columns.iter().map(|number| number - 1));
+        let mut numbered = Vec::new();
+        for (index, stated) in layout.columns.iter().enumerate() {
+            let is_own =
+                |field: &&Field| !stated.omit && stated.field.as_ref() == Some(&field.name);
+            let declared = options.row_fields().iter().find(is_own);
+            let mut column = Column::new(index, stated.clone(), declared, options);
 
-        // Some programs put commas between cells even in a locale with a decimal comma.
-        let may_have_commas =
-            header.separator != Some(b',') || surveys.iter().any(Survey::has_decimal_commas);
-        for (column, survey) in columns.all.iter_mut().zip(&surveys) {
-            let is_key = column.is_key;
-            if !is_key && !columns.fields.contains(&column.index) {
-                continue;
+            if declared.is_some() && layout.lines.is_none() && options.is_in_key(&column.name) {
+                keys.push(index);
             }
-
-            if !column.is_stated && !is_key {
-                column.kind = survey.kind();
-                column.was_text = survey.was_text();
-            } else if is_key
-                && !column.is_confirmed
-                && column.kind == Kind::Text
-                && let Some((line, cell)) = survey.float_id()
-            {
-                // Dropping the fraction unasked would give other keys than earlier imports did.
-                let column = column.name.clone();
-                return Err(Problem::FloatKey { column, cell }.at(line));
+            column.is_key = keys.contains(&index);
+            if stated.heading.is_empty() && (stated.omit || column.is_field()) {
+                numbered.push(index);
             }
-            column.choose_format(survey, may_have_commas)?;
-
-            if column.kind == Kind::Number
-                && options.locale.is_none()
-                && let Some(cell) = survey.unexplained_point()
-            {
-                notes.push(describe_point(&column.name, cell, options));
-            }
-            if matches!(column.kind, Kind::Number | Kind::Integer)
-                && options.locale.is_none()
-                && let Some((_, cell)) = survey.unconfirmed_thousands()
-            {
-                notes.push(format!(
-                    "{} in the column {} is read with a separator of thousands, because other \
-                     cells have the other decimal sign",
-                    shown(cell),
-                    shown(&column.name)
-                ));
-            }
+            all.push(column);
         }
 
-        let has_date = |test: fn(&Survey) -> bool| {
-            let mut pairs = columns.all.iter().zip(&surveys);
-            pairs.any(|(column, survey)| column.kind == Kind::Date && test(survey))
-        };
-        if options.typed_space().is_none() {
-            notes.push(format!("the types are {}", columns.describe()));
-        }
-        if has_date(|survey| survey.has_local_time) {
-            let note = match (options.utc_offset, options.has_no_flags) {
-                (None, false) => {
-                    Some("times are read as UTC. If they are local times, add --utc-offset")
-                }
-                (None, true) => Some("times are read as UTC"),
-                (Some(_), true) => Some("times are read in your time zone"),
-                (Some(_), false) => None,
-            };
-            notes.extend(note.map(str::to_owned));
-        }
-        if has_date(|survey| survey.has_short_year) {
-            notes.push("years of two digits are read as 1970 to 2049".into());
-        }
-        if options.totals == Totals::Skip && !columns.total_lines.is_empty() {
-            notes.push(columns.describe_totals());
-        }
-
-        let is_former_command = header.separator.is_some()
-            && options.typed_space().is_none()
-            && columns.keys.len() == 1
-            && options.utc_offset.is_none()
-            && options.renamed.is_empty()
-            && options.omitted.is_empty();
-        let has_new_forms =
-            has_date(|survey| survey.has_time) || columns.all.iter().any(|column| column.was_text);
-        columns.has_former_values = is_former_command && has_new_forms;
-        Ok(columns)
-    }
-
-    fn named(header: &Header, options: &Options) -> Result<Self, Error> {
-        let headings = Vec::from_iter(header.cells.iter().map(|heading| field_name(heading)));
-        let all_named = |name: &str| {
-            let wanted = field_name(name);
-            Vec::from_iter((0..headings.len()).filter(|index| headings[*index] == wanted))
-        };
-
-        // A column without a name of its own can be given by its number.
-        let by_number = |name: &str| match name.parse::<usize>() {
-            Ok(number @ 1..=COLUMNS_MAX) if all_named(name).is_empty() => Some(number - 1),
-            Ok(_) | Err(_) => None,
-        };
-        let old_names = options.renamed.iter().map(|(name, _)| name);
-        let given = old_names.chain(&options.omitted);
-        let numbered = Vec::from_iter(given.filter_map(|name| by_number(name)));
-
-        // A name that several columns share means those that are not given by their number.
-        let meant_by = |name: &str| {
-            let mut indices = all_named(name);
-            if indices.iter().any(|index| !numbered.contains(index)) {
-                indices.retain(|index| !numbered.contains(index));
-            }
-            indices
-        };
-        let index_of = |name: &str| match meant_by(name)[..] {
-            [] => Err(Error::from(header.lacks(name))),
-            [index] => Ok(index),
-            _ => {
-                let name = field_name(name);
-                Err(Problem::RepeatedColumn { name }.at(header.line))
-            }
-        };
-
-        let mut renamed = Vec::new();
-        for (name, new_name) in &options.renamed {
-            let index = by_number(name).map_or_else(|| index_of(name), Ok)?;
-            renamed.push((index, new_name));
-        }
-        let mut omitted = Vec::new();
-        for name in &options.omitted {
-            let indices = by_number(name).map_or_else(|| meant_by(name), |index| vec![index]);
-            if indices.is_empty() {
-                return Err(header.lacks(name).into());
-            }
-            omitted.extend(indices);
-        }
-
-        let numbers = numbered.iter().map(|index| index + 1);
-        let width = numbers.fold(headings.len(), usize::max);
-        let mut all = Vec::from_iter((0..width).map(|index| {
-            let name = headings.get(index).cloned().unwrap_or_default();
-            Column::new(index, name, options)
-        }));
-
-        // The note about the types shows the new names, so `--types` accepts those first.
-        for (name, kind) in &options.types {
-            let by_new_name = renamed.iter().find(|(_, new_name)| *new_name == name);
-            let index = match by_new_name {
-                Some((index, _)) => *index,
-                None => index_of(name)?,
-            };
-            let column = &mut all[index];
-            column.name = name.clone();
-            column.state(*kind);
-            column.is_confirmed = true;
-        }
-        for (index, new_name) in renamed {
-            all[index].name = new_name.clone();
-        }
-
-        let is_field = |index: &usize| !omitted.contains(index) && !all[*index].name.is_empty();
-        let mut fields = Vec::from_iter((0..width).filter(is_field));
-
-        let mut keys = Vec::new();
-        if options.template().is_none() {
-            for name in options.key_names(|name| !all_named(name).is_empty()) {
-                keys.push(index_of(name)?);
-            }
-        }
-        declared::apply(&mut all, &mut fields, &mut keys, header, options)?;
-        for index in &keys {
-            all[*index].is_key = true;
-        }
-
+        let mut fields = Vec::from_iter((0..all.len()).filter(|index| all[*index].is_field()));
         fields.sort_by_key(|index| &all[*index].name);
-        let mut names = BTreeSet::new();
-        for index in &fields {
-            let name = all[*index].name.clone();
-            if !names.insert(name.to_lowercase()) {
-                return Err(Problem::RepeatedColumn { name }.at(header.line));
-            }
-        }
-
-        Ok(Self {
+        Self {
             all,
             fields,
             keys,
             numbered,
-            total_lines: Vec::new(),
-            has_former_values: false,
-        })
-    }
-
-    /// Finds the rows of totals, and returns a survey of the other rows for each column.
-    fn read_all(
-        &mut self,
-        rows: &mut impl Rows,
-        header: &Header,
-        options: &Options,
-    ) -> Result<Vec<Survey>, Error> {
-        let mut surveys = Vec::from_iter(self.all.iter().map(Column::start_survey));
-        let is_key_confirmed = self.keys.iter().all(|index| self.all[*index].is_confirmed);
-        let mut detector = Detector::new(self.all.len(), self.keys.clone(), is_key_confirmed);
-
-        // The detector must know which row is the last, so this reads one row ahead.
-        let mut row = Row::default();
-        let mut next = Row::default();
-        let mut has_next = header.advance_below(rows, &mut next)?;
-        while has_next {
-            std::mem::swap(&mut row, &mut next);
-            if let Some(separator) = header.separator {
-                // If the rulebook gives the whole key, the first column stands in for it.
-                check_swallowed(&row, separator, self.keys.first().copied().unwrap_or(0))?;
-            }
-            has_next = header.advance_below(rows, &mut next)?;
-
-            if options.totals != Totals::Keep && detector.is_total(&row, !has_next) {
-                if self.total_lines.len() == TOTALS_MAX {
-                    return Err(Problem::Totals.at(row.line));
-                }
-                self.total_lines.push(row.line);
-                continue;
-            }
-
-            for (index, survey) in surveys.iter_mut().enumerate() {
-                let cell = tidy(row.cell(index));
-                if !cell.is_empty() {
-                    survey.add(row.line, &cell, row.origin(index));
-                }
-                if row.origin(index).is_number() {
-                    survey.add_label(row.line, &cell, row.labels.get(&index));
-                }
-            }
         }
-        Ok(surveys)
     }
 
-    /// Lists the fields with their types, in the form that `--types` accepts.
-    fn describe(&self) -> String {
-        let columns = self.all.iter();
-        let fields = columns.filter(|column| self.fields.contains(&column.index));
-        let pairs = fields.map(|column| format!("{}={}", column.name, column.kind));
-        Vec::from_iter(pairs).join(",")
-    }
+    /// Fails unless the layout gives a key and each required field, and no field twice.
+    pub(crate) fn check(&self, header: &Header, options: &Options) -> Result<(), Error> {
+        let layout = &options.layout;
+        let declared = options.typed_space().map_or(&[][..], |space| &space.fields);
+        let is_needed =
+            |field: &Field| !options.allows_partial_rows || options.is_in_key(&field.name);
+        let mut columns = Vec::from_iter(self.fields.iter().map(|index| &self.all[*index].name));
+        let mut constants = Vec::from_iter(layout.constants.keys());
 
-    fn describe_totals(&self) -> String {
-        let listed = self.total_lines.iter().take(LISTED_TOTALS_MAX);
-        let mut lines = Vec::from_iter(listed.map(u64::to_string)).join(", ");
-        if let Some(others @ 1..) = self.total_lines.len().checked_sub(LISTED_TOTALS_MAX) {
-            lines += &format!(" and {others} more");
+        let Some(lines) = &layout.lines else {
+            if self.keys.is_empty() && options.template().is_none() {
+                return Err(header.lacks(&options.key_column).into());
+            }
+            columns.extend(constants);
+            return check_names(&columns, declared, is_needed, header);
+        };
+
+        if options.row_fields().is_empty() {
+            return Err(invalid(format!(
+                "{} is not a field with lines",
+                shown(lines)
+            )));
         }
-        format!("these lines are skipped as totals: {lines}")
+        let has_key = options.template().is_some() || layout.constants.contains_key(record::KEY);
+        if !has_key || !self.keys.is_empty() {
+            return Err(invalid(
+                "the record's key must come from the rulebook or the constant \"key\"",
+            ));
+        }
+        check_names(&columns, options.row_fields(), |_| true, header)?;
+
+        constants.retain(|name| !is_only_key(name, options));
+        constants.push(lines);
+        check_names(&constants, declared, is_needed, header)
     }
 
-    pub(crate) fn is_total(&self, row: &Row) -> bool {
-        self.total_lines.binary_search(&row.line).is_ok()
+    /// Returns the index of the column that a problem calls `name`.
+    pub(crate) fn index_of(&self, name: &str) -> Option<usize> {
+        let mut used = self.fields.iter().chain(&self.keys).copied();
+        used.find(|index| self.all[*index].name == name)
     }
 
-    /// Returns the names of the columns that give the key.
+    /// Returns the names and the headings of the columns that give the key.
     pub(crate) fn key_names(&self) -> impl Iterator<Item = &str> {
-        self.keys.iter().map(|index| self.all[*index].name.as_str())
+        let columns = self.keys.iter().map(|index| &self.all[*index]);
+        columns.flat_map(|column| [column.name.as_str(), &column.layout.heading])
     }
 
     /// Returns the parts of the row's key, each after the name of its column.
@@ -339,27 +146,33 @@ impl Columns {
         written.map(String::into_bytes)
     }
 
-    /// Returns `row` as an object. An empty cell has no field.
-    pub(crate) fn value(&self, row: &Row) -> Result<Vec<u8>, Problem> {
-        self.object(row, |column, cell, out| {
+    /// Returns `row` as an object that starts with the `constants`. An empty cell has no field.
+    pub(crate) fn value(&self, row: &Row, constants: &[u8]) -> Result<Vec<u8>, Problem> {
+        self.object(row, constants, |column, cell, out| {
             column.push(cell, row.origin(column.index), out)
         })
     }
 
-    /// Returns the object that release 0.4.0 stored for `row`, if that can be another one.
-    pub(crate) fn former_value(&self, row: &Row) -> Option<Vec<u8>> {
-        if !self.has_former_values {
-            return None;
-        }
-        self.object(row, Column::push_former).ok()
+    /// Returns the object that release 0.4.0 stored for `row`, in which some columns `were_text`.
+    pub(crate) fn former_value(&self, row: &Row, were_text: &[bool]) -> Option<Vec<u8>> {
+        let object = self.object(row, &[], |column, cell, out| {
+            if !were_text[column.index] {
+                return column.push_former(cell, out);
+            }
+            json::push_string(cell, out);
+            Ok(())
+        });
+        object.ok()
     }
 
     fn object(
         &self,
         row: &Row,
+        constants: &[u8],
         push: impl Fn(&Column, &str, &mut Vec<u8>) -> Result<(), Problem>,
     ) -> Result<Vec<u8>, Problem> {
         let mut out = Vec::with_capacity(128);
+        out.extend(constants);
         for index in &self.fields {
             let column = &self.all[*index];
             let cell = column.cell(row)?;
@@ -377,16 +190,53 @@ impl Columns {
     }
 }
 
-/// Returns the note that the point in `cell`, such as `1.250`, is assumed to be a decimal point.
-fn describe_point(column: &str, cell: &str, options: &Options) -> String {
-    let advice = if options.has_no_flags {
-        ""
-    } else {
-        ". A file in which points separate thousands needs a locale, such as --locale de-DE"
-    };
-    format!(
-        "the point in {} in the column {} is read as a decimal point{advice}",
-        shown(cell),
-        shown(column)
-    )
+/// Returns an unfinished JSON object with the layout's constants.
+pub(crate) fn constants(options: &Options) -> Result<Vec<u8>, Problem> {
+    let mut out = Vec::new();
+    for (name, text) in &options.layout.constants {
+        let text = tidy(text);
+        if text.is_empty() || is_only_key(name, options) {
+            continue;
+        }
+
+        let declared = options.typed_space().and_then(|space| space.field(name));
+        json::push_name(name, &mut out);
+        Column::of_field(name, declared, options).push(&text, Origin::Bare, &mut out)?;
+    }
+    Ok(out)
+}
+
+/// Returns whether the constant `name` gives the key of a record with lines, and is no field.
+fn is_only_key(name: &str, options: &Options) -> bool {
+    let space = options.typed_space();
+    name == record::KEY
+        && options.layout.lines.is_some()
+        && space.is_some_and(|space| space.key.is_none() && space.field(name).is_none())
+}
+
+/// Compares the `names` that an object gets with its `declared` fields, if it has any.
+fn check_names(
+    names: &[&String],
+    declared: &[Field],
+    is_needed: impl Fn(&Field) -> bool,
+    header: &Header,
+) -> Result<(), Error> {
+    for field in declared {
+        if is_required(field) && is_needed(field) && !names.contains(&&field.name) {
+            return Err(header.lacks_field(&field.name).at(header.line));
+        }
+    }
+
+    let fields = Vec::from_iter(declared.iter().map(|field| field.name.as_str()));
+    let mut seen = BTreeSet::new();
+    for name in names.iter().copied().cloned() {
+        if !fields.is_empty() && !fields.contains(&name.as_str()) {
+            let fields = fields.join(", ");
+            return Err(Problem::UndeclaredColumn { name, fields }.at(header.line));
+        }
+        if !seen.insert(name.to_lowercase()) {
+            return Err(Problem::RepeatedColumn { name }.at(header.line));
+        }
+    }
+    Ok(())
 }

@@ -7,6 +7,7 @@
 use std::ops::RangeInclusive;
 
 use chrono::NaiveDate;
+use serde::{Deserialize, Serialize};
 
 use crate::Locale;
 use crate::number::is_digits;
@@ -21,7 +22,8 @@ const ENDLESS_YEARS: [u32; 2] = [2999, 9999];
 const BYTES_MAX: usize = 64;
 
 /// The meaning of a date such as `01/02/2026`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Order {
     #[default]
     DayFirst,
@@ -61,6 +63,11 @@ impl Date<'_> {
             None => self.day.clone(),
         }
     }
+}
+
+/// Reads `cell` with the day first, and with the month first.
+pub(crate) fn readings(cell: &str, form: Form) -> [Option<Date<'_>>; 2] {
+    [Order::DayFirst, Order::MonthFirst].map(|order| parse(cell, Form { order, ..form }))
 }
 
 /// Reads `cell` as a date, which a time can follow.

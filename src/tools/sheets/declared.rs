@@ -7,9 +7,8 @@
 
 use consortium_rulebook::{self as rulebook, Field, Form, KeyTemplate, Mismatch, Space};
 
-use crate::column::{Column, Kind};
+use crate::column::Kind;
 use crate::error::{Error, Problem, shown};
-use crate::header::Header;
 use crate::options::Options;
 use crate::reader::{Entry, Outcome};
 use crate::row::field_name;
@@ -24,10 +23,30 @@ impl Options {
 
     /// Returns the template that gives the keys, unless the user has chosen their columns.
     pub(crate) fn template(&self) -> Option<&KeyTemplate> {
-        if !self.is_key_column_default {
+        if !self.is_key_column_default || !self.layout.key_columns.is_empty() {
             return None;
         }
         self.typed_space()?.key.as_ref()
+    }
+
+    /// Returns the declared fields of a row, which is a record or one of its lines.
+    pub(crate) fn row_fields(&self) -> &[Field] {
+        let Some(space) = self.typed_space() else {
+            return &[];
+        };
+        let Some(name) = &self.layout.lines else {
+            return &space.fields;
+        };
+        match space.field(name).map(|field| Form::of(&field.kind)) {
+            Some(Form::Lines(fields)) => fields,
+            Some(_) | None => &[],
+        }
+    }
+
+    /// Returns whether the key template needs the field `name` from the file or the layout.
+    pub(crate) fn is_in_key(&self, name: &str) -> bool {
+        let mut fields = self.template().into_iter().flat_map(KeyTemplate::fields);
+        fields.any(|field| field == name) && !self.is_derived(name)
     }
 
     /// Returns whether a row can leave out the field `name`, because the rulebook fills it in.
@@ -84,63 +103,14 @@ pub(crate) fn has_column(names: &[String], field: &str, options: &Options) -> bo
     names.iter().any(|name| means(name, field)) || options.renamed.iter().any(is_renamed)
 }
 
-/// Gives each column among `fields` the name and the type of its declared field. If a template
-/// applies, it adds the columns of the key to `keys`.
-pub(crate) fn apply(
-    columns: &mut [Column],
-    fields: &mut Vec<usize>,
-    keys: &mut Vec<usize>,
-    header: &Header,
-    options: &Options,
-) -> Result<(), Error> {
-    let Some(space) = options.typed_space() else {
-        return Ok(());
-    };
-
-    // A column that only gives the key does not become a field.
-    let declared = |column: &Column| find_field(space, &column.name);
-    fields.retain(|index| declared(&columns[*index]).is_some() || !keys.contains(index));
-
-    for index in fields.iter() {
-        let column = &mut columns[*index];
-        let Some(field) = declared(column) else {
-            let names = Vec::from_iter(space.fields.iter().map(|field| field.name.as_str()));
-            let name = column.name.clone();
-            let fields = names.join(", ");
-            return Err(Problem::UndeclaredColumn { name, fields }.at(header.line));
-        };
-
-        column.name.clone_from(&field.name);
-        if !column.is_stated {
-            column.state(column_kind(&field.kind));
-        }
-        if let form @ (Form::Date | Form::Time) = Form::of(&field.kind) {
-            column.needs_time = Some(form == Form::Time);
-        }
-    }
-
-    let index_of = |name: &str| fields.iter().find(|index| columns[**index].name == name);
-    let mut in_key = Vec::from_iter(options.template().into_iter().flat_map(KeyTemplate::fields));
-    in_key.retain(|name| !options.is_derived(name));
-    let is_missing = |field: &&Field| {
-        let is_needed = !options.allows_partial_rows || in_key.contains(&field.name.as_str());
-        is_needed
-            && !field.is_optional
-            && field.derivation.is_none()
-            && index_of(&field.name).is_none()
-    };
-    if let Some(field) = space.fields.iter().find(is_missing) {
-        return Err(header.lacks_field(&field.name).at(header.line));
-    }
-
-    keys.extend(in_key.into_iter().filter_map(index_of));
-    Ok(())
+pub(crate) fn is_required(field: &Field) -> bool {
+    !field.is_optional && field.derivation.is_none()
 }
 
 /// Returns the field that a heading means. A space can have both `a_b` and `ab`.
-fn find_field<'a>(space: &'a Space, heading: &str) -> Option<&'a Field> {
+pub(crate) fn find_field<'a>(fields: &'a [Field], heading: &str) -> Option<&'a Field> {
     let exact = heading.replace(' ', "_");
-    let mut fields = space.fields.iter();
+    let mut fields = fields.iter();
     let found = fields
         .clone()
         .find(|field| field.name.eq_ignore_ascii_case(&exact));
@@ -227,19 +197,26 @@ pub(crate) fn checked(entry: Entry, options: &Options) -> Outcome {
 }
 
 fn problem(mismatch: Mismatch, value: &[u8], space: &Space) -> Problem {
-    let mut expected = mismatch.message;
-    let Some(field) = mismatch.field else {
-        let what = "the row".into();
-        return Problem::Mismatch { what, expected };
+    let Some(field) = mismatch.field.and_then(|name| space.field(&name)) else {
+        return Problem::wrong_row(mismatch.message);
     };
 
     let object = json::object(str::from_utf8(value).unwrap_or_default()).unwrap_or_default();
-    let cell = match object.get(&field).map(|cell| cell.get()) {
+    wrong_field(
+        field,
+        object.get(&field.name).map(|cell| cell.get()),
+        mismatch.message,
+    )
+}
+
+/// Returns the problem that the JSON which is `written` for `field` is not what is `expected`.
+pub(crate) fn wrong_field(field: &Field, written: Option<&str>, mut expected: String) -> Problem {
+    let cell = match written {
         None => "the empty cell".into(),
         Some(written) => match serde_json::from_str::<String>(written) {
             Ok(text) => shown(&text),
             Err(_) if written.parse::<f64>().is_ok() => {
-                if has_too_many_places(written, &field, space) {
+                if has_too_many_places(written, field) {
                     expected += ". If the cell has more decimals than it shows, round it with the \
                                  function ROUND";
                 }
@@ -248,49 +225,17 @@ fn problem(mismatch: Mismatch, value: &[u8], space: &Space) -> Problem {
             Err(_) => format!("the JSON value {}", shown(written)),
         },
     };
-    let what = format!("{cell} in the column {}", shown(&field));
-    Problem::Mismatch { what, expected }
+    let column = field.name.clone();
+    let what = format!("{cell} in the column {}", shown(&column));
+    Problem::Mismatch {
+        column,
+        what,
+        expected,
+    }
 }
 
-/// Returns whether the `number` has more decimal places than the field called `name` allows.
-fn has_too_many_places(number: &str, name: &str, space: &Space) -> bool {
+pub(crate) fn has_too_many_places(number: &str, field: &Field) -> bool {
     let fraction = number.split_once('.').map_or("", |(_, fraction)| fraction);
     let count = fraction.trim_end_matches('0').len();
-    let mut fields = space.fields.iter();
-    fields.any(|field| {
-        field.name == name
-            && matches!(
-                           Form::of(&field.kind),
-            Form::Decimal(Some(places)) if count > usize::from(places)
-                       )
-    })
-}
-
-/// Replaces the advice to read a column as text, if the rulebook declares its type.
-pub(crate) fn advised(error: Error, options: &Options) -> Error {
-    if options.typed_space().is_none() {
-        return error;
-    }
-
-    let problem = error.problem;
-    let advice = if matches!(*problem, Problem::WrongType { .. }) {
-        "correct the cell or --locale"
-    } else if matches!(
-        *problem,
-        Problem::AmbiguousNumber { .. } | Problem::AmbiguousDate { .. }
-    ) {
-        "say how the file is written, such as --locale en-US or --locale de-DE"
-    } else if matches!(*problem, Problem::MergedNumber { .. }) {
-        "unmerge the cells"
-    } else if matches!(*problem, Problem::TwoUnits { .. }) {
-        "correct the cell"
-    } else if matches!(*problem, Problem::FloatKey { .. }) {
-        "remove the fraction from the cells, or keep it with the type text in --types"
-    } else {
-        return Error { problem, ..error };
-    };
-    Error {
-        problem: Box::new(Problem::Declared { problem, advice }),
-        ..error
-    }
+    matches!(Form::of(&field.kind), Form::Decimal(Some(places)) if count > usize::from(places))
 }

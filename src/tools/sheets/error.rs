@@ -3,6 +3,7 @@
 use std::{fmt, io};
 
 use crate::Kind;
+use crate::row::column_name;
 
 /// A message abbreviates longer cells.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -15,6 +16,10 @@ pub(crate) const RECALCULATE: &str = "open the workbook, recalculate all formula
 pub struct Error {
     /// The line on which the row starts, counted from 1.
     pub line: Option<u64>,
+    /// The index of the cell that is at fault.
+    pub column: Option<usize>,
+    /// Whether the rulebook declares the types, so that reading a column as text would not help.
+    pub is_typed: bool,
     /// The row's key, if it could be read.
     pub key: Option<String>,
     /// A description of the problem.
@@ -48,6 +53,15 @@ pub enum Problem {
         shown(column)
     )]
     MergedNumber { column: String },
+    #[error(
+        "the formula in the column {} may have 0 in place of its result",
+        shown(column)
+    )]
+    DoubtfulZero { column: String },
+    #[error("the layout cannot be used: {reason}")]
+    Layout { reason: String },
+    #[error("the lines of the record are longer than 1 MiB together")]
+    LongRecord,
     #[error("this is a JSON array, not JSON Lines")]
     JsonArray,
     #[error("the file is empty")]
@@ -102,11 +116,15 @@ pub enum Problem {
     )]
     FloatKey { column: String, cell: String },
     #[error(
-        "{} in the column {} has another currency, unit or label than the rows above",
+        "{} in the column {} has another currency, unit or label than its layout",
         shown(cell),
         shown(column)
     )]
-    TwoUnits { column: String, cell: String },
+    OtherUnit {
+        column: String,
+        cell: String,
+        unit: String,
+    },
     #[error(
         "{} in the column {} is not a {kind} in plain form",
         shown(cell),
@@ -117,18 +135,12 @@ pub enum Problem {
         cell: String,
         kind: Kind,
     },
-    #[error(
-        "{} in the column {} can be read as different numbers",
-        shown(cell),
-        shown(column)
-    )]
-    AmbiguousNumber { column: String, cell: String },
-    #[error(
-        "{} in the column {} can start with the day or the month",
-        shown(cell),
-        shown(column)
-    )]
-    AmbiguousDate { column: String, cell: String },
+    #[error("{} in the column {} can {readings}", shown(cell), shown(column))]
+    Ambiguous {
+        column: String,
+        cell: String,
+        readings: &'static str,
+    },
     #[error("{} in the column {} is not {expected}", shown(cell), shown(column))]
     WrongType {
         column: String,
@@ -164,27 +176,68 @@ pub enum Problem {
     UndeclaredColumn { name: String, fields: String },
     /// `what` describes the cell or the row, and `expected` is the message of a rule.
     #[error("{what} does not fit the rulebook: {expected}")]
-    Mismatch { what: String, expected: String },
+    Mismatch {
+        column: String,
+        what: String,
+        expected: String,
+    },
     #[error(
         "the rulebook gives this row a key that does not begin with {}",
         shown(prefix)
     )]
     OutsidePrefix { prefix: String },
-    /// A problem with a cell whose type the rulebook declares, so that `--types` cannot solve it.
-    #[error("{problem}")]
-    Declared {
-        problem: Box<Problem>,
-        advice: &'static str,
-    },
 }
 
 impl Problem {
-    /// Returns the next step for the user of `consortium import`.
-    pub fn advice(&self) -> String {
+    /// Returns the problem that a row as a whole is not what the rulebook has `expected`.
+    pub fn wrong_row(expected: String) -> Self {
+        Self::Mismatch {
+            column: String::new(),
+            what: "the row".into(),
+            expected,
+        }
+    }
+
+    /// Returns the name of the column, if one cell is at fault.
+    pub(crate) fn column(&self) -> Option<&str> {
+        let (Self::FailedFormula { column, .. }
+        | Self::Uncalculated { column }
+        | Self::DoubtfulZero { column }
+        | Self::MergedNumber { column }
+        | Self::NoKey { column }
+        | Self::Control { column }
+        | Self::OtherUnit { column, .. }
+        | Self::UnstatedType { column, .. }
+        | Self::Ambiguous { column, .. }
+        | Self::WrongType { column, .. }
+        | Self::Rounded { column, .. }
+        | Self::Mismatch { column, .. }) = self
+        else {
+            return None;
+        };
+        Some(column)
+    }
+
+    fn advice(&self, is_typed: bool) -> String {
         let as_type =
             |column: &str, kind| format!("--types {}", shown(&format!("{column}={kind}")));
         let as_text = |column: &str| as_type(column, Kind::Text);
+        let or_as_text = |advice: &str, column: &str| {
+            if is_typed {
+                return advice.to_owned();
+            }
+            format!(
+                "{advice}, or keep the cells as they are with {}",
+                as_text(column)
+            )
+        };
         match self {
+            Self::Layout { .. } => "correct the layout or the file".into(),
+            Self::LongRecord => "divide the rows between several records".into(),
+            Self::DoubtfulZero { column } => format!(
+                "{RECALCULATE}. If 0 is right, confirm it with {}",
+                as_type(column, Kind::Number)
+            ),
             Self::Io { .. } | Self::Empty => "check the file".into(),
             Self::OldWorkbook | Self::DamagedWorkbook { .. } => {
                 "save it as .xlsx or .ods, without a password".into()
@@ -198,10 +251,7 @@ impl Problem {
                 format!("correct the cell, or add --omit {}", shown(column))
             }
             Self::Uncalculated { .. } => RECALCULATE.into(),
-            Self::MergedNumber { column } => format!(
-                "unmerge the cells, or repeat the number in each row with {}",
-                as_text(column)
-            ),
+            Self::MergedNumber { column } => or_as_text("unmerge the cells", column),
             Self::MisplacedQuote { .. } => {
                 "remove the stray quote, or put quotes around the cell and double those inside"
                     .into()
@@ -213,20 +263,25 @@ impl Problem {
             }
             Self::NoField { .. } => "check the names in --rename and --omit".into(),
             Self::ReshapedExport => "rename or remove the columns in the file instead".into(),
+            Self::FloatKey { column, .. } if is_typed => {
+                format!("remove the fraction, or keep it with {}", as_text(column))
+            }
             Self::FloatKey { column, .. } => format!(
                 "drop the fraction with {}, or keep it in the key with {}",
                 as_type(column, Kind::Integer),
                 as_text(column)
             ),
-            Self::TwoUnits { column, .. } => format!(
-                "give the unit a column of its own, or keep the cells as they are with {}",
-                as_text(column)
-            ),
-            Self::UnstatedType { column, kind, .. } => format!(
-                "confirm the type with {}, or keep the cells as they are with {}",
-                as_type(column, *kind),
-                as_text(column)
-            ),
+            Self::OtherUnit { column, unit, .. } => {
+                let advice = format!(
+                    "correct the cell, or state the unit {} in the layout",
+                    shown(unit)
+                );
+                or_as_text(&advice, column)
+            }
+            Self::UnstatedType { column, kind, .. } => {
+                let advice = format!("confirm the type with {}", as_type(column, *kind));
+                or_as_text(&advice, column)
+            }
             Self::JsonArray => "convert it with `jq -c '.[]'`".into(),
             Self::Undecodable { likely, .. } => format!(
                 "save the file as UTF-8, or name its encoding, such as --encoding {}",
@@ -243,7 +298,7 @@ impl Problem {
                 "split the file before this line, and import each part separately".into()
             }
             Self::TwoHeaders { .. } => {
-                "remove the title above the header, or else the empty line below the header".into()
+                "remove the title above the header, or state the header row".into()
             }
             Self::ForeignColumn { .. } => {
                 "remove the column, or put \"value.\" before its name to make it a field".into()
@@ -257,15 +312,11 @@ impl Problem {
                 "put quotes around a cell that contains the separator, or else name the column, or \
                  add --omit {number}"
             ),
-            Self::AmbiguousNumber { column, .. } | Self::AmbiguousDate { column, .. } => format!(
-                "say how the file is written, such as --locale en-US or --locale de-DE, or keep \
-                 the cells as they are with {}",
-                as_text(column)
+            Self::Ambiguous { column, .. } => or_as_text(
+                "say how the file is written, such as --locale en-US or --locale de-DE",
+                column,
             ),
-            Self::WrongType { column, .. } => format!(
-                "correct the cell or --locale, or keep the cells as they are with {}",
-                as_text(column)
-            ),
+            Self::WrongType { column, .. } => or_as_text("correct the cell or --locale", column),
             Self::ExportedNumber { .. } => {
                 "write it without a separator of thousands, or give the --locale of the export. If \
                  it is meant as text, put an apostrophe before it"
@@ -282,8 +333,9 @@ impl Problem {
             }
             Self::MissingField { name, .. } => {
                 format!(
-                    "add the column, or name the one that has it with --rename COLUMN={name}. To \
-                     change only some fields of existing records, add --existing update"
+                    "name its column with --rename COLUMN={name}, give it a --constant, or correct \
+                     the layout that --save-layout writes. To change only some fields of existing \
+                     records, add --existing update"
                 )
             }
             Self::UndeclaredColumn { name, .. } => format!(
@@ -291,7 +343,6 @@ impl Problem {
                 shown(name)
             ),
             Self::OutsidePrefix { .. } => "remove the row, or shorten --prefix".into(),
-            Self::Declared { advice, .. } => (*advice).into(),
             Self::LongRow
             | Self::Mismatch { .. }
             | Self::OpenQuote
@@ -299,40 +350,39 @@ impl Problem {
             | Self::NoKey { .. }
             | Self::Control { .. }
             | Self::Json { .. }
-            | Self::TwoValues => "correct or remove the row".into(),
+            | Self::TwoValues => "correct, remove or skip the row".into(),
         }
     }
 
-    /// Returns the next step for a user who can only edit the file and choose its locale.
+    /// Returns the next step for a user who can only edit the file and its layout.
     pub fn advice_without_flags(&self) -> String {
         let advice = match self {
-            Self::Declared { problem, .. } => return problem.advice_without_flags(),
+            Self::DoubtfulZero { .. } => {
+                return format!("{RECALCULATE}. If 0 is right, choose the column's type");
+            }
             Self::Undecodable { .. } => {
                 "open the file in a spreadsheet program, and save it as .xlsx or as \"CSV UTF-8\""
             }
             Self::SeveralSheets { .. } | Self::NoSheet { .. } | Self::NoWorkbook => {
-                "copy the sheet with the records into a workbook of its own"
+                "name the sheet in the layout"
             }
-            Self::UndeclaredColumn { .. } => "delete the column, or give it the name of a field",
+            Self::UndeclaredColumn { .. } => "choose its field, or leave it out",
             Self::MissingField { .. } => {
-                "add the column, correct its heading, or choose to update only the file's columns"
+                "choose its column, give it a value, or choose to update only the file's columns"
             }
             Self::NoColumn { .. } | Self::NoField { .. } => {
-                "add the column, or correct its heading"
+                "add the column, or choose another one in the layout"
             }
             Self::RepeatedColumn { .. } => "rename or delete one of the columns",
             Self::UnnamedColumn { .. } => "give the column a heading, or delete it",
-            Self::Totals => "delete the row of totals from the file",
+            Self::Totals => "skip the row, or choose to import totals",
             Self::MergedNumber { .. } => "unmerge the cells",
             Self::FailedFormula { .. } | Self::FloatKey { .. } => "correct the cell",
-            Self::TwoUnits { .. } => "give the unit a column of its own",
             Self::WrongType { .. } | Self::ExportedNumber { .. } => {
                 "correct the cell, or say how the file writes numbers and dates"
             }
-            Self::AmbiguousNumber { .. } | Self::AmbiguousDate { .. } => {
-                "say how the file writes numbers and dates"
-            }
-            Self::UnstatedType { .. } => "write the cells in the form 1234.50 or 2027-01-31",
+            Self::Ambiguous { .. } => "say how the file writes numbers and dates",
+            Self::UnstatedType { .. } => "choose the column's type",
             Self::Incomplete | Self::OutsidePrefix { .. } => "remove the row",
             Self::JsonArray => "save the records as CSV",
             Self::LargeWorkbook { .. } => "split the workbook",
@@ -356,7 +406,10 @@ impl Problem {
             | Self::NoKey { .. }
             | Self::Control { .. }
             | Self::Json { .. }
-            | Self::TwoValues => return self.advice(),
+            | Self::Layout { .. }
+            | Self::LongRecord
+            | Self::OtherUnit { .. }
+            | Self::TwoValues => return self.advice(true),
         };
         advice.into()
     }
@@ -369,10 +422,24 @@ impl Problem {
     }
 }
 
+impl Error {
+    /// Returns the next step for the user of `consortium import`.
+    pub fn advice(&self) -> String {
+        self.problem.advice(self.is_typed)
+    }
+
+    /// Returns the name of the cell that is at fault, such as `E7`.
+    pub fn cell(&self) -> Option<String> {
+        Some(format!("{}{}", column_name(self.column?), self.line?))
+    }
+}
+
 impl From<Problem> for Error {
     fn from(problem: Problem) -> Self {
         Self {
             line: None,
+            column: None,
+            is_typed: false,
             key: None,
             problem: Box::new(problem),
         }
@@ -394,7 +461,10 @@ impl fmt::Display for Error {
             (Some(line), None) => write!(f, "line {line}: ")?,
             (None, _) => {}
         }
-        self.problem.fmt(f)
+        match self.cell() {
+            Some(cell) => write!(f, "{} (cell {cell})", self.problem),
+            None => self.problem.fmt(f),
+        }
     }
 }
 

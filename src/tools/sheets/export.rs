@@ -154,6 +154,7 @@ impl Export {
             return Ok(None);
         }
 
+        options.refuse_layout()?;
         let exists = |name: &str| {
             let name = field_name(name);
             index_of(&name)
@@ -165,7 +166,7 @@ impl Export {
             return Err(Problem::ReshapedExport.into());
         }
 
-        let stated = options.locale.map(|locale| locale.separator);
+        let stated = options.layout.locale.map(|locale| locale.separator);
         let separator = header.separator.or(stated).unwrap_or(b',');
         let mut fields = BTreeMap::new();
         for (index, heading) in header.cells.iter().enumerate() {
@@ -191,7 +192,7 @@ impl Export {
         let usual = if separator == b';' { ',' } else { '.' };
         Ok(Some(Self {
             separator,
-            decimal: options.locale.map_or(usual, |locale| locale.decimal),
+            decimal: options.layout.locale.map_or(usual, |locale| locale.decimal),
             key_index: key_index.ok_or_else(|| header.lacks(&options.key_column))?,
             origin: index_of("key").zip(index_of("version")),
             state_index: index_of("state"),
@@ -375,9 +376,7 @@ fn date_for(field: &Field, text: &str, options: &Options) -> Option<String> {
     }
 
     let needs_time = field.kind == rulebook::Kind::Time;
-    let mut column = Column::new(0, field.name.clone(), options);
-    column.state(Kind::Date);
-    column.needs_time = Some(needs_time);
+    let column = Column::of_field(&field.name, Some(field), options);
     let mut survey = column.start_survey();
     survey.add(0, text, Origin::Bare);
 
@@ -386,7 +385,6 @@ fn date_for(field: &Field, text: &str, options: &Options) -> Option<String> {
     if needs_time && is_local && options.utc_offset.is_none() {
         return None;
     }
-    column.choose_format(&survey, false).ok()?;
     column.date_text(text, Origin::Bare).ok()
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::declared;
 use crate::error::{Error, Problem, shown};
 use crate::export::{FIELD, is_export};
+use crate::layout::{ColumnLayout, invalid};
 use crate::options::Options;
 use crate::row::{Row, Rows, field_name};
 use crate::splitter::Splitter;
@@ -43,22 +44,31 @@ struct Candidate {
     rival_line: Option<u64>,
 }
 
-/// Returns the first column of the key that `cells` do not name.
-fn missing_key<'a>(cells: &[impl AsRef<str>], options: &'a Options) -> Option<&'a str> {
-    let names = Vec::from_iter(cells.iter().map(|cell| field_name(cell.as_ref())));
+/// Returns whether `row` has the layout's headings, or else names the columns that identify a row.
+fn names_key(row: &Row, options: &Options) -> bool {
+    let layout = &options.layout;
+    if !layout.columns.is_empty() {
+        let mut columns = layout.columns.iter().enumerate();
+        return columns.all(|(index, column)| is_same_heading(row.cell(index), &column.heading));
+    }
+
+    let names = Vec::from_iter(row.cells().map(field_name));
+    let has_column = |field: &str| declared::has_column(&names, field, options);
+    if layout.lines.is_some() {
+        let mut fields = options.row_fields().iter();
+        return fields.all(|field| field.is_optional || has_column(&field.name));
+    }
     if let Some(template) = options.template() {
-        if is_export(&names) {
-            return None;
-        }
-        let mut fields = template.fields().filter(|field| !options.is_derived(field));
-        return fields.find(|field| !declared::has_column(&names, field, options));
+        let is_given = |field: &str| {
+            options.is_derived(field) || layout.constants.contains_key(field) || has_column(field)
+        };
+        return is_export(&names) || template.fields().all(is_given);
     }
 
     let exists = |name: &str| {
         names.contains(&field_name(name)) || names.contains(&field_name(&format!("{FIELD}{name}")))
     };
-    let mut wanted = options.key_names(exists).into_iter();
-    wanted.find(|name| !exists(name))
+    options.key_names(exists).into_iter().all(exists)
 }
 
 /// Returns whether `row` is like `--,----`, which database clients print below the header.
@@ -86,12 +96,16 @@ impl Candidate {
         let mut rival_line = None;
 
         // A sample can end within a row, so errors are left to the pass over the whole file.
-        for skipped in 0..HEADER_ROWS_MAX {
+        let stated_line = options.layout.header_row;
+        for skipped in 0..stated_line.map_or(HEADER_ROWS_MAX, |line| line as usize) {
             if !rows.advance(&mut row).unwrap_or(false) {
                 break;
             }
+            if stated_line.is_some_and(|line| line != row.line) {
+                continue;
+            }
 
-            let has_key = missing_key(&Vec::from_iter(row.cells()), options).is_none();
+            let has_key = names_key(&row, options);
             if has_key && key_line.is_none() {
                 key_line = Some(row.line);
             }
@@ -126,7 +140,7 @@ impl Candidate {
         })
     }
 
-    fn into_header(self, options: &Options) -> Result<Header, Error> {
+    fn into_header(self) -> Result<Header, Error> {
         let mut header = self.header;
 
         // Excel can add thousands of empty columns.
@@ -136,12 +150,6 @@ impl Candidate {
             .rposition(|cell| !cell.trim().is_empty());
         header.cells.truncate(named.map_or(0, |last| last + 1));
 
-        if let Some(name) = missing_key(&header.cells, options) {
-            if options.template().is_some() {
-                return Err(header.lacks_field(name).into());
-            }
-            return Err(header.lacks(name).into());
-        }
         if let Some(other_line) = self.rival_line {
             return Err(Problem::TwoHeaders { other_line }.at(header.line));
         }
@@ -150,6 +158,13 @@ impl Candidate {
             return Err(Problem::LargeHeader.at(header.line));
         }
         Ok(header)
+    }
+}
+
+fn no_header(options: &Options) -> Error {
+    match options.layout.header_row {
+        Some(line) => invalid(format!("line {line} has no header")),
+        None => Problem::Empty.into(),
     }
 }
 
@@ -176,20 +191,43 @@ impl Header {
 
         // An open quote in the first row hides all rows.
         match best {
-            Some(candidate) => candidate.into_header(options),
-            None if sample.contains('"') => Err(Problem::OpenQuote.at(1)),
-            None => Err(Problem::Empty.into()),
+            Some(candidate) => candidate.into_header(),
+            None if sample.contains('"') && options.layout.header_row.is_none() => {
+                Err(Problem::OpenQuote.at(1))
+            }
+            None => Err(no_header(options)),
         }
     }
 
     /// Returns the row of a workbook's sheet that names the key.
     pub(crate) fn of_sheet(rows: &mut impl Rows, options: &Options) -> Result<Self, Error> {
         let candidate = Candidate::find(rows, None, options);
-        candidate.ok_or(Problem::Empty)?.into_header(options)
+        candidate.ok_or_else(|| no_header(options))?.into_header()
+    }
+
+    /// Fails unless the headings are those of `columns`, in the same order.
+    pub(crate) fn check_headings(&self, columns: &[ColumnLayout]) -> Result<(), Error> {
+        for index in 0..columns.len().max(self.cells.len()) {
+            let found = self.cells.get(index).map_or("", String::as_str);
+            let expected = columns.get(index).map_or("", |column| &column.heading);
+            if field_name(found) != field_name(expected) {
+                let reason = format!(
+                    "it has the heading {}, but the file has {}",
+                    shown(expected),
+                    shown(found)
+                );
+                return Err(Error {
+                    line: Some(self.line),
+                    column: Some(index),
+                    ..invalid(reason)
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Reads the next row, and skips the header, its underline, its repetitions and the rows above.
-    pub(crate) fn advance_below(&self, rows: &mut impl Rows, row: &mut Row) -> Result<bool, Error> {
+    pub(crate) fn advance_below(&self, rows: &mut dyn Rows, row: &mut Row) -> Result<bool, Error> {
         while rows.advance(row)? {
             if let Some((first_line, last_line)) = row.misplaced_quotes
                 && row.line >= self.line
@@ -258,8 +296,8 @@ impl Header {
         Vec::from_iter(found).join(", ")
     }
 
-    /// Fails if `row` lacks a column, or has text outside the named columns and those that the
-    /// user's options give by their number, which are `numbered`.
+    /// Fails if `row` lacks a column, or has text outside the named columns and those that only
+    /// the layout describes, which are `numbered`.
     pub(crate) fn check_width(&self, row: &Row, numbered: &[usize]) -> Result<(), Problem> {
         let is_named = |index| {
             self.cells

@@ -5,7 +5,11 @@
 //! hold the entries of an import in temporary files while they are checked. `docs/use/export.md` is
 //! the guide.
 //!
+//! A [`Preview`] proposes a [`Layout`] for a table, and the reader reads only by that layout.
+//!
 //! Invariants:
+//! - A value depends only on its cell, the layout and the rulebook. Tested by
+//!   `a_damaged_cell_is_refused_or_changes_no_other_value`.
 //! - A cell that could mean two things is an error, because a write to the ledger is permanent.
 //!   Tested by `a_mistake_is_reported_with_its_line_and_a_next_step`.
 //! - The rows of a text file are not collected in memory. Only the sorter's buffers grow with their
@@ -21,18 +25,24 @@ mod amount;
 mod cells;
 mod column;
 mod columns;
+mod corrections;
 mod date;
 mod declared;
 mod error;
 mod export;
 mod header;
 mod json;
+mod layout;
 mod lines;
 mod locale;
 mod number;
 mod options;
+mod preview;
+mod propose;
 mod reader;
+mod record;
 mod row;
+mod skip;
 mod sorter;
 mod splitter;
 mod spool;
@@ -51,8 +61,10 @@ pub use self::declared::means;
 pub use self::error::{Error, Problem};
 pub use self::export::{Fields, HEADINGS, RECORD_HEADINGS};
 pub use self::json::{comparable, is_same_value};
+pub use self::layout::Layout;
 pub use self::locale::Locale;
 pub use self::options::{Options, Totals};
+pub use self::preview::Preview;
 pub use self::reader::{Entry, Reader};
 pub use self::sorter::{Sorted, Sorter};
 pub use self::spool::{Spool, Spooled};

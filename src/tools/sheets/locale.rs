@@ -1,6 +1,9 @@
 //! How spreadsheets in each language and country write numbers, dates and CSV files.
 
+use std::fmt;
 use std::str::FromStr;
+
+use serde_with::{DeserializeFromStr, SerializeDisplay};
 
 use crate::date::Order;
 use crate::words::{self, is_listed};
@@ -23,7 +26,7 @@ const ROMAN_MONTHS: &str = "I II III IV V VI VII VIII IX X XI XII";
 const THAI_MONTH_PARTS: &str = "ม ก มี เม พ มิ ส ต ธ ค ย";
 
 /// The conventions of a locale such as `de-DE`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SerializeDisplay, DeserializeFromStr)]
 pub struct Locale {
     pub(crate) separator: u8,
     pub(crate) decimal: char,
@@ -31,6 +34,7 @@ pub struct Locale {
     pub(crate) may_start_with_year: bool,
     /// A code such as `de`. It is empty if the user has only chosen a separator.
     pub(crate) language: &'static str,
+    country: Option<[u8; 2]>,
 }
 
 impl Locale {
@@ -41,6 +45,7 @@ impl Locale {
         order: None,
         may_start_with_year: false,
         language: "",
+        country: None,
     };
     /// Semicolons between cells, and a decimal comma.
     pub const SEMICOLONS: Self = Self {
@@ -49,6 +54,7 @@ impl Locale {
         order: None,
         may_start_with_year: false,
         language: "",
+        country: None,
     };
 
     /// Returns whether a spreadsheet in this locale could take `word` for a month.
@@ -85,6 +91,7 @@ impl FromStr for Locale {
             Self::SEMICOLONS
         };
         locale.language = language;
+        locale.country = country.to_ascii_uppercase().as_bytes().try_into().ok();
         locale.may_start_with_year =
             is_listed(ALSO_YEAR_FIRST, &tag) || is_listed(ALSO_YEAR_FIRST, language);
         if matches!(country, "ch" | "li") {
@@ -99,5 +106,14 @@ impl FromStr for Locale {
             locale.order = Some(Order::DayFirst);
         }
         Ok(locale)
+    }
+}
+
+impl fmt::Display for Locale {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.country {
+            Some(country) => write!(f, "{}-{}", self.language, String::from_utf8_lossy(country)),
+            None => f.write_str(self.language),
+        }
     }
 }

@@ -2,7 +2,8 @@
 
 use consortium_rulebook::Rulebook;
 
-use crate::{Encoding, Kind, Locale, OffsetChanges, UtcOffset};
+use crate::layout::invalid;
+use crate::{Error, Kind, Layout, OffsetChanges, UtcOffset};
 
 /// Separates the parts of a key that is built from several columns.
 pub(crate) const KEY_JOINT: &str = "/";
@@ -25,16 +26,14 @@ pub struct Options {
     pub renamed: Vec<(String, String)>,
     /// The columns that become no field.
     pub omitted: Vec<String>,
-    /// How numbers and dates are written.
-    pub locale: Option<Locale>,
-    /// The offset of the times that have none. The default is UTC.
+    /// The layout, as far as the user has stated it. The other options correct it.
+    pub layout: Layout,
+    /// The lines of some rows, whose patterns the layout should skip.
+    pub skip_like: Vec<u64>,
+    /// The offset of the times that have none, unless the layout states it. The default is UTC.
     pub utc_offset: Option<UtcOffset>,
     /// The local times from which another offset applies than `utc_offset`.
     pub offset_changes: OffsetChanges,
-    /// The encoding, unless the file has a byte order mark.
-    pub encoding: Option<Encoding>,
-    /// The name or number of a workbook's sheet.
-    pub sheet: Option<String>,
     /// What to do with rows of totals.
     pub totals: Totals,
     /// Whether a row may lack required fields, as in an update. The caller must then check each
@@ -57,6 +56,19 @@ pub enum Totals {
 }
 
 impl Options {
+    /// Fails if there is a layout for a table, which JSON Lines and exports would silently ignore.
+    pub(crate) fn refuse_layout(&self) -> Result<(), Error> {
+        let layout = &self.layout;
+        let has_fields = !layout.columns.is_empty() || !layout.constants.is_empty();
+        let skips_rows = !layout.skip.is_empty() || !self.skip_like.is_empty();
+        if has_fields || skips_rows || layout.lines.is_some() {
+            return Err(invalid(
+                "an export or JSON Lines has its own fields and rows",
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the names of the key's columns. A name can contain commas if such a column `exists`.
     pub(crate) fn key_names(&self, exists: impl Fn(&str) -> bool) -> Vec<&str> {
         if exists(&self.key_column) {

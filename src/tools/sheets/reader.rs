@@ -1,18 +1,22 @@
-//! Recognises the kind of a file, and reads it as entries.
+//! Reads a file as entries.
 
 use std::io::{Read, Seek};
 
-use crate::columns::Columns;
+use crate::columns::{self, Columns};
 use crate::declared;
 use crate::error::{Error, Problem};
 use crate::export::{Export, FIELD};
 use crate::header::Header;
-use crate::lines::{self, Lines};
-use crate::options::{KEY_JOINT, Options, Totals};
+use crate::lines::Lines;
+use crate::options::{KEY_JOINT, Options};
+use crate::preview::{Content, Preview, Source};
+use crate::propose::Findings;
+use crate::record::{self, Record};
 use crate::row::{Row, Rows};
+use crate::skip::Patterns;
 use crate::splitter::Splitter;
-use crate::text::{Decoding, Text};
-use crate::workbook::{self, Sheet};
+use crate::text::Text;
+use crate::workbook::Sheet;
 
 /// One row as a key and a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,83 +58,90 @@ enum Format<R> {
 /// The meaning of the rows of a CSV file or a sheet.
 struct Table {
     header: Header,
-    layout: Layout,
+    shape: Shape,
     /// The current row, which is kept for its buffers.
     row: Row,
 }
 
-enum Layout {
-    Ordinary(Columns),
+enum Shape {
+    Ordinary(Box<Ordinary>),
     Export(Export),
+}
+
+/// A table that is read by a layout.
+struct Ordinary {
+    columns: Columns,
+    constants: Vec<u8>,
+    skipped: Patterns,
+    /// The lines that are refused as totals, in ascending order.
+    total_lines: Vec<u64>,
+    /// See [`Findings::former_text`].
+    former_text: Option<Vec<bool>>,
+    /// The record of which the rows are lines. It is dropped if one of them is refused.
+    record: Option<Record>,
 }
 
 /// The outcome for one row, which does not affect the following rows.
 pub(crate) type Outcome = Result<Entry, Error>;
 
 impl<R: Read + Seek> Reader<R> {
-    /// Reads through `input` to find its format, its header and the types of its columns.
+    /// Reads `input` by the layout that a [`Preview`] proposes.
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read, lacks a column that `options` name, or is ambiguous.
-    pub fn open(mut input: R, options: Options) -> Result<Self, Error> {
-        let mut notes = Vec::from_iter(declared::note(&options));
-        let format = if workbook::recognise(&mut input)? {
-            Self::open_workbook(input, &options, &mut notes)
-        } else {
-            Self::open_text(input, &options, &mut notes)
-        };
+    /// Fails like [`Preview::of`] and [`Reader::new`].
+    pub fn open(input: R, options: Options) -> Result<Self, Error> {
+        Self::new(Preview::of(input, options)?)
+    }
 
+    /// Reads the file of `preview` by its layout.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the layout does not give the key and the fields that the rulebook declares.
+    pub fn new(preview: Preview<R>) -> Result<Self, Error> {
+        let Preview {
+            content,
+            options,
+            mut notes,
+        } = preview;
+        let is_typed = options.typed_space().is_some();
+        let format = match content {
+            Content::Lines(lines) => Format::Lines(lines),
+            Content::Export(source, header, export) => {
+                Self::format(source, header, Shape::Export(export))?
+            }
+            Content::Table(source, header, findings) => {
+                let table = Ordinary::new(&header, findings, &options, &mut notes);
+                let table = table.map_err(|error| Error { is_typed, ..error })?;
+                Self::format(source, header, Shape::Ordinary(Box::new(table)))?
+            }
+        };
         Ok(Self {
-            format: Some(format.map_err(|error| declared::advised(error, &options))?),
+            format: Some(format),
             options,
             notes,
         })
     }
 
-    fn open_workbook(
-        input: R,
-        options: &Options,
-        notes: &mut Vec<String>,
-    ) -> Result<Format<R>, Error> {
-        let mut sheet = workbook::read(input, options.sheet.as_deref(), notes)?;
-        let header = Header::of_sheet(&mut sheet, options)?;
-        sheet.rewind()?;
-        let table = Table::survey(&mut sheet, header, options, notes)?;
-        sheet.rewind()?;
-        Ok(Format::Workbook(sheet, table))
-    }
-
-    fn open_text(
-        mut input: R,
-        options: &Options,
-        notes: &mut Vec<String>,
-    ) -> Result<Format<R>, Error> {
-        if options.sheet.is_some() {
-            return Err(Problem::NoWorkbook.into());
-        }
-
-        let (decoding, sample) = Decoding::find(&mut input, options, notes)?;
-        input.rewind()?;
-
-        if lines::recognise(&sample)? {
-            if !options.types.is_empty() {
-                notes.push("--types changes no value, because this file has its own types".into());
+    fn format(source: Source<R>, header: Header, shape: Shape) -> Result<Format<R>, Error> {
+        let row = Row::default();
+        let table = Table { header, shape, row };
+        match source {
+            Source::Csv {
+                mut input,
+                decoding,
+                separator,
+            } => {
+                input.rewind()?;
+                let rows = Splitter::new(Text::new(input, decoding), separator);
+                Ok(Format::Csv(Box::new(rows), table))
             }
-            Lines::new(Text::new(&mut input, decoding)).check_names(options)?;
-            input.rewind()?;
-            let lines = Lines::new(Text::new(input, decoding));
-            return Ok(Format::Lines(Box::new(lines)));
+            Source::Workbook(mut sheet) => {
+                sheet.rewind()?;
+                Ok(Format::Workbook(sheet, table))
+            }
         }
-
-        let header = Header::of_text(&sample, options)?;
-        let separator = header.separator.expect("text has a separator");
-        let mut rows = Splitter::new(Text::new(&mut input, decoding), separator);
-        let table = Table::survey(&mut rows, header, options, notes)?;
-
-        input.rewind()?;
-        let rows = Splitter::new(Text::new(input, decoding), separator);
-        Ok(Format::Csv(Box::new(rows), table))
     }
 
     /// Returns every name by which the columns that give the keys are known, both before and after
@@ -144,9 +155,9 @@ impl<R: Read + Seek> Reader<R> {
         }
 
         match &self.format {
-            Some(Format::Csv(_, table) | Format::Workbook(_, table)) => match &table.layout {
-                Layout::Ordinary(columns) => names.extend(columns.key_names()),
-                Layout::Export(_) => {
+            Some(Format::Csv(_, table) | Format::Workbook(_, table)) => match &table.shape {
+                Shape::Ordinary(table) => names.extend(table.columns.key_names()),
+                Shape::Export(_) => {
                     for name in &mut names {
                         *name = name.strip_prefix(FIELD).unwrap_or(name);
                     }
@@ -188,102 +199,142 @@ impl<R: Read> Iterator for Reader<R> {
             self.format = None;
         }
         let outcome = next.unwrap_or_else(|error| Some(Err(error)))?;
-        let outcome = outcome.map_err(|error| declared::advised(error, &self.options));
-        Some(outcome.and_then(|entry| declared::checked(entry, &self.options)))
+        let outcome = outcome.and_then(|entry| declared::checked(entry, &self.options));
+        Some(outcome.map_err(|mut error| {
+            error.is_typed = self.options.typed_space().is_some();
+            if let Some(Format::Csv(_, table) | Format::Workbook(_, table)) = &self.format
+                && let Shape::Ordinary(table) = &table.shape
+                && let Some(name) = error.problem.column()
+            {
+                error.column = table.columns.index_of(name);
+            }
+            error
+        }))
     }
 }
 
 impl Table {
-    fn survey(
-        rows: &mut impl Rows,
-        header: Header,
-        options: &Options,
-        notes: &mut Vec<String>,
-    ) -> Result<Self, Error> {
-        if header.skipped > 0 {
-            let line = header.line;
-            notes.push(format!(
-                "the header is on line {line}, so the text above it is skipped"
-            ));
-        }
-
-        let layout = match Export::recognise(&header, options)? {
-            Some(export) => Layout::Export(export),
-            None => Layout::Ordinary(Columns::survey(rows, &header, options, notes)?),
-        };
-        if matches!(layout, Layout::Export(_)) && !options.types.is_empty() {
-            notes.push("--types has no effect, because this file has its own types".into());
-        }
-
-        Ok(Self {
-            header,
-            layout,
-            row: Row::default(),
-        })
-    }
-
     fn next_entry(
         &mut self,
         rows: &mut impl Rows,
         options: &Options,
     ) -> Result<Option<Outcome>, Error> {
-        while self.header.advance_below(rows, &mut self.row)? {
-            if let Some(outcome) = self.entry(options).transpose() {
+        let Self { header, shape, row } = self;
+        while header.advance_below(rows, row)? {
+            let entry = match shape {
+                Shape::Export(export) => exported_entry(export, row, header, options),
+                Shape::Ordinary(table) => table
+                    .entry(row, header, options)
+                    .inspect_err(|_| table.record = None),
+            };
+            if let Some(outcome) = entry.transpose() {
                 return Ok(Some(outcome));
             }
         }
+
+        if let Shape::Ordinary(table) = shape
+            && let Some(record) = table.record.take()
+        {
+            return Ok(Some(record.finish(table.constants.clone(), options)));
+        }
         Ok(None)
     }
+}
 
-    /// Converts the current row, unless it is to be skipped.
-    fn entry(&self, options: &Options) -> Result<Option<Entry>, Error> {
-        let row = &self.row;
-        let check_width = |numbered| {
-            let fit = self.header.check_width(row, numbered);
-            fit.map_err(|problem| problem.at(row.line))
-        };
+impl Ordinary {
+    fn new(
+        header: &Header,
+        findings: Findings,
+        options: &Options,
+        notes: &mut Vec<String>,
+    ) -> Result<Self, Error> {
+        let columns = Columns::new(options);
+        columns.check(header, options)?;
+        findings.check_keys(&columns)?;
+        findings.describe(&columns, options, notes);
 
-        match &self.layout {
-            Layout::Export(export) => {
-                check_width(&[])?;
-                if export.is_gone(row) {
-                    return Ok(None);
-                }
-
-                let name = export.name(row);
-                let fields = declared::fields_of(&name, options);
-                let value = export.value(row, fields, options);
-                let mut entry = if declared::is_whole_key(&name, options) {
-                    let value = value.map_err(|problem| problem.at(row.line))?;
-                    Entry::new(row.line, name, value)
-                } else {
-                    Entry::of(row.line, Ok(name), value, options)?
-                };
-
-                // An entry that is older than its fields must not change unless it was edited.
-                if !fields.is_empty() {
-                    let exported = export.value(row, &[], options).ok();
-                    entry.former_value = exported.filter(|exported| *exported != entry.value);
-                }
-                entry.exported_version = export.version(row, &entry.key);
-                entry.hidden_fields = export.hidden_fields(row);
-                Ok(Some(entry))
-            }
-            Layout::Ordinary(columns) if columns.is_total(row) => match options.totals {
-                Totals::Skip => Ok(None),
-                Totals::Stop | Totals::Keep => Err(Problem::Totals.at(row.line)),
-            },
-            Layout::Ordinary(columns) => {
-                check_width(&columns.numbered)?;
-                let name = columns.key_parts(row).and_then(joined_name);
-                let mut entry = Entry::of(row.line, name, columns.value(row), options)?;
-                entry.written_key = columns.written_key(row, &entry.key, &options.prefix);
-                let former_value = columns.former_value(row);
-                entry.former_value = former_value.filter(|former| *former != entry.value);
-                Ok(Some(entry))
-            }
-        }
+        Ok(Self {
+            constants: columns::constants(options)?,
+            skipped: Patterns::new(&options.layout.skip)?,
+            // Release 0.4.0 read no workbooks.
+            former_text: header
+                .separator
+                .and(findings.former_text(&columns, options)),
+            total_lines: findings.total_lines,
+            record: options.layout.lines.is_some().then(Record::default),
+            columns,
+        })
     }
+
+    /// Converts `row`, unless it is skipped or becomes a line.
+    fn entry(
+        &mut self,
+        row: &Row,
+        header: &Header,
+        options: &Options,
+    ) -> Result<Option<Entry>, Error> {
+        let columns = &self.columns;
+        let at_row = |problem: Problem| problem.at(row.line);
+        if self.skipped.matches(row) {
+            return Ok(None);
+        }
+        if self.total_lines.binary_search(&row.line).is_ok() {
+            return Err(at_row(Problem::Totals));
+        }
+        header.check_width(row, &columns.numbered).map_err(at_row)?;
+
+        if options.layout.lines.is_some() {
+            let value = columns.value(row, &[]).map_err(at_row)?;
+            record::check_line(&value, options).map_err(at_row)?;
+            if let Some(record) = &mut self.record {
+                record.push(row.line, &value)?;
+            }
+            return Ok(None);
+        }
+
+        let name = columns.key_parts(row).and_then(joined_name);
+        let mut entry = Entry::of(row.line, name, columns.value(row, &self.constants), options)?;
+        entry.written_key = columns.written_key(row, &entry.key, &options.prefix);
+        if let Some(were_text) = &self.former_text {
+            let former_value = columns.former_value(row, were_text);
+            entry.former_value = former_value.filter(|former| *former != entry.value);
+        }
+        Ok(Some(entry))
+    }
+}
+
+/// Converts a `row` of an export, unless its value no longer exists.
+fn exported_entry(
+    export: &Export,
+    row: &Row,
+    header: &Header,
+    options: &Options,
+) -> Result<Option<Entry>, Error> {
+    header
+        .check_width(row, &[])
+        .map_err(|problem| problem.at(row.line))?;
+    if export.is_gone(row) {
+        return Ok(None);
+    }
+
+    let name = export.name(row);
+    let fields = declared::fields_of(&name, options);
+    let value = export.value(row, fields, options);
+    let mut entry = if declared::is_whole_key(&name, options) {
+        let value = value.map_err(|problem| problem.at(row.line))?;
+        Entry::new(row.line, name, value)
+    } else {
+        Entry::of(row.line, Ok(name), value, options)?
+    };
+
+    // An entry that is older than its fields must not change unless it was edited.
+    if !fields.is_empty() {
+        let exported = export.value(row, &[], options).ok();
+        entry.former_value = exported.filter(|exported| *exported != entry.value);
+    }
+    entry.exported_version = export.version(row, &entry.key);
+    entry.hidden_fields = export.hidden_fields(row);
+    Ok(Some(entry))
 }
 
 /// Joins the `parts` of a key, each of which follows the name of its column.

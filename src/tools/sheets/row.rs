@@ -35,10 +35,12 @@ pub(crate) enum Origin {
     MergedText,
     /// A number that the function `SUBTOTAL` gives.
     Subtotal,
+    /// The result 0 of a formula that may never have been calculated.
+    DoubtfulZero,
 }
 
 impl Origin {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Bare,
         Self::Quoted,
         Self::Text,
@@ -50,12 +52,17 @@ impl Origin {
         Self::Uncalculated,
         Self::MergedText,
         Self::Subtotal,
+        Self::DoubtfulZero,
     ];
 
     pub(crate) fn is_number(self) -> bool {
         matches!(
             self,
-            Self::Number | Self::LongNumber | Self::MergedNumber | Self::Subtotal
+            Self::Number
+                | Self::LongNumber
+                | Self::MergedNumber
+                | Self::Subtotal
+                | Self::DoubtfulZero
         )
     }
 
@@ -69,7 +76,7 @@ impl Origin {
 pub(crate) struct Label {
     /// The number with its label, as the type `text` stores it.
     pub(crate) text: String,
-    /// The unit that all numbers of a column must share. It is never stored or printed.
+    /// The unit that all numbers of a column must share. It is empty for a plain number.
     pub(crate) unit: String,
     /// Whether a plain number can mean the same, as it can beside a currency but not beside `Cr`.
     pub(crate) is_optional: bool,
@@ -254,4 +261,13 @@ pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
 pub(crate) fn field_name(heading: &str) -> String {
     let words = tidy(heading).to_lowercase();
     Vec::from_iter(words.split_whitespace()).join(" ")
+}
+
+/// Returns the letters by which a spreadsheet names a column, such as `AA` for 26.
+pub(crate) fn column_name(column: usize) -> String {
+    let letter = char::from(b'A' + (column % 26) as u8);
+    match (column / 26).checked_sub(1) {
+        Some(before) => format!("{}{letter}", column_name(before)),
+        None => letter.to_string(),
+    }
 }

@@ -1,4 +1,4 @@
-//! Looks at all cells of a column, to choose its type and the form of its numbers or dates.
+//! Looks at all cells of a column, to propose its type and the form of its numbers or dates.
 //!
 //! A type belongs to a whole column, so that a field has the same type in every entry. If most of
 //! the cells are numbers or dates, the others are reported as mistakes, because one stray word must
@@ -53,24 +53,22 @@ pub(crate) struct Survey {
     /// The numbers whose decimal sign is certainly a point, and certainly a comma.
     points: u64,
     commas: u64,
-    /// The first number like `1.234`, and the first like `1,234` or `1 234`.
+    /// The first number like `1.234`, and whether one is like `1,234` or `1 234`.
     unclear_point: Example,
-    unclear_groups: Example,
+    has_unclear_groups: bool,
     point_thousands: Thousands,
     comma_thousands: Thousands,
-    /// The first currency or other unit, and the first amount in another one.
-    unit: Option<String>,
-    pub(crate) other_unit: Example,
-    /// Whether a workbook has a number without a label, and one whose label is not optional.
+    /// The first currency or other unit, and whether a plain number would mean something else.
+    pub(crate) unit: Option<String>,
+    pub(crate) needs_unit: bool,
+    /// Whether a workbook has a number without a unit.
     has_plain_number: bool,
-    needs_labels: bool,
     /// The first number like `101.0`, and the count of the numbers that have no other fraction.
     zero_fraction: Example,
     whole_numbers: u64,
     /// The dates that certainly start with the day, and certainly with the month.
     days_first: u64,
     months_first: u64,
-    unclear_date: Example,
     pub(crate) has_time: bool,
     /// Whether some time does not say how it relates to UTC.
     pub(crate) has_local_time: bool,
@@ -106,7 +104,7 @@ impl Survey {
             Some(Kind::Number | Kind::Integer) if !origin.is_number() => {
                 self.add_number(line, cell);
             }
-            Some(Kind::Date) => self.add_date(line, cell),
+            Some(Kind::Date) => self.add_date(cell),
             // Even a column of text can show that the file has decimal commas.
             Some(_) if !origin.is_number() && number::is_numeric(cell) => {
                 self.add_number(line, cell);
@@ -135,7 +133,7 @@ impl Survey {
         } else if words::boolean(cell).is_some() {
             self.booleans += 1;
         } else {
-            self.add_date(line, cell);
+            self.add_date(cell);
         }
     }
 
@@ -149,7 +147,7 @@ impl Survey {
 
         let example = || (line, cell.to_owned());
         if let Some(currency) = amount.currency {
-            self.add_unit(line, cell, currency);
+            self.unit.get_or_insert_with(|| currency.into());
         }
 
         let readings = ['.', ','].map(|decimal| number::parse(amount.digits, decimal));
@@ -168,55 +166,30 @@ impl Survey {
                 self.unclear_point.get_or_insert_with(example);
             }
             [Some(number), _] | [None, Some(number)] if number.is_grouped => {
-                self.unclear_groups.get_or_insert_with(example);
+                self.has_unclear_groups = true;
             }
             _ => {}
         }
     }
 
-    /// Compares the label of a workbook's number with those above. A zero needs none.
-    pub(crate) fn add_label(&mut self, line: u64, cell: &str, label: Option<&Label>) {
-        if cell == "0" {
-            return;
-        }
-
-        let shown = label.map_or(cell, |label| &label.text);
-        // A label that only keeps the zeros of a plain number has no unit.
-        if let Some(label) = label
-            && !(label.is_optional && label.unit.is_empty())
-        {
-            self.add_unit(line, shown, &label.unit);
-            self.needs_labels |= !label.is_optional;
-        } else {
+    /// Adds the label of a workbook's number. The first numbers decide what the others must show.
+    pub(crate) fn add_label(&mut self, label: Option<&Label>) {
+        let Some(label) = label.filter(|label| !label.unit.is_empty()) else {
             self.has_plain_number = true;
-        }
-
-        if self.needs_labels && self.has_plain_number {
-            self.other_unit.get_or_insert_with(|| (line, shown.into()));
-        }
-    }
-
-    fn add_unit(&mut self, line: u64, cell: &str, unit: &str) {
-        let code = match unit.trim_end_matches('.') {
-            "€" => "EUR",
-            "£" => "GBP",
-            other => other,
+            return;
         };
-        if self.unit.get_or_insert_with(|| code.into()) != code {
-            self.other_unit.get_or_insert_with(|| (line, cell.into()));
+        if self.unit.is_none() && (label.is_optional || !self.has_plain_number) {
+            self.unit = Some(label.unit.clone());
+            self.needs_unit = !label.is_optional;
         }
     }
 
-    fn add_date(&mut self, line: u64, cell: &str) {
-        let orders = [Order::DayFirst, Order::MonthFirst];
-        let readings = orders.map(|order| date::parse(cell, Form { order, ..self.form }));
+    fn add_date(&mut self, cell: &str) {
+        let readings = date::readings(cell, self.form);
         match &readings {
             [None, None] if !date::has_short_year(cell) => return,
             [Some(_), None] => self.days_first += 1,
             [None, Some(_)] => self.months_first += 1,
-            [one, other] if one != other => {
-                self.unclear_date.get_or_insert_with(|| (line, cell.into()));
-            }
             _ => {}
         }
         self.dates += 1;
@@ -228,17 +201,7 @@ impl Survey {
         self.has_time |= date.time.is_some();
         self.has_local_time |= date.time.is_some_and(|time| time.offset.is_none());
 
-        let is_plain = |order| {
-            date::parse(
-                cell,
-                Form {
-                    order,
-                    ..Form::default()
-                },
-            )
-            .is_some()
-        };
-        if self.form.locale.is_some() && !orders.into_iter().any(is_plain) {
+        if self.form.locale.is_some() && date::readings(cell, Form::default()) == [None, None] {
             self.newer_forms += 1;
         }
     }
@@ -278,10 +241,6 @@ impl Survey {
         self.commas > self.points
     }
 
-    pub(crate) fn has_unit(&self) -> bool {
-        self.unit.is_some()
-    }
-
     /// Returns a cell such as `1.250`, if no other cell shows what its point means.
     pub(crate) fn unexplained_point(&self) -> Option<&str> {
         if self.points > 0 || self.commas > 0 {
@@ -308,39 +267,27 @@ impl Survey {
         thousands.first_unclear.as_ref()
     }
 
-    /// Returns the decimal sign, or a cell that leaves it open.
-    pub(crate) fn decimal(&self, may_have_commas: bool) -> Result<char, (u64, String)> {
+    /// Returns the decimal sign, unless the cells leave it open.
+    pub(crate) fn decimal(&self, may_have_commas: bool) -> Option<char> {
         // A few cells with a mistyped decimal sign must not multiply the others by 1,000.
-        if let Some(example) = self.unconfirmed_thousands()
+        if self.unconfirmed_thousands().is_some()
             && self.points.max(self.commas) < self.thousands().unclear
         {
-            return Err(example.clone());
+            return None;
         }
 
         if self.has_decimal_commas() {
-            return Ok(',');
+            return Some(',');
         }
-
-        let unclear = match &self.unclear_groups {
-            Some(example) => Some(example),
-            None if may_have_commas => self.unclear_point.as_ref(),
-            None => None,
-        };
-        match unclear {
-            Some(example) if self.points == 0 => Err(example.clone()),
-            Some(_) | None => Ok('.'),
-        }
+        let is_plain = self.unclear_point.is_some() && !self.has_unclear_groups && !may_have_commas;
+        (self.points > 0 || is_plain).then_some('.')
     }
 
-    /// Returns the order of day and month, or a cell that leaves it open.
-    pub(crate) fn order(&self) -> Result<Order, (u64, String)> {
+    /// Returns the order of day and month, unless the cells leave it open.
+    pub(crate) fn order(&self) -> Option<Order> {
         if self.months_first > self.days_first {
-            return Ok(Order::MonthFirst);
+            return Some(Order::MonthFirst);
         }
-
-        match &self.unclear_date {
-            Some(example) if self.days_first == 0 => Err(example.clone()),
-            Some(_) | None => Ok(Order::DayFirst),
-        }
+        (self.days_first > 0).then_some(Order::DayFirst)
     }
 }

@@ -4,11 +4,13 @@
 //! guess that we accept is Windows-1252, in which Excel saves CSV in Western countries. Any other
 //! guess is only suggested to the user.
 
+use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::str::FromStr;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use serde_with::{DeserializeFromStr, SerializeDisplay};
 
 use crate::Options;
 use crate::error::{Error, Problem, shown};
@@ -24,7 +26,7 @@ const SAMPLE_BYTES: u64 = 256 << 10;
 const GUESS_CHUNKS_MAX: usize = 128;
 
 /// A character encoding, with the names that web browsers use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SerializeDisplay, DeserializeFromStr)]
 pub struct Encoding(&'static encoding_rs::Encoding);
 
 impl FromStr for Encoding {
@@ -35,6 +37,12 @@ impl FromStr for Encoding {
         known
             .map(Self)
             .ok_or("expected a name such as utf-8, windows-1250, macintosh or shift_jis")
+    }
+}
+
+impl fmt::Display for Encoding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.name())
     }
 }
 
@@ -64,7 +72,7 @@ impl Decoding {
     ) -> Result<(Self, String), Error> {
         let mut start = Vec::new();
         input.by_ref().take(4).read_to_end(&mut start)?;
-        let stated = options.encoding;
+        let stated = options.layout.encoding;
         let encoding = match (&start[..], encoding_rs::Encoding::for_bom(&start), stated) {
             (_, Some((encoding, _)), _) | (_, _, Some(Encoding(encoding))) => encoding,
             ([1..=0x7f, 0, ..], ..) => UTF_16LE,

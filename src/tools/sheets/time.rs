@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use chrono::NaiveDateTime;
+use serde_with::{DeserializeFromStr, SerializeDisplay};
 
 use crate::number::is_digits;
 
@@ -28,7 +29,7 @@ const FRACTION_DIGITS_MAX: usize = 9;
 const MINUTE_DIGITS: usize = 12;
 
 /// The difference between a local time and UTC, such as `+01:00`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, SerializeDisplay, DeserializeFromStr)]
 pub struct UtcOffset {
     minutes: i32,
 }

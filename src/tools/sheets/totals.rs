@@ -82,9 +82,7 @@ impl Detector {
         let indices = 0..self.columns.len();
         let values = Vec::from_iter(indices.map(|index| self.values(row, index)));
         if self.judge(row, &values, is_last) {
-            for above in &mut self.columns {
-                above.since_subtotal = Default::default();
-            }
+            self.end_section();
             return true;
         }
 
@@ -104,6 +102,13 @@ impl Detector {
             }
         }
         false
+    }
+
+    /// Starts the sums for the next subtotal.
+    pub(crate) fn end_section(&mut self) {
+        for above in &mut self.columns {
+            above.since_subtotal = Default::default();
+        }
     }
 
     fn judge(&self, row: &Row, values: &[[Option<f64>; 2]], is_last: bool) -> bool {

@@ -51,7 +51,7 @@ pub(crate) fn read(file: impl AsRef<[u8]>, prefix: &str, words: &str) -> Vec<Str
         ..options(&format!("{default} {words}"))
     };
 
-    let error = |error: crate::Error| format!("{error} -> {}", error.problem.advice());
+    let error = |error: crate::Error| format!("{error} -> {}", error.advice());
     let text = |entry: Entry| String::from_utf8([entry.key, entry.value].join(&b' ')).unwrap();
     match Reader::open(Cursor::new(file.as_ref()), options) {
         Ok(reader) => reader.map(|row| row.map_or_else(error, text)).collect(),

@@ -67,7 +67,7 @@ fn a_point_that_may_separate_thousands_is_never_read_silently() {
 #[test]
 fn a_stray_decimal_sign_does_not_turn_fractions_into_thousands() {
     for cells in ["1.250|2.375|2,5", "1,250|2,375|2.5"] {
-        assert_fails(&column(cells, ""), "line 2*different numbers*--locale");
+        assert_fails(&column(cells, "")[..1], "line 2*different numbers*--locale");
     }
 
     for (cells, words, want, has_note) in [
@@ -250,7 +250,7 @@ fn a_row_of_totals_is_noticed_and_can_be_skipped_or_kept() {
 
         let skipping = format!("{words} totals=skip");
         assert_eq!(read(file(row), &skipping).len(), entries.len() - 1);
-        assert!(notes(file(row), &skipping).ends_with("skipped as totals: 4"));
+        assert!(notes(file(row), &skipping).ends_with("skips these lines: 4"));
     }
 
     for (row, words) in [
@@ -279,7 +279,7 @@ fn a_key_can_have_several_columns_and_fields_can_be_renamed_or_omitted() {
     assert!(
         second
             .to_string()
-            .ends_with("no key in the column \"account\"")
+            .ends_with("no key in the column \"account\" (cell B3)")
     );
 
     assert_eq!(read("\"a,b\",a,b\n1,2,3", "key=a,b")[0][..4], *"c/1 ");

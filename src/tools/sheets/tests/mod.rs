@@ -2,6 +2,8 @@
 
 pub(crate) mod declared;
 mod forms;
+mod layouts;
+mod random;
 
 use std::io::Cursor;
 
@@ -26,7 +28,7 @@ fn options(words: &str) -> Options {
     };
     for word in words.split_whitespace() {
         match (word.split_once('='), word.split_once(':')) {
-            (Some(("locale", tag)), _) => options.locale = Some(tag.parse().expect(tag)),
+            (Some(("locale", tag)), _) => options.layout.set_locale(tag.parse().expect(tag)),
             (Some(("key", names)), _) => options.key_column = names.into(),
             (Some(("omit", name)), _) => options.omitted.push(name.into()),
             (Some(("rename", pair)), _) => {
@@ -35,10 +37,10 @@ fn options(words: &str) -> Options {
             }
             (Some(("offset", text)), _) => options.utc_offset = Some(text.parse().expect(text)),
             (Some(("changes", text)), _) => options.offset_changes = text.parse().expect(text),
-            (Some(("sheet", name)), _) => options.sheet = Some(name.into()),
+            (Some(("sheet", name)), _) => options.layout.sheet = Some(name.into()),
             (Some(("totals", "skip")), _) => options.totals = Totals::Skip,
             (Some(("totals", "keep")), _) => options.totals = Totals::Keep,
-            (Some((_, name)), _) => options.encoding = Some(name.parse().expect(name)),
+            (Some((_, name)), _) => options.layout.encoding = Some(name.parse().expect(name)),
             (None, pair) => {
                 let (name, kind) = pair.expect(word);
                 options.types.push((name.into(), kind.parse().expect(kind)));
@@ -50,7 +52,7 @@ fn options(words: &str) -> Options {
 
 /// Returns a line for each entry or error.
 pub(crate) fn read(file: impl AsRef<[u8]>, words: &str) -> Vec<String> {
-    let error = |error: crate::Error| format!("{error} -> {}", error.problem.advice());
+    let error = |error: crate::Error| format!("{error} -> {}", error.advice());
     let text = |it: Entry| String::from_utf8([it.key, it.value].join(&b' ')).expect("text");
     match Reader::open(Cursor::new(file.as_ref()), options(words)) {
         Ok(reader) => reader.map(|it| it.map_or_else(error, text)).collect(),
@@ -179,15 +181,15 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
     let cases: [(&[u8], &str); 22] = [
         (
             b"id;x\n1;1.234",
-            r#"line 2: "1.234" in the column "x" can be read as diff*--locale"#,
+            r#"line 2, *"1.234" in the column "x" can be read as diff*--locale"#,
         ),
         (
             b"id,x\n1,\"1,234\"",
-            "line 2: *different numbers*--types \"x=text\"",
+            "line 2, *different numbers*--types \"x=text\"",
         ),
         (
             b"id,x\n1,01/01/2026\n2,01/02/2026",
-            "line 3: *column \"x\"*day or the month*--locale",
+            "line 3, *column \"x\"*day or the month*--locale",
         ),
         (b"id,x\n1,1/2/26", "line 2, key \"c/1\": *not a date"),
         (b"id,x\n1,13/1/2026\n2,1/13/2026", "line 3, *not a date"),

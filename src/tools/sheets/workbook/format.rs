@@ -94,6 +94,13 @@ fn section_for(format: &str, value: f64) -> Option<&str> {
     chosen.map(|(_, section)| section)
 }
 
+/// Returns whether `format` shows a time without its day, as `h:mm` does.
+pub(super) fn is_clock(format: &str) -> bool {
+    // Every second piece is literal text, a colour or a locale.
+    let codes = String::from_iter(format.split(['"', '[', ']']).step_by(2)).to_lowercase();
+    codes.contains(['h', 's']) && !codes.contains(['d', 'y'])
+}
+
 /// Returns the label of `value`, unless `format` shows it as a plain number.
 pub(super) fn label(format: &str, value: f64) -> Option<Label> {
     if let Some(text) = account_number(format, value) {

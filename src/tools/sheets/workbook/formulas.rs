@@ -2,15 +2,15 @@
 //!
 //! Libraries such as XlsxWriter and SheetJS cannot calculate, so they save the result 0 unless the
 //! program supplies one. LibreOffice keeps those zeros when it saves the file again, and nothing
-//! then tells them from real results. So zeros are refused only if the workbook is known not to
-//! have been calculated and their column has no other result. In doubt, the user gets a note.
+//! then tells them from real results. So a zero is refused if the workbook has not been calculated,
+//! or if no formula of its sheet has another result. The user can confirm one that may be real.
 
 use std::collections::BTreeSet;
 
 use super::archive::Contents;
 use super::cell::Cell;
 use crate::error::RECALCULATE;
-use crate::row::Origin;
+use crate::row::{Origin, column_name};
 
 /// How many columns a note lists.
 const LISTED_COLUMNS_MAX: usize = 10;
@@ -42,11 +42,18 @@ impl Formulas {
 
     /// Returns the `cell` at `position`, with the origin that its formula gives it.
     pub(super) fn mark(&self, position: (u32, u32), mut cell: Cell, contents: &Contents) -> Cell {
-        if contents.wants_calculation
-            && self.zeros.contains(&position)
-            && !self.calculated_columns.contains(&position.1)
-        {
+        let is_zero = self.zeros.contains(&position);
+        if contents.wants_calculation && is_zero && !self.calculated_columns.contains(&position.1) {
             return Cell::uncalculated();
+        }
+
+        let is_doubtful = if contents.wants_calculation {
+            is_zero || contents.has_arrays && cell.text == "0"
+        } else {
+            is_zero && self.calculated_columns.is_empty()
+        };
+        if cell.origin == Origin::Number && is_doubtful {
+            cell.origin = Origin::DoubtfulZero;
         }
 
         if cell.origin == Origin::Number && self.subtotals.contains(&position) {
@@ -55,7 +62,7 @@ impl Formulas {
         cell
     }
 
-    /// Returns a warning about the zeros that are doubtful, but that are not refused.
+    /// Returns a warning about the zeros that are doubtful.
     pub(super) fn note(&self, contents: &Contents) -> Option<String> {
         let columns = BTreeSet::from_iter(self.zeros.iter().map(|(_, column)| *column));
 
@@ -68,7 +75,11 @@ impl Formulas {
         }
 
         let doubtful = columns.difference(&self.calculated_columns);
-        let names = Vec::from_iter(doubtful.take(LISTED_COLUMNS_MAX).copied().map(column_name));
+        let names = Vec::from_iter(
+            doubtful
+                .take(LISTED_COLUMNS_MAX)
+                .map(|column| column_name(*column as usize)),
+        );
         if names.is_empty() {
             return None;
         }
@@ -76,14 +87,5 @@ impl Formulas {
         Some(format!(
             "every formula in these columns gives 0: {names}. If that is wrong, {RECALCULATE}"
         ))
-    }
-}
-
-/// Returns the letters by which a spreadsheet names a column, such as `AA` for 26.
-fn column_name(column: u32) -> String {
-    let letter = char::from(b'A' + (column % 26) as u8);
-    match (column / 26).checked_sub(1) {
-        Some(before) => format!("{}{letter}", column_name(before)),
-        None => letter.to_string(),
     }
 }

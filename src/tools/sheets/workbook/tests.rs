@@ -416,9 +416,13 @@ fn zeros_that_stand_in_for_the_results_of_a_column_are_refused_or_noted() {
         ),
         (excel(1, five), "0 in place of their result"),
     ] {
-        assert!(read(&file, "")[0].starts_with(r#"c/1 {"id":"1","x":0"#));
+        assert!(read(&file, "x:number")[0].starts_with(r#"c/1 {"id":"1","x":0"#));
         assert!(notes(&file, "").contains(note), "{note}");
     }
+    for file in [excel(1, five), open_document("LibreOffice/25.2")] {
+        assert_fails(&read(file, "")[..1], "0 in place of*cell B2*x=number");
+    }
+    assert!(read(excel(0, zero), "")[0].starts_with(r#"c/1 {"id":"1","x":0"#));
     assert!(!notes(excel(0, five), "").contains("formula"));
 
     let array = excel(1, "<f t='array' ref='B3:B4'>A1</f><v>0</v>");
@@ -615,5 +619,28 @@ fn text_keeps_reversed_signs_and_the_zeros_of_account_numbers() {
         let file = with_formats(["0", format], &["id|x", &row]);
         let entry = format!(r#"c/1 {{"id":"1","x":"{as_text}"}}"#);
         assert_eq!(read(&file, "x:text")[0], entry, "{format}");
+    }
+}
+
+#[test]
+fn a_built_in_format_tells_dates_from_durations() {
+    for (id, number, want) in [
+        (71, "46095", "2026-03-14"),
+        (81, "46095", "2026-03-14"),
+        (77, "46095.5", "2026-03-14T12:00:00Z"),
+        (75, "0.5", "12:00:00"),
+        (79, "1.5", "36:00:00"),
+        (20, "1.5", "36:00:00"),
+        (20, "46095.5", "2026-03-14T12:00:00Z"),
+        (22, "1.5", "1900-01-01T12:00:00Z"),
+    ] {
+        let styles = STYLES.replace("\"14\"", &format!("\"{id}\""));
+        let sheet = rows(&["id|x", &format!("k|s='1'><v>{number}</v>")]);
+        let file = xlsx("", &[("name='a'", &sheet)], &[("xl/styles.xml", &styles)]);
+        assert_eq!(
+            read(file, ""),
+            [format!(r#"c/k {{"id":"k","x":"{want}"}}"#)],
+            "{id}"
+        );
     }
 }

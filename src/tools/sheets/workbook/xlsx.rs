@@ -1,8 +1,12 @@
 //! Reads a sheet of an `.xlsx` workbook cell by cell, so that the size it declares does not matter.
 
 use std::io::{Read, Seek};
+use std::ops::RangeInclusive;
 
-use calamine::{DataRef, Reader, Xlsx, XlsxFormulaMetadata};
+use calamine::{
+    Data, DataRef, ExcelDateTime, ExcelDateTimeType, NumberFormat, Reader, Xlsx,
+    XlsxFormulaMetadata,
+};
 
 use super::archive::Contents;
 use super::cell::Cell;
@@ -11,6 +15,13 @@ use super::sheet::{Builder, Sheet};
 use super::{choose, damaged, format};
 use crate::error::{Error, Problem};
 use crate::row::Origin;
+
+/// The built-in formats for Thai dates and times, which `calamine` takes for those of numbers.
+const THAI_FORMATS: RangeInclusive<u32> = 71..=81;
+/// The built-in East Asian and Thai formats that show only a time.
+const CLOCK_FORMATS: [u32; 7] = [32, 33, 75, 76, 78, 79, 80];
+/// A larger number in such a format is a date after 1909 whose day is not shown.
+const DURATION_DAYS_MAX: f64 = 3653.0;
 
 pub(super) fn read(
     input: impl Read + Seek,
@@ -28,6 +39,7 @@ pub(super) fn read(
     uncalculated.sort_unstable();
     notes.extend(formulas.note(contents));
     let mut builder = Builder::new(merged)?;
+    let is_1904 = workbook.has_1904_epoch();
 
     let mut cells = workbook.worksheet_cells_reader(&name).map_err(damaged)?;
     while let Some((found, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
@@ -36,14 +48,19 @@ pub(super) fn read(
             builder.push(position, Cell::uncalculated())?;
             continue;
         }
-        let Some(mut cell) = Cell::of(found.get_value().clone().into()) else {
+        let shown = cells
+            .styles()
+            .get(style)
+            .and_then(|style| style.number_format.as_ref());
+        let data = Data::from(found.get_value().clone());
+        let time = shown.and_then(|shown| corrected_time(&data, shown, is_1904));
+        let Some(mut cell) = Cell::of(time.map_or(data, Data::DateTime)) else {
             continue;
         };
 
         if cell.origin.is_number()
             && let Ok(value) = cell.text.parse()
-            && let Some(style) = cells.styles().get(style)
-            && let Some(shown) = &style.number_format
+            && let Some(shown) = shown
         {
             match format::padded(&cell.text, &shown.format_code) {
                 Some(id) if cell.origin == Origin::Number => cell = Cell::new(id, Origin::Text),
@@ -53,6 +70,30 @@ pub(super) fn read(
         builder.push(position, formulas.mark(position, cell, contents))?;
     }
     builder.finish()
+}
+
+/// Returns the date or the duration that `data` is in the format `shown`, if it is one.
+fn corrected_time(data: &Data, shown: &NumberFormat, is_1904: bool) -> Option<ExcelDateTime> {
+    // A workbook can give a reserved number a format of its own.
+    let built_in = match shown.format_id {
+        Some(id) if shown.format_code == "General" => id,
+        Some(_) | None => 0,
+    };
+    let days = match (data, THAI_FORMATS.contains(&built_in)) {
+        (Data::DateTime(time), _) if time.is_datetime() => time.as_f64(),
+        (Data::Float(days), true) => *days,
+        (Data::Int(days), true) => *days as f64,
+        _ => return None,
+    };
+
+    let is_duration = (0.0..DURATION_DAYS_MAX).contains(&days)
+        && (CLOCK_FORMATS.contains(&built_in) || format::is_clock(&shown.format_code));
+    let kind = if is_duration {
+        ExcelDateTimeType::TimeDelta
+    } else {
+        ExcelDateTimeType::DateTime
+    };
+    Some(ExcelDateTime::new(days, kind, is_1904))
 }
 
 fn has_data(workbook: &mut Xlsx<impl Read + Seek>, name: &str) -> Result<bool, Problem> {

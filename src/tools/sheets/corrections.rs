@@ -1,0 +1,119 @@
+//! Gives each column of a layout its field, from its heading and from options such as `--rename`.
+
+use crate::declared::find_field;
+use crate::error::{Error, Problem};
+use crate::header::{COLUMNS_MAX, Header};
+use crate::layout::{ColumnLayout, Layout};
+use crate::options::{Options, Totals};
+use crate::row::{field_name, tidy};
+
+/// Returns the layout of `options` with their corrections, and with the columns of `header`.
+pub(crate) fn apply(header: &Header, options: &Options) -> Result<Layout, Error> {
+    let mut layout = options.layout.clone();
+    layout.header_row = Some(header.line);
+    layout.keep_totals |= options.totals == Totals::Keep;
+    if layout.columns.is_empty() {
+        layout
+            .columns
+            .extend(header.cells.iter().map(|heading| ColumnLayout {
+                heading: tidy(heading).into(),
+                ..ColumnLayout::default()
+            }));
+    }
+    header.check_headings(&layout.columns)?;
+    correct_columns(&mut layout, header, options)?;
+
+    let declared = options.row_fields();
+    for (number, column) in (1..).zip(&mut layout.columns) {
+        let name = column
+            .field
+            .take()
+            .unwrap_or_else(|| field_name(&column.heading));
+        if let Some(field) = find_field(declared, &name) {
+            column.field = Some(field.name.clone());
+        } else if !name.is_empty() {
+            // A column that only gives the key does not become a field.
+            column.omit |= !declared.is_empty() && layout.key_columns.contains(&number);
+            column.field = Some(name);
+        }
+    }
+    Ok(layout)
+}
+
+fn correct_columns(layout: &mut Layout, header: &Header, options: &Options) -> Result<(), Error> {
+    let headings = Vec::from_iter(header.cells.iter().map(|heading| field_name(heading)));
+    let all_named = |name: &str| {
+        let wanted = field_name(name);
+        Vec::from_iter((0..headings.len()).filter(|index| headings[*index] == wanted))
+    };
+
+    // A column without a name of its own can be given by its number.
+    let by_number = |name: &str| match name.parse::<usize>() {
+        Ok(number @ 1..=COLUMNS_MAX) if all_named(name).is_empty() => Some(number - 1),
+        Ok(_) | Err(_) => None,
+    };
+    let old_names = options.renamed.iter().map(|(name, _)| name);
+    let given = old_names.chain(&options.omitted);
+    let numbered = Vec::from_iter(given.filter_map(|name| by_number(name)));
+
+    // A name that several columns share means those that are not given by their number.
+    let meant_by = |name: &str| {
+        let mut indices = all_named(name);
+        if indices.iter().any(|index| !numbered.contains(index)) {
+            indices.retain(|index| !numbered.contains(index));
+        }
+        indices
+    };
+    let index_of = |name: &str| match meant_by(name)[..] {
+        [] => Err(Error::from(header.lacks(name))),
+        [index] => Ok(index),
+        _ => {
+            let name = field_name(name);
+            Err(Problem::RepeatedColumn { name }.at(header.line))
+        }
+    };
+
+    let columns = &mut layout.columns;
+    let numbers = numbered.iter().map(|index| index + 1);
+    columns.resize_with(
+        numbers.fold(columns.len(), usize::max),
+        ColumnLayout::default,
+    );
+
+    for (name, new_name) in &options.renamed {
+        let index = by_number(name).map_or_else(|| index_of(name), Ok)?;
+        columns[index].field = Some(new_name.clone());
+        columns[index].omit = false;
+    }
+    for name in &options.omitted {
+        let indices = by_number(name).map_or_else(|| meant_by(name), |index| vec![index]);
+        if indices.is_empty() {
+            return Err(header.lacks(name).into());
+        }
+        for index in indices {
+            columns[index].omit = true;
+        }
+    }
+
+    // Messages show the names of the fields, so `--types` accepts those first.
+    for (name, kind) in &options.types {
+        let by_field = columns
+            .iter()
+            .position(|column| column.field.as_ref() == Some(name));
+        let column = &mut columns[by_field.map_or_else(|| index_of(name), Ok)?];
+        column.field.get_or_insert_with(|| name.clone());
+        column.kind = Some(*kind);
+        column.plain = false;
+    }
+
+    let exists = |name: &str| !all_named(name).is_empty();
+    let needs_key =
+        layout.key_columns.is_empty() && layout.lines.is_none() && options.template().is_none();
+    if !options.is_key_column_default || needs_key && exists(&options.key_column) {
+        layout.key_columns.clear();
+        for name in options.key_names(exists) {
+            layout.key_columns.push(index_of(name)? + 1);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! Reads files by layouts that a person has written or saved.
+
+use std::io::Cursor;
+
+use consortium_rulebook::Rulebook;
+
+use super::assert_fails;
+use crate::{Entry, Error, Layout, Options, Preview, Reader};
+
+const RULEBOOK: &str = r#"
+[spaces.bills]
+owner = "alice"
+
+[spaces.bills.fields]
+due = "date"
+items.lines = { unit = { one_of = ["m", "nr"] }, rate = { type = "decimal", places = 2 } }
+
+[spaces.fees]
+owner = "alice"
+key = "{year}/{id}"
+fields = { year = "integer", id = "text" }
+"#;
+
+const BILL: &str = r#"
+locale = "en-GB"
+lines = "items"
+skip = [["Total", "*"]]
+constants = { key = "B1", due = "01/02/2027" }
+columns = [{ heading = "Per", field = "unit" }, { heading = "Rate", unit = "£" }]
+"#;
+
+pub(super) fn options(prefix: &str, layout: Layout) -> Options {
+    Options {
+        prefix: prefix.into(),
+        key_column: "key".into(),
+        is_key_column_default: true,
+        layout,
+        ..Options::default()
+    }
+}
+
+fn read(file: &str, prefix: &str, layout: &str) -> Vec<String> {
+    let reader = Layout::parse(layout).and_then(|layout| {
+        let mut options = options(prefix, layout);
+        options.rulebook = Some(Rulebook::parse(RULEBOOK).unwrap());
+        Reader::open(Cursor::new(file), options)
+    });
+
+    let error = |error: Error| format!("{error} -> {}", error.advice());
+    let text = |entry: Entry| String::from_utf8([entry.key, entry.value].join(&b' ')).unwrap();
+    match reader {
+        Ok(reader) => reader.map(|row| row.map_or_else(error, text)).collect(),
+        Err(failed) => vec![error(failed)],
+    }
+}
+
+#[test]
+fn rows_become_the_lines_of_one_record_only_if_all_are_valid() {
+    let file = |row: &str| format!("Bill;of;March\nPer;Rate\nm;£1,250\n{row}\nTOTAL;£9");
+    let want = concat!(
+        r#"bills/B1 {"due":"2027-02-01","#,
+        r#""items":[{"rate":1250,"unit":"m"},{"rate":2.50,"unit":"nr"}]}"#
+    );
+    assert_eq!(read(&file("nr;2.50"), "bills/", BILL), [want]);
+
+    for (row, pattern) in [
+        ("kg;2", "one of m, nr*cell A4"),
+        ("m;", "empty cell*cell B4"),
+        ("m;2.125", "2 decimal places*cell B4"),
+        ("m;€2", "another currency*cell B4*\"EUR\""),
+        ("m;2,5", "not a number*cell B4"),
+        ("Total;2;x", "line 4*no name"),
+        (&"m;1\n".repeat(60_000), "longer than 1 MiB"),
+    ] {
+        let lines = read(&file(row), "bills/", BILL);
+        assert_eq!(lines.len(), 1, "{pattern}");
+        assert_fails(&lines, pattern);
+    }
+    assert_fails(&read("Per;Rate\nTotal;0", "bills/", BILL), "empty");
+}
+
+#[test]
+fn a_layout_that_does_not_fit_is_refused() {
+    for (old, new, pattern) in [
+        ("locale", "local", "unknown field*line 2"),
+        ("unit = ", "decimal = ", "point or a comma"),
+        ("skip", "key_columns = [3]\nskip", "key_columns"),
+        ("skip", "key_columns = [1]\nskip", "key must come from"),
+        ("skip", "header_row = 9\nskip", "line 9 has no header"),
+        ("key = \"B1\", ", "", "key must come from"),
+        ("\"items\"", "\"due\"", "not a field with lines"),
+        (", due = \"01/02/2027\"", "", "the field due*--constant"),
+        ("01/02/2027", "soon", "\"soon\"*not a date"),
+        ("key =", "items = \"[]\", key =", "two columns"),
+        ("key =", "other = \"\", key =", "\"other\" is not a field"),
+        ("\"Rate\"", "\"Sum\"", "\"Sum\"*\"Rate\"*cell B1"),
+    ] {
+        assert_fails(
+            &read("Per;Rate\nm;1", "bills/", &BILL.replace(old, new)),
+            pattern,
+        );
+    }
+    assert_fails(&read("Per;Rate;VAT\nm;1;2", "bills/", BILL), "cell C1");
+    for file in ["{\"key\":1}", "key,value.a\n1,2"] {
+        assert_fails(&read(file, "", "constants.a = '1'"), "its own fields");
+    }
+}
+
+#[test]
+fn a_constant_can_be_a_part_of_the_key() {
+    let layout = r#"{"constants": {"year": "2027"}}"#;
+    let want = r#"fees/2027/7 {"year":2027,"id":"7"}"#;
+    assert_eq!(read("Fees\nID\n7", "fees/", layout), [want]);
+}
+
+#[test]
+fn a_saved_layout_decides_only_what_its_first_file_has_shown() {
+    let first = "key;a;b;c;d\n1;2,5;3;14/03/2026;2026-03-14\nNet;2,5;3;;";
+    let mut options = options("", Layout::default());
+    options.skip_like = vec![3];
+    let preview = Preview::of(Cursor::new(first), options).unwrap();
+    let layout = preview.layout().to_toml();
+    let next = |rows: &str| read(&format!("key;a;b;c;d\n{rows}"), "", &layout);
+
+    let want = r#"1 {"a":1250,"b":7,"c":"2026-02-01","key":"1"}"#;
+    assert_eq!(next("Net;8;9;;\n1;1.250;7;01/02/2026;"), [want]);
+    for (rows, pattern) in [
+        ("1;2.5;;;", "not a number*cell B2"),
+        ("1;;2,5;;\n2;;1.250;;", "different numbers*cell C3"),
+        ("1;;007;;", "cell C2"),
+        ("1;;;03/14/2026;", "not a date*cell D2"),
+        ("1;;;;14/03/2026\n2;;;;01/02/2026", "or the month*cell E3"),
+        ("1;5;;;\nTotal;5;;;", "line 3*totals"),
+    ] {
+        assert_fails(&next(rows), pattern);
+    }
+}
