@@ -28,6 +28,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "key" => command == "key",
         "prefix" => command == "history",
         "totals" => command == "get",
+        "with" => command == "import",
         "version" => command == "rulebook prove",
         "force" => matches!(command, "space close" | "member leave"),
         // A variable for `submit` must not make a script skip its vote or its closing.
@@ -52,7 +53,9 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
         ("key", "key") => false,
         ("space close", "force") => false,
         // These options never had the short variable.
-        ("history", "prefix") | ("disclose", "fields") | ("get", "totals") => false,
+        ("history", "prefix") | ("disclose", "fields") | ("get", "totals") | ("import", "with") => {
+            false
+        }
         (_, "dry-run" | "height" | "reads" | "reveal" | "revision" | "spaces" | "writes") => false,
         ("tail", "format") | ("init", "clients") => !is_numeric,
         (_, "for" | "format" | "from" | "clients") => is_numeric,

@@ -416,7 +416,7 @@ test("private fields can be edited in one record and in several", async () => {
 
 test("an import keeps the fields that its file lacks, or shows what it removes", async () => {
   await dropFile("dates.csv", "serial,holder,cycles,made\nP-9,alice,1,01/02/2020\n");
-  await user.seesInDialog(/Choose the file's format under “The file writes”/);
+  await user.seesInDialog(/The file writes.*cell D2.*the day or the month/s);
   await user.click("Cancel");
 
   const rows = "serial,holder,cycles,book_value\nP-1,alice,1300,\nP-2,alice,2,\nP-4,alice,4,40\n";

@@ -50,6 +50,14 @@ fn the_desk_shows_all_types_rights_and_100_000_rows() {
 }
 
 #[test]
+fn a_person_corrects_and_saves_the_layout_of_an_import() {
+    let what = "the layout of an import";
+    if has_browser(what) && has_axe(what) {
+        run(&[], "tests/browser/desk-import.mjs");
+    }
+}
+
+#[test]
 fn the_page_uses_a_token_over_tls() {
     if has_browser("the page with a token") {
         run(&[], "tests/browser/access.mjs");

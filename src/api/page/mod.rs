@@ -48,6 +48,7 @@ const DESK_FILES: &[(&str, &str)] = files! {
         "desk/about.js" "desk/agreement.js" "desk/api.js" "desk/cells.js" "desk/controls.js"
         "desk/desk.css" "desk/draft.js" "desk/filters.js" "desk/form.js" "desk/frame.js"
         "desk/import.js" "desk/inbox.js" "desk/inputs.js" "desk/layout.js" "desk/main.js"
+        "desk/import-layout.js" "desk/import.css"
         "desk/query.js" "desk/record.js" "desk/review.js" "desk/session.js" "desk/sign-in.js"
         "desk/signing.js" "desk/space.js" "desk/table.js" "desk/terms.js" "desk/types.js"
         "desk/uploads.js" "desk/waiting.js";

@@ -42,7 +42,7 @@ const LEDGER_FILES: [&str; 8] = [
 /// Returns whether `--option` names a file that the top-level `command` writes.
 fn is_output(command: &str, option: &str) -> bool {
     match option {
-        "csv" | "profile" | "save" | "save-certificate" | "svg" => true,
+        "csv" | "profile" | "save" | "save-certificate" | "save-layout" | "svg" => true,
         "out" => !matches!(command, "init" | "restore"),
         "proof" => command != "verify",
         _ => false,
@@ -292,7 +292,7 @@ mod tests {
     /// The options that name a directory, or a file that is never overwritten.
     const NO_OUTPUTS: &str = "baseline ca client-cert client-key credentials desk-dir dir etcd \
         evidence file founder genesis headers-file pictures predecessor predecessor-dir program \
-        rules secret-file timestamp-ca token-file value-file keys-file";
+        rules secret-file timestamp-ca token-file value-file keys-file layout";
 
     /// Adds the options of `command` that take a path and are in neither list to `unknown`.
     fn collect(top: &str, command: &Command, unknown: &mut Vec<String>) {

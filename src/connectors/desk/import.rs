@@ -4,13 +4,14 @@
 //! a smaller file in memory. The same [`Judge`] decides about each row. A row is written on the
 //! condition that its record is still as the preview found it, so no row is written twice. The ids
 //! of the batches derive from the preview's digest, so all attempts of one import share them.
+//! Rows that need a partner or a second person are returned as the request for an agreement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 
 use bytes::Bytes;
 use consortium_api::CLOSED_CODE;
-use consortium_application::records::{Condition, Transaction, Update};
+use consortium_application::records::{Condition, Transaction, Update, Who};
 use consortium_client::ClientError;
 use consortium_client::unstable::derived_records;
 use consortium_crypto::{Digest, sha256};
@@ -18,8 +19,9 @@ use consortium_procedures::import::{
     self as procedure, Decision, Existing, Judge, Numbering, Plan, Refusal,
 };
 use consortium_rulebook::Space;
-use consortium_sheets::{Entry, Locale, OffsetChanges, Options, Reader, UtcOffset};
+use consortium_sheets::{Entry, Layout, OffsetChanges, Options, Preview, Reader, UtcOffset};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::json;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -46,11 +48,13 @@ const DIGEST_MIDDLE: usize = 16;
 const BATCH_ROWS_MAX: usize = 64;
 const BATCH_BYTES_MAX: usize = 32 << 10;
 
+#[derive(Default)]
 pub(crate) struct Import {
     pub(crate) space: String,
     pub(crate) file: Bytes,
     pub(crate) existing: Existing,
-    pub(crate) locale: Option<Locale>,
+    pub(crate) layout: Layout,
+    pub(crate) skip_like: Vec<u64>,
     pub(crate) utc_offset: Option<UtcOffset>,
     pub(crate) offset_changes: OffsetChanges,
     /// The digest of the preview, or `None` to make one.
@@ -60,6 +64,7 @@ pub(crate) struct Import {
 /// The contents of a file.
 struct Sheet {
     rows: Vec<Entry>,
+    key_columns: Vec<String>,
     /// The reader's assumptions about the file.
     notes: Vec<String>,
     /// Why the other rows are invalid.
@@ -74,6 +79,20 @@ struct Trial {
 }
 
 impl Desk {
+    pub(crate) fn propose_layout(
+        &self,
+        caller: &Caller,
+        import: &Import,
+    ) -> Result<api::ImportLayout, Problem> {
+        let book = self.mirror.book();
+        let space = caller.view(Right::Replace, &book, &import.space)?.space();
+        let preview = preview(import, space, &book)?;
+        Ok(api::ImportLayout {
+            layout: json!(preview.layout()),
+            examples: preview.examples().to_vec(),
+        })
+    }
+
     pub(crate) async fn import(
         &self,
         caller: &Caller,
@@ -85,6 +104,7 @@ impl Desk {
 
         let Sheet {
             mut rows,
+            key_columns,
             mut notes,
             mut problems,
         } = read(&import, space, &book)?;
@@ -99,6 +119,11 @@ impl Desk {
             book.rulebook.clone(),
             options,
         );
+
+        // This comes before any key is sent to a member.
+        Box::pin(judge.check_key_columns(space, &key_columns))
+            .await
+            .map_err(problem_of)?;
         for row in &mut rows {
             if let Err(error) = Box::pin(judge.match_spelling(row)).await
                 && !is_closed(&error)
@@ -127,10 +152,10 @@ impl Desk {
         } = trial;
 
         // The preview shows whole records, whose readers can be computed too.
-        let mut whole = Box::pin(self.derived_values(&batches, space)).await?;
+        let whole = Box::pin(self.derived_values(&batches, space)).await?;
         for (row, decision) in rows.iter_mut().zip(&mut decisions) {
-            if let Some(value) = whole.remove(&row.key[..]) {
-                row.value = value.into();
+            if let Some(value) = whole.get(&row.key[..]) {
+                row.value = value.to_vec();
                 if !decision.has_value {
                     decision.new_readers = judge.assume_new(row).new_readers;
                 }
@@ -143,16 +168,47 @@ impl Desk {
                 problems.push(RowProblem {
                     line: Some(row.line),
                     key: Some(key),
-                    field: None,
                     message,
+                    ..RowProblem::default()
                 });
             }
         }
+
+        let mut lacks_only_signatures = problems.is_empty();
+        let mut partners = BTreeSet::new();
         for rejection in rejections {
+            lacks_only_signatures &= !rejection.place.partners.is_empty();
+            partners.extend(rejection.place.partners.iter().cloned());
             problems.push(show_problem(rejection, &rows, space));
         }
 
-        problems.extend(self.lack_of_approval(&batches, caller, &book).await?);
+        let terms = joined(&batches);
+        problems.extend(self.lack_of_approval(&terms, caller, &book).await?);
+
+        let mut agreement = None;
+        if lacks_only_signatures && !problems.is_empty() {
+            let parties = partners
+                .iter()
+                .map(|name| Who::Member(name.as_str().into()))
+                .collect();
+            match Box::pin(self.try_terms(&terms, &parties, &book)).await {
+                Ok(()) => {
+                    let changes = changes(&rows, &decisions, &whole, space);
+                    agreement = Some(json!({"changes": changes, "parties": partners}));
+                }
+                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
+                Err(Problem { message, .. }) => {
+                    let message = format!("the rows cannot form one agreement: {message}");
+                    problems.insert(
+                        0,
+                        RowProblem {
+                            message,
+                            ..RowProblem::default()
+                        },
+                    );
+                }
+            }
+        }
 
         let mut digest = digest_of(space, &batches, &decisions);
         let nonce = import
@@ -211,6 +267,7 @@ impl Desk {
             sample: sample.collect(),
             digest,
             is_written,
+            agreement,
         })
     }
 
@@ -241,24 +298,17 @@ impl Desk {
         Ok(values)
     }
 
-    /// Returns a problem if the rows together need two people, because an import has no draft.
+    /// Returns a problem if the rows together need two people.
     async fn lack_of_approval(
         &self,
-        batches: &[Update],
+        terms: &Update,
         caller: &Caller,
         book: &Book,
     ) -> Result<Option<RowProblem>, Problem> {
-        let mut all = Transaction::default();
-        for batch in batches {
-            all.conditions
-                .extend_from_slice(&batch.transaction.conditions);
-            all.changes.extend_from_slice(&batch.transaction.changes);
-        }
-
-        match self.require_one_person(&only(all), caller, book).await {
+        match self.require_one_person(terms, caller, book).await {
             Ok(()) => Ok(None),
             Err(problem) if problem.code == Code::NeedsApproval => Ok(Some(RowProblem {
-                message: "two people must approve these rows, so enter them in a form".into(),
+                message: "two people must approve these rows, so they must be proposed".into(),
                 ..RowProblem::default()
             })),
             Err(problem) => Err(problem),
@@ -372,6 +422,47 @@ impl Desk {
         }
         Ok(())
     }
+}
+
+fn joined(batches: &[Update]) -> Update {
+    let mut all = Transaction::default();
+    for batch in batches {
+        all.conditions
+            .extend_from_slice(&batch.transaction.conditions);
+        all.changes.extend_from_slice(&batch.transaction.changes);
+    }
+    only(all)
+}
+
+/// Returns the writes as the changes of a request. `whole` has the records with computed fields.
+fn changes(
+    rows: &[Entry],
+    decisions: &[Decision],
+    whole: &BTreeMap<Bytes, Bytes>,
+    space: &Space,
+) -> Vec<serde_json::Value> {
+    let mut changes = Vec::new();
+    for (row, decision) in rows.iter().zip(decisions) {
+        let Some(version) = expected_version(decision) else {
+            continue;
+        };
+        let value: &[u8] = match whole.get(&row.key[..]) {
+            Some(record) => record,
+            None => decision.merged.as_ref().unwrap_or(&row.value),
+        };
+
+        let key = short_key(space, &row.key);
+        let mut change =
+            json!({"action": "put", "space": space.name, "key": key, "version": version});
+        // Only declared fields get their numbers back from the API's strings.
+        if space.fields.is_empty() {
+            change["text"] = json!(str::from_utf8(value).ok());
+        } else {
+            change["fields"] = json!(Json::parse(value).and_then(|value| value.to_fields()));
+        }
+        changes.push(change);
+    }
+    changes
 }
 
 /// Gives each row its key, and replaces those that get none or a repeated one with `problems`.
@@ -530,28 +621,40 @@ fn with_advice(what: &str, problem: &consortium_sheets::Problem) -> String {
     format!("{what}. To fix this, {}.", problem.advice_without_flags())
 }
 
-fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
+fn unreadable(error: consortium_sheets::Error) -> Problem {
+    Code::Invalid.because(with_advice(&error.to_string(), &error.problem))
+}
+
+fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor<Bytes>>, Problem> {
     let options = Options {
         prefix: text_of(&space.prefix),
         key_column: "key".into(),
         is_key_column_default: true,
         rulebook: book.rulebook.clone(),
-        locale: import.locale,
+        layout: import.layout.clone(),
+        skip_like: import.skip_like.clone(),
         utc_offset: import.utc_offset,
         offset_changes: import.offset_changes.clone(),
         allows_partial_rows: import.existing == Existing::Update,
         has_no_flags: true,
         ..Options::default()
     };
-    let reader = Reader::open(Cursor::new(&import.file[..]), options);
-    let reader = reader
-        .map_err(|error| Code::Invalid.because(with_advice(&error.to_string(), &error.problem)))?;
+    Preview::of(Cursor::new(import.file.clone()), options).map_err(unreadable)
+}
+
+fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
+    let reader = Reader::new(preview(import, space, book)?).map_err(unreadable)?;
     let mut notes = reader.notes().to_vec();
+    let key_columns = reader.key_columns();
 
     let mut problems = Vec::new();
     let mut rows = Vec::new();
     let mut bytes = 0;
     for found in reader {
+        let cell = found
+            .as_ref()
+            .err()
+            .and_then(consortium_sheets::Error::cell);
         let (line, message) = match found {
             // An export has whole keys, which can lie in a space that the caller may not write.
             Ok(row) if !row.key.starts_with(&space.prefix) => (
@@ -577,6 +680,7 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
 
         problems.push(RowProblem {
             line,
+            cell,
             message,
             ..RowProblem::default()
         });
@@ -591,6 +695,7 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
     );
     Ok(Sheet {
         rows,
+        key_columns,
         notes,
         problems,
     })
@@ -648,6 +753,7 @@ fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> RowProbl
         line: rows.iter().find(is_named).map(|row| row.line),
         key: place.key,
         field: place.field,
+        cell: None,
         message: problem.message,
     }
 }

@@ -6,6 +6,7 @@
 )]
 
 mod agreements;
+mod bills;
 mod computed;
 mod events;
 mod once;

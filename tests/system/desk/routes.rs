@@ -33,6 +33,7 @@ const STATUSES: &str = "
     401 404 200 200 200 403 403 404 GET /v1/spaces/replies/proof?key=1
     401 404 200 200 200 404 404 404 GET /v1/spaces/{space}/document?key=1&sha256={file}
     401 404 403 200 403 403 403 404 POST /v1/spaces/{space}/documents?name=a
+    401 404 403 200 403 403 403 404 POST /v1/spaces/{space}/import-layouts
     401 404 403 200 403 403 403 404 POST /v1/spaces/{space}/import-previews
     401 404 403 409 403 403 403 404 POST /v1/spaces/{space}/imports?digest={id}
     401 404 403 200 403 200 200 404 POST /v1/dry-runs

@@ -51,6 +51,12 @@ async fn a_change_above_the_limit_waits_for_two_people() {
         false
     );
 
+    let draft = erp
+        .post("/v1/proposals", &preview["agreement"])
+        .await
+        .unwrap();
+    assert_eq!(draft["state"], "draft");
+
     // The limit holds for a partner's proposal too.
     for (price, approvers) in [("99.5", 1), ("99.51", 2)] {
         let delivery = format!(r#"{{"sender":"bob","receiver":"alice","price":{price}}}"#);

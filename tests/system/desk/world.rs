@@ -217,7 +217,11 @@ impl Caller {
     }
 
     pub(super) async fn upload(&self, path: &str, file: &str) -> Result<Value, Value> {
-        checked(self.request(Method::POST, path).body(file.to_owned())).await
+        self.upload_bytes(path, file.into()).await
+    }
+
+    pub(super) async fn upload_bytes(&self, path: &str, file: Vec<u8>) -> Result<Value, Value> {
+        checked(self.request(Method::POST, path).body(file)).await
     }
 
     pub(super) async fn write(&self, changes: &[Value]) -> Result<Value, Value> {

@@ -340,3 +340,26 @@ fn an_interrupted_import_finishes_the_uploads_that_no_later_run_could() {
     assert_eq!(replaced, 0);
     assert_eq!(ledger.versions(PREFIX), vec![json!(1); 200]);
 }
+
+#[test]
+fn rows_are_proposed_together_or_not_at_all() {
+    let ledger = Ledger::of("alice");
+    ledger.done("client add partner");
+    ledger.done("space create people/ --writers alice --forgettable");
+    let import = "import rows.csv --with alice/partner --prefix";
+    let write = |count: u32| {
+        let rows = (0..count).map(|number| format!("{number},Ada\n"));
+        ledger.write("rows.csv", format!("key,name\n{}", String::from_iter(rows)));
+    };
+
+    write(129);
+    ledger.fails(&format!("{import} c/"), 2, "too_large");
+    write(3);
+    ledger.fails(&format!("{import} people/"), 1, "unsupported");
+    let id = ledger.done(&format!("{import} c/"));
+    assert_eq!(ledger.versions("c/"), [] as [Value; 0]);
+
+    let accept = format!("agreement accept {} --key partner --dir ledger", id.trim());
+    ledger.place.done(&Vec::from_iter(accept.split(' ')));
+    assert_eq!(ledger.versions("c/"), [1, 1, 1]);
+}

@@ -186,6 +186,12 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
     }
     ledger.done("import invoices.csv --prefix bills/ --allow-near-miss --dry-run");
 
+    // One common name does not make a record of another space, but it can be an update of one.
+    ledger.write("menu.csv", "item,price\ntea,5");
+    let menu = "import menu.csv --prefix menu/ --key-column item --dry-run";
+    ledger.done(menu);
+    ledger.fails(&format!("{menu} --existing update"), 1, "near_miss");
+
     // A space may declare a public field that is private in another one.
     ledger.write("offers.csv", "key,buyer,status,price\n1,bob,offered,5");
     ledger.done("import offers.csv --prefix offers/ --dry-run");

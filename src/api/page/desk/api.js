@@ -116,7 +116,7 @@ async function send(method, path, { query, body, idempotencyKey, signal }) {
 
 /**
  * Returns the JSON of the response.
- * @param {"GET" | "POST" | "DELETE"} method @param {string} path @param {Options} options
+ * @param {"GET" | "POST" | "PUT" | "DELETE"} method @param {string} path @param {Options} options
  * @returns {Promise<any>}
  */
 export async function request(method, path, options = {}) {

@@ -3,13 +3,16 @@
 //
 // The import carries the preview's digest, so the desk refuses it if it would now do anything else.
 
-import { el, remark, soft, tag } from "../dom.js";
+import { el, note, remark, soft, tag } from "../dom.js";
 import { clipped } from "../grid.js";
 import { count, listed, number, words } from "../shown.js";
 import { hasCode, inSpace, readRecord, request } from "./api.js";
 import { columnsFor, isNumeric, isSame, labelOf, replacement } from "./cells.js";
-import { shownField, shownValue, valueIn } from "./cells.js";
+import { company, shownField, shownValue, valueIn } from "./cells.js";
 import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
+import { termOf } from "./draft.js";
+import { LayoutEditor, setting } from "./import-layout.js";
+import { approvalNote, showReview } from "./review.js";
 import { inTurns, Latest } from "./waiting.js";
 
 /** @import { Tone } from "../dom.js" */
@@ -33,21 +36,10 @@ const EXISTING = [
   ["update", "Update these columns"],
   ["replace", "Replace the whole record"],
 ];
-/** @type {[string, string][]} */
-const LOCALES = [
-  ["", "1234.50 and 2027-01-31"],
-  ["en-GB", "1,234.50 and 31/01/2027"],
-  ["en-US", "1,234.50 and 01/31/2027"],
-  ["de-DE", "1.234,50 and 31.01.2027"],
-  ["fr-FR", "1 234,50 and 31/01/2027"],
-];
 
 /** The changes of the time zone are listed from 1970 until then, which keeps the address short. */
 const ZONE_END_MINUTE = Date.UTC(2060, 0) / 60_000;
 const WEEK_MINUTES = 7 * 24 * 60;
-
-/** The desk's problems have no codes, so only their words show that a cell has two readings. */
-const AMBIGUOUS = /can start with the day or the month|can be read as different numbers/;
 
 /** @param {Preview} preview @param {boolean} isUpdate */
 function figures({ created, replaced, unchanged, kept }, isUpdate) {
@@ -63,24 +55,30 @@ function figures({ created, replaced, unchanged, kept }, isUpdate) {
   return el("dl", { class: "figures" }, items);
 }
 
-/** @param {string} message */
-const localeHint = (message) =>
-  AMBIGUOUS.test(message) && el("p", {}, "Choose the file's format under “The file writes” above.");
+/** @param {string[]} parties */
+const agreementNote = (parties) =>
+  parties.length > 0
+    ? note("plain", "This becomes an agreement with", listed(parties.map(company)))
+    : approvalNote();
 
-/** @param {Import["problems"]} problems */
-function problemList(problems) {
-  const items = problems.map(({ line, field, message }) =>
+/** @param {Import["problems"]} problems @param {LayoutEditor} editor */
+function problemList(problems, editor) {
+  const hasColumns = editor.layout.columns.length > 0;
+  const items = problems.map(({ line, cell, key, field, message }) =>
     el(
       "li",
       {},
-      line !== undefined && `Line ${number(line)}: `,
+      line !== undefined && [`Line ${number(line)}`, cell && `, cell ${cell}`, ": "],
       field && [words(field), ": "],
       words(message),
+      hasColumns &&
+        line !== undefined &&
+        key === undefined &&
+        action(`Skip rows like line ${line}`, () => editor.skipLike(line)),
     ),
   );
   const list = el("ul", { class: "problems", tabindex: "0" }, items);
-  const hint = localeHint(problems.map(({ message }) => message).join());
-  return warning("Nothing is imported until these problems are fixed.", hint, list);
+  return warning("Nothing is imported until these problems are fixed.", list);
 }
 
 /** Says which values a replacement removes. @param {Preview} preview */
@@ -180,6 +178,12 @@ function sampleTable(space, { sample, rows }) {
   ];
 }
 
+/** Shows the rows that became lines. @param {Space} space @param {Preview} preview */
+function sampleLines(space, { sample }, /** @type {string | undefined} */ name) {
+  const field = space.fields.find((field) => field.name === name);
+  return field && sample.map((row) => shownValue(field, valueIn(row.fields, field.name)));
+}
+
 /**
  * @param {Space} space @param {File} file @param {Record<string, string | undefined>} query
  * @param {AbortSignal} signal @returns {Promise<Preview>}
@@ -204,7 +208,8 @@ function openImport(space, file, onDone) {
   const dialog = new Dialog("wide");
   const previews = new Latest(dialog.signal);
   const existing = choice({}, EXISTING, "stop");
-  const locale = choice({}, LOCALES);
+  const refresh = () => void previews.run(0, preview);
+  const editor = new LayoutEditor(space, file, refresh);
   const result = el("div", {});
   /** @type {Preview | null} */
   let shown = null;
@@ -214,38 +219,45 @@ function openImport(space, file, onDone) {
     ...zone,
     name: file.name,
     existing: existing.value,
-    locale: locale.value || undefined,
+    layout: editor.text,
   });
   const preview = async (/** @type {AbortSignal} */ signal) => {
     shown = null;
-    signButton.disabled = true;
+    dialog.alert(null);
+    signButton.disabled = reviewButton.disabled = true;
     result.replaceChildren(remark("Reading the file…"));
     try {
+      await editor.complete(signal);
       const found = await readPreview(space, file, settings(), signal);
       signal.throwIfAborted();
       const isUpdate = existing.value === "update";
-      const problems = found.problems.length > 0 && problemList(found.problems);
+      const hasProblems = found.problems.length > 0 && !found.agreement;
+      editor.element.open ||= hasProblems;
       result.replaceChildren(
         el(
           "div",
           {},
           figures(found, isUpdate),
-          problems,
-          found.notes.map((note) => remark("Note: ", words(note), ".")),
+          hasProblems && problemList(found.problems, editor),
+          found.agreement && agreementNote(found.agreement.parties),
+          found.notes.map((text) => remark("Note: ", words(text), ".")),
           isUpdate
             ? remark("Empty cells and missing columns keep their values.")
             : removalList(found),
           readerList(found),
           found.sample.length > 0 && sampleTable(space, found),
+          sampleLines(space, found, editor.layout.lines),
         ),
       );
       shown = found;
+      signButton.hidden = Boolean(found.agreement);
+      reviewButton.hidden = reviewButton.disabled = !found.agreement;
       signButton.disabled = found.problems.length > 0 || found.created + found.replaced === 0;
     } catch (error) {
       signal.throwIfAborted();
-      result.replaceChildren(
-        warning("This file cannot be imported.", messageOf(error), localeHint(String(error))),
-      );
+      editor.element.open = true;
+      result.replaceChildren();
+      dialog.alert(warning("This file cannot be imported yet.", messageOf(error)));
     }
   };
 
@@ -276,16 +288,36 @@ function openImport(space, file, onDone) {
   };
   const signButton = action("Sign and import", sign, { look: "primary", picture: "check" });
 
+  const review = () => {
+    if (!shown?.agreement) return;
+    const { changes, parties } = shown.agreement;
+    showReview(dialog, {
+      changes,
+      terms: changes.map((change) => termOf(change, [], "")),
+      partners: parties,
+      needsApproval: parties.length === 0,
+      onBack: show,
+      onDone,
+    });
+  };
+  const reviewButton = action("Review", review, { look: "primary" });
+  reviewButton.hidden = true;
+
   const options = el(
     "div",
     { class: "import-settings" },
-    el("label", {}, soft("If a record differs from its row"), existing),
-    el("label", {}, soft("The file writes"), locale),
+    setting("If a record differs from its row", existing),
+    setting("Saved layout", editor.savedChoice),
   );
-  options.onchange = () => previews.run(0, preview);
+  existing.onchange = refresh;
   const title = ["Import ", clipped(file.name), ` into ${labelOf(space.name)}`];
-  dialog.show(title, [options, result], [dialog.cancelButton(), signButton]);
-  previews.run(0, preview);
+  const show = () => {
+    const buttons = [dialog.cancelButton(), signButton, reviewButton];
+    dialog.show(title, [options, editor.element, result], buttons);
+    refresh();
+  };
+  show();
+  editor.offerSaved().catch((error) => toast(messageOf(error), "warning"));
 }
 
 /** Asks for a file to import. @param {Space} space @param {() => void} onDone */

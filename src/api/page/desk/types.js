@@ -164,7 +164,9 @@
  * @property {number} replaced
  * @property {number} unchanged
  * @property {number} kept
- * @property {{line?: number, key?: string, field?: string, message: string}[]} problems
+ * @property {{line?: number, cell?: string, key?: string, field?: string, message: string}[]}
+ *   problems
+ * @property {{changes: Change[], parties: string[]}} [agreement]
  * @property {string[]} notes
  * @property {{field: string, records: number}[]} removals
  * @property {{company: string, fields: string[], records: number}[]} new_readers

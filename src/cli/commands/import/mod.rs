@@ -3,17 +3,22 @@
 mod report;
 
 use std::cell::Cell;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use consortium_procedures::import::{self, Import};
 use consortium_rulebook::Rulebook;
-use consortium_sheets::{Encoding, Kind, Locale, Options, Problem, Reader, UtcOffset};
+use consortium_sheets::{
+    Encoding, Kind, Layout, Locale, Options, Preview, Problem, Reader, UtcOffset,
+};
+use consortium_util::text_file;
 
 use self::report::{Report, temporary, unreadable};
+use crate::application::records::Who;
 use crate::application::{Service, offers};
+use crate::cli::shared::agreements::announce;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::lists;
 use crate::cli::shell::options::{Common, Signing};
@@ -21,11 +26,13 @@ use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
 use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
+use crate::cli::shell::values::party;
 
 pub(crate) const HELP: &str = "\
 The whole file is checked before anything is written. After an interruption, run the same command
 again: rows that are already on the ledger are skipped. If the ledger's rulebook declares the fields
-of the space, it gives the keys and the types.
+of the space, it gives the keys and the types. To see or correct how a file is read, write its
+layout with --dry-run --save-layout, and then pass that file to --layout.
 
 Example:  consortium import claims.csv --prefix claims/ --key-column id --as alice --dry-run";
 
@@ -37,6 +44,24 @@ pub(crate) struct ImportArgs {
     /// Start every key with this prefix.
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
+    /// Read the file by this saved layout. The other options correct it.
+    #[arg(long, value_name = "FILE")]
+    layout: Option<PathBuf>,
+    /// Save the layout, even if it still needs corrections.
+    #[arg(long, value_name = "FILE")]
+    save_layout: Option<PathBuf>,
+    /// Make one record, with the rows as the lines of this field.
+    #[arg(long, value_name = "FIELD")]
+    lines: Option<String>,
+    /// Give a value to a field that has no column. Repeat it for each field.
+    #[arg(long, value_name = "FIELD=VALUE", value_parser = constant)]
+    constant: Vec<(String, String)>,
+    /// The line that has the headings [default: detected].
+    #[arg(long, value_name = "LINE")]
+    header_row: Option<u64>,
+    /// Skip these lines, and the rows that differ from them only in their amounts.
+    #[arg(long, value_name = "LINE", value_delimiter = ',', value_parser = lists::item::<u64>)]
+    skip_like: Vec<u64>,
     /// The column or field that has the rest of the key. Several, as in year,id, are joined by /
     /// [default: the rulebook's key, or the column key].
     #[arg(long, value_name = "NAME")]
@@ -70,6 +95,9 @@ pub(crate) struct ImportArgs {
     /// columns.
     #[arg(long, value_enum, default_value_t)]
     existing: Existing,
+    /// Propose the records to these parties as one agreement.
+    #[arg(long, value_name = "WHO", value_delimiter = ',', value_parser = party)]
+    with: Vec<Who>,
     /// Only show each entry and whether the ledger would accept it.
     #[arg(long)]
     dry_run: bool,
@@ -112,6 +140,11 @@ fn new_name(text: &str) -> Result<(String, String), &'static str> {
     }
 }
 
+fn constant(text: &str) -> Result<(String, String), &'static str> {
+    let (field, value) = text.split_once('=').ok_or("expected FIELD=VALUE")?;
+    Ok((field.trim().to_owned(), value.to_owned()))
+}
+
 fn column_type(text: &str) -> Result<(String, Kind), &'static str> {
     let (name, kind) = text.rsplit_once('=').ok_or("expected COLUMN=TYPE")?;
     Ok((name.trim().to_owned(), kind.trim().parse()?))
@@ -119,6 +152,7 @@ fn column_type(text: &str) -> Result<(String, Kind), &'static str> {
 
 pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failure> {
     let file = open(&args.path)?;
+    let layout = layout(args)?;
     let targets = Targets::find(common)?;
     if !offers(targets.application(), Service::Queries) {
         let what = "'import' needs a ledger with the application 'records'";
@@ -144,7 +178,14 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         Some(book) if args.key_column.is_empty() => import::similar_prefix(book, &args.prefix),
         Some(_) | None => None,
     };
-    let reader = Reader::open(file, layout(args, rulebook)).map_err(|error| {
+    let preview = Preview::of(file, reading_options(args, layout, rulebook));
+    let preview = preview.map_err(|error| unreadable(&args.path, &error))?;
+    if let Some(path) = &args.save_layout {
+        fs::write(path, preview.layout().to_toml()).map_err(|error| Failure::file(path, &error))?;
+        say(format!("note: the layout is saved in {}", path.display()));
+    }
+
+    let reader = Reader::new(preview).map_err(|error| {
         let mut failure = unreadable(&args.path, &error);
         if let Some(prefix) = similar
             && matches!(&*error.problem, Problem::NoColumn { name, .. } if name == "key")
@@ -176,14 +217,45 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
     let is_cancelled = Cell::new(false);
     let mut report = Report::new(common, args, &targets, &is_cancelled);
 
-    let import = Import::new(&targets, client, keystore, reader, options, &is_cancelled);
+    let import = Import::new(
+        &targets,
+        client.clone(),
+        keystore,
+        reader,
+        options,
+        &is_cancelled,
+    );
     let import = import.map_err(|error| report.explain(error))?;
+    let import = import.with_parties(args.with.iter().cloned().collect());
     let result = consortium_procedures::run(import, &mut |event| report.show(event)).await;
+    if let Some((operation, submitted)) = report.proposed.take() {
+        return announce(common, &client, &args.with, &operation, &submitted).await;
+    }
     report.finish(result)
 }
 
-/// Returns the options for reading the file.
-fn layout(args: &ImportArgs, rulebook: Option<Rulebook>) -> Options {
+/// Returns the saved layout, if there is one, with the settings that the arguments replace.
+fn layout(args: &ImportArgs) -> Result<Layout, Failure> {
+    let mut layout = Layout::default();
+    if let Some(path) = &args.layout {
+        let text = text_file::read(path, text_file::BYTES_MAX);
+        let text = text.map_err(|error| Failure::file(path, &error.cause))?;
+        layout = Layout::parse(&text).map_err(|error| unreadable(path, &error))?;
+    }
+
+    layout.sheet = args.sheet.clone().or(layout.sheet);
+    layout.encoding = args.encoding.or(layout.encoding);
+    layout.header_row = args.header_row.or(layout.header_row);
+    layout.utc_offset = args.utc_offset.or(layout.utc_offset);
+    layout.lines = args.lines.clone().or(layout.lines);
+    layout.constants.extend(args.constant.iter().cloned());
+    if let Some(locale) = args.locale {
+        layout.set_locale(locale);
+    }
+    Ok(layout)
+}
+
+fn reading_options(args: &ImportArgs, layout: Layout, rulebook: Option<Rulebook>) -> Options {
     let is_key_column_default = args.key_column.is_empty();
     let key_column = if is_key_column_default {
         "key".into()
@@ -197,12 +269,10 @@ fn layout(args: &ImportArgs, rulebook: Option<Rulebook>) -> Options {
         is_key_column_default,
         rulebook,
         types: args.types.clone(),
-        locale: args.locale,
-        encoding: args.encoding,
+        layout,
+        skip_like: args.skip_like.clone(),
         renamed: args.rename.clone(),
         omitted: args.omit.clone(),
-        utc_offset: args.utc_offset,
-        sheet: args.sheet.clone(),
         allows_partial_rows: args.existing == Existing::Update,
         totals: match args.totals {
             Totals::Stop => consortium_sheets::Totals::Stop,

@@ -4,15 +4,18 @@ use std::cell::Cell;
 use std::io;
 use std::path::Path;
 
+use bytes::Bytes;
 use consortium_procedures::import::{Counts, Error, Event, PROBLEMS_MAX, Problem, Step, Verdict};
 use consortium_procedures::{RequestError, RunError};
 use consortium_sheets::Entry;
 use futures_util::FutureExt;
 use serde_json::json;
 
-use crate::api::Encoding;
+use crate::api::{Encoding, Submitted};
 use crate::application::kv::KEY_BYTES_MAX;
+use crate::application::records::Code;
 use crate::cli::commands::import::{Existing, ImportArgs};
+use crate::cli::shared::agreements::PROPOSAL_LIMITS;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shell::failure::{ErrorName, Exit, Failure, SIZE_LIMIT};
@@ -46,6 +49,9 @@ pub(super) struct Report<'a> {
     /// The exit code for the first problem, and the last advice that was printed.
     exit: Option<Exit>,
     advice: String,
+    has_broken_rule: bool,
+    /// The operation and the result of the agreement, once it has been proposed.
+    pub(super) proposed: Option<(Bytes, Box<Submitted>)>,
 }
 
 impl<'a> Report<'a> {
@@ -68,6 +74,8 @@ impl<'a> Report<'a> {
             problems: 0,
             exit: None,
             advice: String::new(),
+            has_broken_rule: false,
+            proposed: None,
         }
     }
 
@@ -93,6 +101,10 @@ impl<'a> Report<'a> {
                 self.start(step, rows);
                 self.signals = can_lose_values.then(Signals::listen).transpose()?;
             }
+            Event::Proposed {
+                operation,
+                submitted,
+            } => self.proposed = Some((operation, submitted)),
             Event::Compared { rows } => self.advance_to(rows),
             Event::Removes { fields, undeclared } => {
                 for (name, entries) in fields {
@@ -196,9 +208,26 @@ impl<'a> Report<'a> {
                 let what = format!(
                     "{least}{count} row{plural} cannot be imported, so nothing was written"
                 );
-                Failure::new(exit, ErrorName::RowsRejected, what, "")
+                let next = if self.has_broken_rule && self.args.with.is_empty() {
+                    "if a rule needs a partner's signature, propose the rows with --with COMPANY"
+                } else {
+                    ""
+                };
+                Failure::new(exit, ErrorName::RowsRejected, what, next)
             }
             Error::RejectedAfterTrial => Failure::new(exit, ErrorName::ImportIncomplete, error, ""),
+            Error::RejectedTogether(ref rejection) => Failure {
+                what: format!("{error}: {}", describe(Kind::Transact, &rejection.outcome)),
+                ..Failure::from((**rejection).clone())
+            },
+            Error::ForgettableAgreement => {
+                Failure::refused(ErrorName::Unsupported, error, "remove --with")
+            }
+            Error::Batch { .. } if !self.args.with.is_empty() => Failure::usage(
+                ErrorName::TooLarge,
+                error,
+                format!("split the file, because {PROPOSAL_LIMITS}"),
+            ),
             Error::Cancelled => Failure::refused(ErrorName::Interrupted, error, ""),
             Error::Temporary(error) => temporary(error),
             Error::NotYetPrivate { .. } => Failure::refused(
@@ -240,10 +269,11 @@ impl<'a> Report<'a> {
 
     fn start(&mut self, step: Step, total: u64) {
         self.meter = None;
-        self.written = (step == Step::Write).then_some(0);
+        self.written = (step == Step::Write && self.args.with.is_empty()).then_some(0);
 
         let what = match step {
             Step::Read => return,
+            Step::Write if !self.args.with.is_empty() => return,
             Step::Compare => "comparing",
             // The printed rows show the progress.
             Step::Try if self.args.dry_run => return,
@@ -268,6 +298,9 @@ impl<'a> Report<'a> {
         let output = Output::new(self.common);
         let mut table = Vec::new();
         for (entry, verdict) in batch {
+            if let Verdict::Rejected { rejection, .. } = &verdict {
+                self.has_broken_rule |= rejection.code() == Some(Code::Rule);
+            }
             let (verdict, problem) = explain_verdict(verdict, self.args.existing);
             let reason = problem.as_ref().map(|failure| &failure.what);
 
@@ -406,7 +439,7 @@ fn explain_verdict(verdict: Verdict, existing: Existing) -> (&'static str, Optio
 
 pub(super) fn unreadable(path: &Path, error: &consortium_sheets::Error) -> Failure {
     let what = format!("{}: {error}", path.display());
-    Failure::usage(ErrorName::InvalidSheet, what, error.problem.advice())
+    Failure::usage(ErrorName::InvalidSheet, what, error.advice())
 }
 
 pub(super) fn temporary(error: io::Error) -> Failure {

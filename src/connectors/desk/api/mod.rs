@@ -20,8 +20,8 @@ pub(crate) use self::records::{
 };
 pub(crate) use self::rulebook::{Derivation, Field, FieldType, Mode, Rule, Rulebook, Space};
 pub(crate) use self::writes::{
-    Action, Change, Existing, Import, ImportRow, NewReader, Removal, RowProblem, Trial, Verdict,
-    Write, Written,
+    Action, Change, Existing, Import, ImportLayout, ImportRow, NewReader, Removal, RowProblem,
+    Trial, Verdict, Write, Written,
 };
 
 /// The values of a record by name.

@@ -77,7 +77,18 @@ pub(crate) struct Trial {
     pub(crate) filled: Option<Vec<Fields>>,
 }
 
+/// How a spreadsheet would be read.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct ImportLayout {
+    /// Correct it, and pass it as the `layout` of a preview. `docs/use/export.md` has its settings.
+    #[schemars(with = "Fields")]
+    pub(crate) layout: serde_json::Value,
+    /// One cell of each column.
+    pub(crate) examples: Vec<String>,
+}
+
 /// What an import would do, or has done.
+#[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Import {
     pub(crate) rows: usize,
@@ -99,6 +110,10 @@ pub(crate) struct Import {
     pub(crate) removals: Vec<Removal>,
     /// The other companies that become readers of private fields.
     pub(crate) new_readers: Vec<NewReader>,
+    /// If the only problem is that partners or a second person must sign the rows, this is the
+    /// body for `POST /v1/proposals`.
+    #[schemars(with = "Option<super::Proposal>")]
+    pub(crate) agreement: Option<serde_json::Value>,
 }
 
 /// A row of a spreadsheet.
@@ -145,6 +160,8 @@ pub(crate) struct NewReader {
 #[derive(Default, Serialize, JsonSchema)]
 pub(crate) struct RowProblem {
     pub(crate) line: Option<u64>,
+    /// The cell that is at fault, such as `E7`.
+    pub(crate) cell: Option<String>,
     pub(crate) key: Option<String>,
     pub(crate) field: Option<String>,
     pub(crate) message: String,

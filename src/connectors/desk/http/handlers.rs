@@ -14,6 +14,7 @@ use consortium_api::page;
 use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
 use consortium_procedures::import::Existing;
+use consortium_sheets::Layout;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
@@ -236,6 +237,7 @@ pub(super) async fn import(
         "locale",
         "utc_offset",
         "offset_changes",
+        "layout",
         "digest",
     ];
     let parameters = Parameters::only(&uri, &known)?;
@@ -254,7 +256,7 @@ pub(super) async fn import(
         previewed = Some(parameters.required("digest")?);
     }
 
-    let locale = parameters.optional("locale")?;
+    let layout = layout(&parameters)?;
     let utc_offset = parameters.optional("utc_offset")?;
     let offset_changes = parameters.optional("offset_changes")?.unwrap_or_default();
     let (file, permit) = receive(&app, &caller, &space, &headers, body, FILE_BYTES_MAX).await?;
@@ -262,7 +264,8 @@ pub(super) async fn import(
         space,
         file,
         existing,
-        locale,
+        layout,
+        skip_like: Vec::new(),
         utc_offset,
         offset_changes,
         previewed,
@@ -272,6 +275,41 @@ pub(super) async fn import(
         desk.import(&caller, import).await
     });
     imported.await.map(Json)
+}
+
+pub(super) async fn import_layout(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<api::ImportLayout> {
+    let parameters = Parameters::only(&uri, &["layout", "skip_like"])?;
+    let layout = layout(&parameters)?;
+    let skip_like = Vec::from_iter(parameters.optional::<u64>("skip_like")?);
+    let (file, permit) = receive(&app, &caller, &space, &headers, body, FILE_BYTES_MAX).await?;
+    let import = Import {
+        space,
+        file,
+        layout,
+        skip_like,
+        ..Import::default()
+    };
+    let proposed = app.desk.on_thread(async move |desk| {
+        let _permit = permit;
+        desk.propose_layout(&caller, &import)
+    });
+    proposed.await.map(Json)
+}
+
+fn layout(parameters: &Parameters) -> Result<Layout, Problem> {
+    let text: String = parameters.optional("layout")?.unwrap_or_default();
+    let mut layout = Layout::parse(&text).map_err(|error| Code::Invalid.because(error))?;
+    if let Some(locale) = parameters.optional("locale")? {
+        layout.set_locale(locale);
+    }
+    Ok(layout)
 }
 
 /// Reads a file for `space`. A caller who may not write there takes no memory.

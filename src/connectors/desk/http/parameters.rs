@@ -64,6 +64,15 @@ pub(super) const LOCALE: Parameter = optional(
     "locale",
     "How the file writes numbers and dates, such as `de`.",
 );
+pub(super) const LAYOUT: Parameter = optional(
+    "layout",
+    "How the file is read, as JSON or TOML. If it has no columns, they are proposed from the file.",
+);
+pub(super) const SKIP_LIKE: Parameter = optional(
+    "skip_like",
+    "A line to skip, with the rows that differ from it only in their amounts.",
+)
+.of::<u64>();
 pub(super) const UTC_OFFSET: Parameter = optional(
     "utc_offset",
     "The offset of the file's times that have none, such as `+01:00`. The default is UTC.",

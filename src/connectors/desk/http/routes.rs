@@ -12,8 +12,8 @@ use super::guard::protect;
 use super::openapi::{Route, describe};
 use super::parameters::{
     AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FILTER, FROM, FUTURE_KEY,
-    GROUP_BY, IDEMPOTENCY_KEY, INDEX, KEY, LIMIT, LOCALE, NEXT, OFFSET, OFFSET_CHANGES, ONLY_SPACE,
-    SEARCH, SESSION, SHA256, SORT, SPACE, UTC_OFFSET, VERSION, WAIT_S,
+    GROUP_BY, IDEMPOTENCY_KEY, INDEX, KEY, LAYOUT, LIMIT, LOCALE, NEXT, OFFSET, OFFSET_CHANGES,
+    ONLY_SPACE, SEARCH, SESSION, SHA256, SKIP_LIKE, SORT, SPACE, UTC_OFFSET, VERSION, WAIT_S,
 };
 use super::replies::Attachment;
 use super::{handlers, sign_in, sign_out};
@@ -151,6 +151,14 @@ fn writes() -> Vec<Route> {
         .body::<Attachment>(),
         Route::new(
             Method::POST,
+            "/v1/spaces/{space}/import-layouts",
+            handlers::import_layout,
+        )
+        .named("proposeLayout", "Propose how a spreadsheet is read")
+        .parameters(&[SPACE, LAYOUT, SKIP_LIKE])
+        .body::<Attachment>(),
+        Route::new(
+            Method::POST,
             "/v1/spaces/{space}/import-previews",
             handlers::import,
         )
@@ -166,6 +174,7 @@ fn writes() -> Vec<Route> {
             LOCALE,
             UTC_OFFSET,
             OFFSET_CHANGES,
+            LAYOUT,
         ])
         .body::<Attachment>(),
         Route::new(Method::POST, "/v1/spaces/{space}/imports", handlers::import)
@@ -182,6 +191,7 @@ fn writes() -> Vec<Route> {
                 DIGEST,
                 UTC_OFFSET,
                 OFFSET_CHANGES,
+                LAYOUT,
             ])
             .body::<Attachment>(),
         Route::new(Method::POST, "/v1/dry-runs", handlers::dry_run)

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Wait};
-use consortium_application::records::{Code, Condition, Operation, Transaction};
+use consortium_application::records::{Code, Condition, Transaction};
 use consortium_client::entries;
 use consortium_sheets::{Entry, Spooled};
 use futures_util::{StreamExt, stream};
@@ -38,7 +38,7 @@ const REFRESHES_MAX: usize = 3;
 const REREADS_MAX: usize = 4;
 
 /// A row, and what has become of it in the current pass.
-struct Row {
+pub(super) struct Row {
     offset: u64,
     entry: Entry,
     plan: Plan,
@@ -150,9 +150,10 @@ impl Importer<'_> {
         let mut refreshes = 0;
         while let Some(range) = ranges.pop() {
             let part = &mut batch[range.clone()];
-            let Some(operation) = operation_of(part)? else {
+            let Some(transaction) = transaction_of(part) else {
                 continue;
             };
+            let operation = self.encode(transaction)?;
             let outcome = match self.rejection_of(&operation, step).await {
                 Ok(Some(outcome)) => outcome,
                 Ok(None) => {
@@ -199,7 +200,7 @@ impl Importer<'_> {
     }
 
     /// Plans the rows again from the keys' current versions, and returns whether a plan changed.
-    async fn refresh(&self, rows: &Rows, part: &mut [Row]) -> Result<bool, Error> {
+    pub(super) async fn refresh(&self, rows: &Rows, part: &mut [Row]) -> Result<bool, Error> {
         let writes = part
             .iter_mut()
             .filter(|row| matches!(row.plan, Plan::Write { .. } | Plan::Refused));
@@ -231,7 +232,11 @@ impl Importer<'_> {
     }
 
     /// Tries or submits `operation`, and returns its result unless it has succeeded.
-    async fn rejection_of(&self, operation: &Bytes, step: Step) -> Result<Option<Outcome>, Error> {
+    pub(super) async fn rejection_of(
+        &self,
+        operation: &Bytes,
+        step: Step,
+    ) -> Result<Option<Outcome>, Error> {
         let result = if step == Step::Try {
             Some(self.judge.entries.dry_run(operation.clone()).await?.result)
         } else {
@@ -249,7 +254,7 @@ impl Importer<'_> {
 }
 
 impl Row {
-    fn of(spooled: Spooled) -> Self {
+    pub(super) fn of(spooled: Spooled) -> Self {
         Self {
             offset: spooled.offset,
             entry: spooled.entry,
@@ -316,7 +321,7 @@ fn is_taken(plan: Plan, outcome: &Outcome) -> bool {
 }
 
 /// Returns the transaction for those of `rows` that must be written, if there are any.
-fn operation_of(rows: &[Row]) -> Result<Option<Bytes>, Error> {
+pub(super) fn transaction_of(rows: &[Row]) -> Option<Transaction> {
     let mut transaction = Transaction::default();
     for row in rows {
         if let Plan::Write { version } = row.plan {
@@ -328,13 +333,5 @@ fn operation_of(rows: &[Row]) -> Result<Option<Bytes>, Error> {
         }
     }
 
-    if transaction.changes.is_empty() {
-        return Ok(None);
-    }
-
-    let bytes = Operation::Transact(transaction).to_bytes();
-    let bytes = bytes.map_err(|why| Error::Batch {
-        reason: why.to_string(),
-    })?;
-    Ok(Some(bytes.into()))
+    (!transaction.changes.is_empty()).then_some(transaction)
 }

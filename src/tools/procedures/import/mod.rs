@@ -9,9 +9,10 @@
 //! - No write is signed unless every row has passed the checks. Enforced by `next_step`. Tested by
 //!   `nothing_is_written_unless_every_row_passes`.
 //! - Each write is conditional on the key's version, so it cannot take effect twice, even if an
-//!   earlier run's transaction is still under way. Enforced by `operation_of`. Tested by
+//!   earlier run's transaction is still under way. Enforced by `transaction_of`. Tested by
 //!   `an_interrupted_import_writes_each_row_once_in_every_kind_of_space`.
 
+mod agreement;
 mod batches;
 mod compare;
 mod decision;
@@ -31,7 +32,9 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-use consortium_application::records::{Query, RULEBOOK};
+use bytes::Bytes;
+use consortium_api::Submitted;
+use consortium_application::records::{Query, RULEBOOK, Who};
 use consortium_blocks::Parameters;
 use consortium_client::entries::{self, Entries};
 use consortium_client::{Client, ClientError, Keystore};
@@ -157,6 +160,11 @@ pub enum Event {
         undeclared: BTreeSet<String>,
     },
     Problem(Problem),
+    /// The agreement was submitted. Its result is its id, unless it was rejected.
+    Proposed {
+        operation: Bytes,
+        submitted: Box<Submitted>,
+    },
     /// The verdicts on the next rows of the file, and the counts that include them.
     Settled {
         rows: Vec<(Entry, Verdict)>,
@@ -171,6 +179,10 @@ pub enum Error {
     Problems { count: u64, may_be_more: bool },
     #[error("a row was rejected although it had passed the check")]
     RejectedAfterTrial,
+    #[error("the rows cannot be proposed together")]
+    RejectedTogether(Box<Rejection>),
+    #[error("an agreement cannot write to a forgettable space")]
+    ForgettableAgreement,
     #[error("the import was interrupted")]
     Cancelled,
     #[error("cannot use a temporary file: {0}")]
@@ -305,6 +317,8 @@ impl Judge {
 struct Importer<'a> {
     /// It has no rulebook until the first step has read that.
     judge: Judge,
+    /// The other signers. If there are any, the rows are proposed to them.
+    parties: BTreeSet<Who>,
     operation_bytes_max: usize,
     is_cancelled: &'a Cell<bool>,
 }
@@ -344,6 +358,7 @@ impl<'a> Import<'a> {
         Ok(Self {
             importer: Importer {
                 judge: Judge::new(client, entries, None, options),
+                parties: BTreeSet::new(),
                 operation_bytes_max: bytes_max as usize,
                 is_cancelled,
             },
@@ -355,6 +370,12 @@ impl<'a> Import<'a> {
             },
             timeout: ledger.limit,
         })
+    }
+
+    /// Proposes the rows to `parties` instead of writing them, unless there are none.
+    pub fn with_parties(mut self, parties: BTreeSet<Who>) -> Self {
+        self.importer.parties = parties;
+        self
     }
 }
 
@@ -409,7 +430,17 @@ impl Procedure for Import<'_> {
         match step {
             Step::Read => importer.read(&mut self.reader, rows, &mut counted).await,
             Step::Compare => importer.compare(rows, &mut counted).await,
-            Step::Try | Step::Write => importer.pass(rows, *step, state, report).await,
+            Step::Try | Step::Write if importer.parties.is_empty() => {
+                importer.pass(rows, *step, state, report).await
+            }
+            Step::Try => {
+                importer.pass(rows, *step, state, report).await?;
+                if state.problems > 0 || !state.is_dry_run {
+                    return Ok(());
+                }
+                Box::pin(importer.propose(rows, *step, report)).await
+            }
+            Step::Write => Box::pin(importer.propose(rows, *step, report)).await,
         }
     }
 

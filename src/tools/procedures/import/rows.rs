@@ -72,7 +72,7 @@ impl Importer<'_> {
         let mut slips = Slips::new(
             self.judge.rulebook.as_ref(),
             reader.key_columns(),
-            self.judge.options.allows_near_misses,
+            self.judge.options,
         );
         let mut numbering = Numbering::default();
         for entry in reader {
@@ -94,11 +94,10 @@ impl Importer<'_> {
 
             // These checks come before any request, because the key may have a private value.
             self.judge.refuse_if_proposed(&entry, &proposals)?;
-            slips.check(&entry, &self.judge.entries).await?;
+            slips.check(&entry, &self.judge).await?;
             self.judge.match_spelling(&mut entry).await?;
             if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
-                let what = "the row".into();
-                let mismatch = consortium_sheets::Problem::Mismatch { what, expected };
+                let mismatch = consortium_sheets::Problem::wrong_row(expected);
                 report(Event::Problem(Problem::Unreadable(
                     consortium_sheets::Error {
                         line: Some(entry.line),

@@ -5,13 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use consortium_client::entries::Entries;
 use consortium_client::unstable::groups_of_all_rulebooks;
 use consortium_rulebook::{Field, Rulebook, Space};
 use consortium_sheets::{Entry, means};
 
-use super::Error;
 use super::private::fields_of;
+use super::{Error, Existing, Judge, Options};
 
 /// A prefix that differs from another in more adjacent letters than this is not a typing error.
 const MISTYPED_LETTERS_MAX: usize = 2;
@@ -45,7 +44,7 @@ fn differing_letters(one: &[u8], other: &[u8]) -> usize {
 pub(super) struct Slips<'a> {
     rulebook: Option<&'a Rulebook>,
     key_columns: Vec<String>,
-    allows_near_misses: bool,
+    options: Options,
     /// The names of the spaces in which the key columns are known to be public.
     checked_spaces: BTreeSet<&'a str>,
     /// The name of the space and the columns of the last row, which the next one usually shares.
@@ -56,18 +55,18 @@ impl<'a> Slips<'a> {
     pub(super) fn new(
         rulebook: Option<&'a Rulebook>,
         key_columns: Vec<String>,
-        allows_near_misses: bool,
+        options: Options,
     ) -> Self {
         Self {
             rulebook,
             key_columns,
-            allows_near_misses,
+            options,
             checked_spaces: BTreeSet::new(),
             passed: None,
         }
     }
 
-    pub(super) async fn check(&mut self, row: &Entry, entries: &Entries) -> Result<(), Error> {
+    pub(super) async fn check(&mut self, row: &Entry, judge: &Judge) -> Result<(), Error> {
         let Some(rulebook) = self.rulebook else {
             return Ok(());
         };
@@ -75,7 +74,7 @@ impl<'a> Slips<'a> {
         if let Some(space) = own
             && self.checked_spaces.insert(&space.name)
         {
-            self.check_key_columns(space, entries).await?;
+            judge.check_key_columns(space, &self.key_columns).await?;
         }
         if !rulebook.spaces().iter().any(Space::has_private_fields) {
             return Ok(());
@@ -88,7 +87,7 @@ impl<'a> Slips<'a> {
         }
 
         for space in rulebook.spaces() {
-            if !self.allows_near_misses
+            if !self.options.allows_near_misses
                 && let Some(field) = self.published_field(space, own, &shape.1)
             {
                 return Err(Error::OutsideSpace {
@@ -99,21 +98,6 @@ impl<'a> Slips<'a> {
             }
         }
         self.passed = Some(shape);
-        Ok(())
-    }
-
-    /// Fails if a key column is a private field of `space`, or was one until it was removed.
-    async fn check_key_columns(&self, space: &Space, entries: &Entries) -> Result<(), Error> {
-        let groups = groups_of_all_rulebooks(entries, &space.prefix).await?;
-        let mut names = Vec::from_iter(groups.into_iter().flat_map(|group| group.fields));
-        names.retain(|name| space.fields.iter().all(|field| field.name != *name));
-        names.extend(private_fields(space).map(|field| field.name.clone()));
-
-        for field in names {
-            if self.key_columns.iter().any(|column| means(column, &field)) {
-                return Err(Error::PrivateKey { field });
-            }
-        }
         Ok(())
     }
 
@@ -139,11 +123,20 @@ impl<'a> Slips<'a> {
         };
         let required = Vec::from_iter(space.fields.iter().filter(is_required));
         let has_required = required.iter().copied().all(is_in_row);
-        let has_no_others = columns.iter().all(|column| {
-            let mut fields = space.fields.iter();
-            self.key_columns.iter().any(|key| means(key, column))
-                || fields.any(|field| means(column, &field.name))
-        });
+        let is_key = |column: &str| self.key_columns.iter().any(|key| means(key, column));
+        let values = Vec::from_iter(columns.iter().filter(|column| !is_key(column)));
+        let has_no_others = values
+            .iter()
+            .all(|column| space.fields.iter().any(|field| means(column, &field.name)));
+
+        // One common name, such as `price`, says nothing unless the space would take such a row.
+        if !has_required
+            && values.len() == 1
+            && !has_column(&self.key_columns, field)
+            && self.options.existing != Existing::Update
+        {
+            return None;
+        }
 
         // A row that fits the declared fields of its own space is more likely to be meant for it.
         let is_alike = if own.is_some_and(|own| !own.fields.is_empty()) {
@@ -152,6 +145,27 @@ impl<'a> Slips<'a> {
             has_required && !required.is_empty() || has_no_others
         };
         is_alike.then_some(field)
+    }
+}
+
+impl Judge {
+    /// Fails if a key column is a private field of `space`, or was one until it was removed.
+    pub async fn check_key_columns(
+        &self,
+        space: &Space,
+        key_columns: &[String],
+    ) -> Result<(), Error> {
+        let groups = groups_of_all_rulebooks(&self.entries, &space.prefix).await?;
+        let mut names = Vec::from_iter(groups.into_iter().flat_map(|group| group.fields));
+        names.retain(|name| space.fields.iter().all(|field| field.name != *name));
+        names.extend(private_fields(space).map(|field| field.name.clone()));
+
+        for field in names {
+            if key_columns.iter().any(|column| means(column, &field)) {
+                return Err(Error::PrivateKey { field });
+            }
+        }
+        Ok(())
     }
 }
 

@@ -67,11 +67,13 @@ fn set_arguments(write: &Write) -> Result<Vec<String>> {
     Ok(arguments)
 }
 
-/// Imports a file with one row.
+/// Imports a file with one record by a layout, which maps its headings and skips its total.
 pub(super) async fn import(ledger: &Ledger, write: &Write, mode: Mode) -> Result<Reply> {
     let mut header = vec!["id".to_owned()];
     let mut row = vec![write.record.number.to_string()];
+    let mut kinds = vec![None];
     for (name, value) in write.typed_fields() {
+        let kind = value.is_number().then_some("number");
         let text = match value {
             Value::Null => continue,
             Value::String(text) => text,
@@ -80,20 +82,34 @@ pub(super) async fn import(ledger: &Ledger, write: &Write, mode: Mode) -> Result
             }
         };
         header.push(name);
+        kinds.push(kind);
         row.push(format!("\"{}\"", text.replace('"', "\"\"")));
     }
-    fs::write(
-        "import.csv",
-        format!("{}\n{}\n", header.join(","), row.join(",")),
-    )?;
 
-    let mut key_column = &header[0];
+    let headings = Vec::from_iter((0..header.len()).map(|index| format!("Column {index}")));
+    let file = format!(
+        "Report\n{}\n{}\nTotal,1\n",
+        headings.join(","),
+        row.join(",")
+    );
+    fs::write("import.csv", file)?;
+
+    let mut key_index = 0;
     if write.slip == Some(Slip::KeyColumn) {
-        key_column = header
-            .iter()
-            .find(|name| name.parse::<Field>().is_ok())
-            .unwrap_or(key_column);
+        let is_field = |name: &String| name.parse::<Field>().is_ok();
+        key_index = header.iter().position(is_field).unwrap_or(0);
     }
+    let mut columns = Vec::new();
+    for ((heading, field), kind) in headings.iter().zip(&header).zip(kinds) {
+        let omit = field == "id";
+        columns.push(json!({"heading": heading, "field": field, "type": kind, "omit": omit}));
+    }
+    let layout = json!({
+        "header_row": 2, "key_columns": [key_index + 1], "skip": [["total", "*"]],
+        "columns": columns,
+    });
+    fs::write("layout.json", layout.to_string())?;
+
     let existing = if write.operation == Operation::Set {
         "update"
     } else {
@@ -105,8 +121,7 @@ pub(super) async fn import(ledger: &Ledger, write: &Write, mode: Mode) -> Result
         ""
     };
     let line = format!(
-        "import import.csv --prefix {} --key-column {key_column} --omit id \
-         --existing {existing} {dry_run}",
+        "import import.csv --prefix {} --layout layout.json --existing {existing} {dry_run}",
         write.typed_prefix()
     );
 
