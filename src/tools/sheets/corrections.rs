@@ -11,7 +11,9 @@ use crate::row::{field_name, tidy};
 pub(crate) fn apply(header: &Header, options: &Options) -> Result<Layout, Error> {
     let mut layout = options.layout.clone();
     layout.header_row = Some(header.line);
-    layout.keep_totals |= options.totals == Totals::Keep;
+    if options.totals != Totals::Stop {
+        layout.keep_totals = options.totals == Totals::Keep;
+    }
     if layout.columns.is_empty() {
         layout
             .columns

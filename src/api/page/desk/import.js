@@ -58,7 +58,7 @@ function figures({ created, replaced, unchanged, kept }, isUpdate) {
 /** @param {string[]} parties */
 const agreementNote = (parties) =>
   parties.length > 0
-    ? note("plain", "This becomes an agreement with", listed(parties.map(company)))
+    ? note("plain", "This becomes an agreement with", parties.map(company))
     : approvalNote();
 
 /** @param {Import["problems"]} problems @param {LayoutEditor} editor */
