@@ -7,6 +7,7 @@
 
 mod actions;
 mod agreements;
+mod bills;
 mod computed;
 mod events;
 mod mail;

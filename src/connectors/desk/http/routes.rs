@@ -12,8 +12,8 @@ use super::guard::protect;
 use super::openapi::{Route, describe};
 use super::parameters::{
     ACTION, AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FROM, FUTURE_KEY,
-    IDEMPOTENCY_KEY, INDEX, KEY, LOCALE, NEXT, OFFSET_CHANGES, ONLY_SPACE, SESSION, SHA256, SPACE,
-    UTC_OFFSET, VERSION, WAIT_S,
+    IDEMPOTENCY_KEY, INDEX, KEY, LAYOUT, LOCALE, NEXT, OFFSET_CHANGES, ONLY_SPACE, SESSION, SHA256,
+    SKIP_LIKE, SPACE, UTC_OFFSET, VERSION, WAIT_S,
 };
 use super::replies::Attachment;
 use super::{email, handlers, lists, sign_in, sign_out};
@@ -159,6 +159,14 @@ fn writes() -> Vec<Route> {
         .body::<Attachment>(),
         Route::new(
             Method::POST,
+            "/v1/spaces/{space}/import-layouts",
+            handlers::import_layout,
+        )
+        .named("proposeLayout", "Propose how a spreadsheet is read")
+        .parameters(&[SPACE, LAYOUT, SKIP_LIKE])
+        .body::<Attachment>(),
+        Route::new(
+            Method::POST,
             "/v1/spaces/{space}/import-previews",
             handlers::import,
         )
@@ -174,6 +182,7 @@ fn writes() -> Vec<Route> {
             LOCALE,
             UTC_OFFSET,
             OFFSET_CHANGES,
+            LAYOUT,
         ])
         .body::<Attachment>(),
         Route::new(Method::POST, "/v1/spaces/{space}/imports", handlers::import)
@@ -190,6 +199,7 @@ fn writes() -> Vec<Route> {
                 DIGEST,
                 UTC_OFFSET,
                 OFFSET_CHANGES,
+                LAYOUT,
             ])
             .body::<Attachment>(),
         Route::new(Method::POST, "/v1/dry-runs", handlers::dry_run)
