@@ -423,7 +423,7 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     run("", "space close packs/2026/ --cancel --vote");
     run("bob", &write("packs/2026/3"));
 
-    // Joint owners both ask. A copy that is withdrawn no longer counts.
+    // Joint owners both ask, once each.
     run("alice", "space change packs/ --owner alice,bob");
     run("bob", "space close packs/2026/");
     for is_cancelled in [true, false] {
@@ -432,13 +432,18 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     }
     let first = run("alice", "space close packs/2026/");
     assert_eq!(first["awaited_owners"], json!(["bob"]));
-    let copied = run("bob", "space close packs/2026/ --archive bob-books");
+    let closed = run("bob", "space close packs/2026/ --archive bob-books");
+    assert_eq!(closed["phase"], "closed");
+
+    // A copy that is withdrawn no longer counts.
+    run("bob", "space create notes/ --writers bob");
+    let copied = run("bob", "space close notes/ --archive bob-books");
     assert_eq!(copied["phase"], "copying");
     let location = |line: &str| run("bob", line)["confirmations"][0]["location"].clone();
-    assert!(location("space close packs/2026/").is_string());
-    assert!(location("space close packs/2026/ --no-copy").is_null());
-    assert_eq!(run("alice", "space close packs/2026/")["phase"], "copying");
-    let closed = run("alice", "space close packs/2026/ --archive alice-books");
+    assert!(location("space close notes/").is_string());
+    assert!(location("space close notes/ --no-copy").is_null());
+    assert_eq!(run("alice", "space close notes/")["phase"], "copying");
+    let closed = run("alice", "space close notes/ --archive alice-books");
     assert_eq!(closed["phase"], "closed");
 
     // The proposer and the voter of a removal are told about the closed books.

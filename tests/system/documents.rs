@@ -436,14 +436,9 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
     ledger.gives("packs/2027/1", &log);
 
     let close = "space close packs/2026/ --archive books --as alice";
-    let notes = ledger.notes(&format!("{close} --dry-run"));
-    assert!(
-        notes.contains("space close alice/_documents/packs/2026/"),
-        "{notes}"
-    );
     let effects = ledger.json(&format!("{close} --with-documents --dry-run"));
     assert!(effects["documents"]["effect"].is_object(), "{effects}");
-    let closed = ledger.json(&format!("{close} --with-documents"));
+    let closed = ledger.json(close);
     assert_eq!(closed["phase"], "closed");
     assert_eq!(closed["documents"]["phase"], "closed");
     ledger.gives("packs/2026/1 --field log --archive books --proof p", &log);
@@ -536,8 +531,8 @@ scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
     }
 
     let notes = ledger.notes("space close invoices/ --dry-run --as alice");
-    let parts = "space close _private/bob/_fields/erasable/alice,bob/invoices/";
-    assert!(notes.replace('\'', "").contains(parts), "{notes}");
+    assert!(notes.contains("erasable fields stay"), "{notes}");
+    assert!(!notes.contains("_fields"), "{notes}");
 
     // A party can erase the key, but only the owner can erase the pieces.
     let parties = "--if seller=bob --if buyer=alice";

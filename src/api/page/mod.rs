@@ -50,7 +50,7 @@ const DESK_FILES: &[(&str, &str)] = files! {
         "desk/import.js" "desk/inbox.js" "desk/inputs.js" "desk/layout.js" "desk/main.js"
         "desk/query.js" "desk/record.js" "desk/review.js" "desk/session.js" "desk/sign-in.js"
         "desk/signing.js" "desk/space.js" "desk/table.js" "desk/terms.js" "desk/types.js"
-        "desk/uploads.js" "desk/waiting.js";
+        "desk/uploads.js" "desk/waiting.js" "desk/closing.js";
 };
 
 /// A script or a style sheet.

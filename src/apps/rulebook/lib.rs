@@ -20,6 +20,7 @@ mod documents;
 mod error;
 mod export;
 mod field;
+mod finished;
 mod key;
 mod kind;
 mod private;
@@ -36,6 +37,7 @@ pub use self::derive::{
 pub use self::error::Error;
 pub use self::export::{ExistingSpace, ExportError, export};
 pub use self::field::{Derivation, Field};
+pub use self::finished::Finished;
 pub use self::key::KeyTemplate;
 pub use self::kind::{Form, Kind, has_kind};
 pub use self::private::compile::is_generated_for_private_fields;

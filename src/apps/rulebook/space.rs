@@ -13,6 +13,7 @@ use crate::compile::{Generated, RuleKind, others_message};
 use crate::derive::{Formula, SpaceTotal};
 use crate::error::suggestion;
 use crate::field::Field;
+use crate::finished::Finished;
 use crate::key::KeyTemplate;
 use crate::private::{Group, PrivateRule};
 use crate::read::TestCase;
@@ -40,6 +41,8 @@ pub struct Space {
     pub hides_keys: bool,
     /// How the key of a record follows from its fields.
     pub key: Option<KeyTemplate>,
+    /// What must hold for a record before it can be closed.
+    pub finished: Option<Finished>,
     /// The fields of a record. If there are none, a value can be anything.
     pub fields: Vec<Field>,
     /// The sums and counts of the records that refer to one of this space.

@@ -9,6 +9,7 @@ use consortium_procedures::effects::{Effect, ErasedBook, Part, Reason, Subject, 
 use serde_json::{Value, json};
 
 use crate::api::Encoding;
+use crate::cli::shared::closing::subject;
 use crate::cli::shell::output::{print_stderr, say};
 use crate::cli::shell::terminal;
 
@@ -35,9 +36,10 @@ pub(crate) fn confirm(question: &str) -> bool {
 pub(crate) fn summary(effect: &Effect) -> String {
     let entries = counted(effect, &effect.entries);
     let mut text = match &effect.subject {
-        Subject::Closing(prefix) => {
-            format!("freezes {entries} under {}", terminal::word(prefix))
-        }
+        Subject::Closing(prefix) => match subject::of_companion(prefix) {
+            Some(companion) => format!("freezes {companion}"),
+            None => format!("freezes {entries} under {}", terminal::word(prefix)),
+        },
         Subject::SpaceWithEntries(prefix) => {
             format!("removes the space {} and {entries}", terminal::word(prefix))
         }

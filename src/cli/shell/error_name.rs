@@ -263,6 +263,7 @@ pub(crate) enum ErrorName {
     AboveArchive,
     Closed,
     NotClosed,
+    NotFinished,
     ClosingOverlaps,
     ClosingUnsafe,
     MustCloseWholeSpace,

@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 
 use crate::access::files::Files;
-use crate::agreements::two_people;
+use crate::agreements::{closings, two_people};
 use crate::compat::create_memberships;
 use crate::config::Config;
 use crate::mirror::Mirror;
@@ -119,6 +119,7 @@ pub(crate) struct Desk {
     pub(crate) files: Files,
     pub(crate) store: Arc<Store>,
     pub(crate) mirror: Mirror,
+    pub(crate) waiting_closings: closings::Cache,
     pub(crate) two_people_prefixes: Mutex<two_people::Prefixes>,
     pub(crate) unconfirmed: Unconfirmed,
     locks: Mutex<HashMap<Digest, Weak<Semaphore>>>,
@@ -193,6 +194,7 @@ impl Desk {
             keystore,
             files,
             store,
+            waiting_closings: closings::Cache::default(),
             two_people_prefixes: Mutex::new(prefixes),
             unconfirmed: Unconfirmed::default(),
             locks: Mutex::default(),

@@ -77,7 +77,7 @@ fn task(matter: Matter) -> Option<Task> {
             let title = format!("Agree to close {}", text_of(&request.prefix));
             (TaskKind::Closing, title, closing_command(&request.prefix))
         }
-        Matter::Closing(closing) => {
+        Matter::Closing(closing) | Matter::Companions(closing) => {
             let title = format!("Confirm the closing of {}", text_of(&closing.prefix));
             (TaskKind::Closing, title, closing_command(&closing.prefix))
         }

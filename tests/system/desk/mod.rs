@@ -6,6 +6,7 @@
 )]
 
 mod agreements;
+mod closing;
 mod computed;
 mod events;
 mod once;

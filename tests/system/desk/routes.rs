@@ -43,6 +43,9 @@ const STATUSES: &str = "
     401 404 200 200 200 404 404 404 GET /v1/agreements/{id}/documents/{index}
     401 404 403 403 409 404 404 404 POST /v1/agreements/{id}/accept
     401 404 403 409 409 404 404 404 POST /v1/agreements/{id}/reject
+    401 404 404 404 404 404 404 404 GET /v1/closings/{id}
+    401 404 404 404 404 404 404 404 POST /v1/closings/{id}/consent
+    401 404 404 404 404 404 404 404 POST /v1/closings/{id}/decline
     401 200 200 200 200 200 200 200 GET /v1/changes?after={cursor}
     401 204 204 204 204 204 204 204 DELETE /v1/session";
 

@@ -133,18 +133,18 @@ fn a_closed_record_can_be_erased(shell: &Shell) {
     let line = format!("submit put invoices/old/2 '{record}' --as alice");
     shell.run(&line, 0);
 
-    // The lasting fields wait for the records, and the other members wait for their writer.
+    // Without `archive` jobs, repeating the command closes the lasting fields after the records.
     let close = |company: &str| {
         let line = format!("space close invoices/old/ --archive books-{company}");
         shell.run(&format!("{line} --dir ledger/{company}"), 0)
     };
     let first = close("alice");
-    assert_contains(&first, &["wait until the records are dropped"]);
+    assert_contains(&first, &["once the records are dropped"]);
     assert_lacks(&first, &["The rules of"]);
     close("bob");
-    assert_contains(&close("carol"), &["wait for their writers (alice)"]);
+    assert_contains(&close("carol"), &["jobs close the private fields"]);
     for company in ["alice", "bob", "carol", "alice"] {
-        let lasting = "_private/alice/_fields/lasting/alice,bob/invoices/old/";
+        let lasting = "the private fields of invoices/old/ (by alice for alice, bob)";
         assert_contains(&close(company), &[lasting]);
     }
 
@@ -157,7 +157,7 @@ fn a_closed_record_can_be_erased(shell: &Shell) {
     let erasable = "_private/alice/_fields/erasable/alice/invoices/old/";
     shell.run(&format!("space close {erasable} --dir ledger/alice"), 0);
     for company in ["alice", "bob", "carol"] {
-        assert_contains(&close(company), &[erasable]);
+        assert_contains(&close(company), &["the erasable fields of invoices/old/"]);
     }
 
     let closed = format!("{parts} --archive books-alice");

@@ -16,6 +16,8 @@ from .credentials import BACK_UP
 
 #: From this format, an owner can close a partner's entries, because the partner has to agree.
 AGREED_CLOSINGS_FORMAT = 5
+#: From this format, the `archive` jobs consent for the companies that have written nothing.
+SINGLE_CONSENT_FORMAT = 6
 
 
 def close_plain(life: Life) -> None:
@@ -50,9 +52,10 @@ def close_sales(life: Life) -> None:
         books.close_at(company, period.prefix)
     _await_books(life, period)
 
-    # The records are dropped now, so the same command closes their lasting private fields.
-    for company in [owner, *life.partners(owner)]:
-        books.close_at(company, period.prefix)
+    # The records are dropped now, so the jobs or the command close their lasting private fields.
+    if life.format() < SINGLE_CONSENT_FORMAT:
+        for company in [owner, *life.partners(owner)]:
+            books.close_at(company, period.prefix)
     eventually(_require_parts_closed, owner, period.prefix)
     for company in life.companies:
         books.await_copy(period, company)
@@ -83,7 +86,10 @@ def _close(life: Life, period: Period, writer: Key, partner: Key | None) -> None
         life.feature(Archive).await_height(life.await_level())
 
     books.close_at(owner, prefix)
-    for company in life.random.sample(life.partners(owner), len(life.companies) - 1):
+    asked = life.random.sample(life.partners(owner), len(life.companies) - 1)
+    if life.format() >= SINGLE_CONSENT_FORMAT:
+        asked = [partner.company] if partner else []
+    for company in asked:
         life.await_level()
         closing = books.closing(prefix)
         if partner:
@@ -98,6 +104,11 @@ def _close(life: Life, period: Period, writer: Key, partner: Key | None) -> None
         if is_awaited:
             partner = None
         books.close_at(company, prefix)
+
+    # A company that keeps its books apart from its blocks must name that archive.
+    for company in life.partners(owner):
+        if company in books.apart and company not in asked:
+            books.close_at(company, prefix)
     _await_books(life, period)
 
 
@@ -118,9 +129,18 @@ def _prepare_archives(life: Life) -> None:
     books = life.feature(Books)
     for company in life.companies:
         life.feature(Archive).start_job(company)
-    if books.periods:
-        return
+    if not books.periods:
+        _choose_archives(life)
 
+    # Otherwise its job would put the book beside the blocks.
+    if life.format() >= SINGLE_CONSENT_FORMAT:
+        for company in life.companies:
+            if company in books.apart:
+                company.configure(ask_before_closing=True)
+
+
+def _choose_archives(life: Life) -> None:
+    books = life.feature(Books)
     separate, serving = life.random.sample(life.companies, 2)
     books.apart[separate] = str(life.site.root / "archive" / f"books-of-{separate.name}")
     serving.configure(closed_books=books.archives_of(serving)[0])

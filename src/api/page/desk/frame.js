@@ -33,7 +33,7 @@ function currentItem() {
 export function drawMenu() {
   const { inbox, rulebook } = session;
   const waiting = inbox
-    ? inbox.agreements.filter((it) => it.may_decide).length + inbox.tasks.length
+    ? [...inbox.agreements, ...inbox.closings].filter((it) => it.may_decide).length + inbox.tasks.length
     : 0;
   const badge = waiting > 0 && el("span", { class: "badge" }, number(waiting));
 

@@ -7,6 +7,7 @@ import { to } from "../places.js";
 import { listed, number, words } from "../shown.js";
 import { duration } from "../units.js";
 import { avatar, joined, labelOf } from "./cells.js";
+import { closingItem } from "./closing.js";
 import { action, toast, warning } from "./controls.js";
 import { emptyState, topBar } from "./layout.js";
 import { onChange, readInbox, session } from "./session.js";
@@ -82,10 +83,10 @@ function section(title, items, explanation) {
 }
 
 /** @param {Inbox} inbox @returns {Content[]} */
-function sections({ agreements, sent, tasks, problems }) {
+function sections({ agreements, sent, closings, tasks, problems }) {
   const mine = agreements.filter((it) => it.may_decide);
   const colleagues = agreements.filter((it) => !it.may_decide);
-  const isDone = mine.length + tasks.length + problems.length === 0;
+  const isDone = mine.length + closings.length + tasks.length + problems.length === 0;
   const needsKey = "These need your company's identity key, which the desk does not have.";
   return [
     problems.map((problem) => warning("This list may be incomplete.", words(problem))),
@@ -96,6 +97,7 @@ function sections({ agreements, sent, tasks, problems }) {
         "Agreements that need your signature appear here.",
       ),
     section("Waiting for you", mine.map(agreementItem)),
+    section("Closings", closings.map(closingItem)),
     section("For administrators", tasks.map(taskItem), needsKey),
     section("Waiting for a colleague", colleagues.map(agreementItem)),
     section("Waiting for partners", sent.map(agreementItem)),

@@ -119,6 +119,7 @@
  * @typedef {object} Inbox
  * @property {AgreementSummary[]} agreements
  * @property {AgreementSummary[]} sent
+ * @property {import("./closing.js").Closing[]} closings
  * @property {Task[]} tasks
  * @property {string[]} problems
  */

@@ -99,7 +99,7 @@ impl<'a> Draft<'a> {
         }
 
         let table = self.space(&space.name);
-        for setting in ["key", "deletable", "fields", "totals"] {
+        for setting in ["key", "deletable", "finished", "fields", "totals"] {
             table.remove(setting);
         }
         write_rules(table, existing.rule_set.rules(), &[]);

@@ -6,6 +6,7 @@
 mod cases;
 mod derived;
 mod fields;
+mod finished;
 mod item;
 mod private;
 mod rules;
@@ -188,6 +189,7 @@ fn compile(
     let mut step_count = 0;
     for (item, space) in items.iter().zip(spaces) {
         let table = item.table()?;
+        space.finished = table.read("finished", |item| finished::read(item, space, edition))?;
         rules::add_rules(space, *item, &compiler, &limits)?;
         kept_totals.extend(space.kept_totals.iter().cloned());
         if kept_totals.len() > TOTALS_MAX {

@@ -17,7 +17,7 @@ const PREFIX_BYTES_MAX: usize = 1024;
 /// The prefix of a confidential space leaves room for the hash of a hidden name.
 const CONFIDENTIAL_PREFIX_BYTES_MAX: usize = 960;
 
-const SETTINGS: [&str; 17] = [
+const SETTINGS: [&str; 18] = [
     "description",
     "owner",
     "writers",
@@ -28,6 +28,7 @@ const SETTINGS: [&str; 17] = [
     "forgettable",
     "mode",
     "deletable",
+    "finished",
     "keep_versions",
     "keep_for",
     "key",
@@ -89,6 +90,7 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         readers,
         hides_keys,
         key: None,
+        finished: None,
         fields: Vec::new(),
         written_rules: Vec::new(),
         rule_set: RuleSet::large(Revision::Second),

@@ -4,6 +4,7 @@ mod checks;
 mod derived;
 mod editions;
 mod files;
+mod finished;
 mod large_sets;
 mod private;
 mod types;

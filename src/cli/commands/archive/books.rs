@@ -17,6 +17,7 @@ use consortium_procedures::keeping::{Connect, Event, Keeper, Kind, Problem};
 use consortium_storage::{OLD_VERSIONS_ADVICE, Objects};
 
 use super::{ArchiveArgs, sleep};
+use crate::cli::shared::closing::subject;
 use crate::cli::shared::job::Job;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
@@ -273,21 +274,21 @@ fn print(event: Event) {
         Event::Repaired { prefix, reason } => format!(
             "note: the closed book of {} has been repaired, and is complete again. Before the \
              repair, the check had found this: {}",
-            terminal::bytes(&prefix),
+            subject::of(&prefix),
             terminal::line(&reason)
         ),
         Event::Confirmed { prefix, location } => format!(
             "note: confirmed the copy of {} at {}",
-            terminal::bytes(&prefix),
+            subject::of(&prefix),
             terminal::line(&location)
         ),
         Event::Withdrawn { prefix } => format!(
             "note: this member no longer claims to have its own copy of {}",
-            terminal::bytes(&prefix)
+            subject::of(&prefix)
         ),
         Event::Discarded { prefix } => format!(
             "note: discarded the book of {}, because its closing was cancelled",
-            terminal::bytes(&prefix)
+            subject::of(&prefix)
         ),
         Event::Stale { height } => format!(
             "note: the member's state at height {height} may be out of date, so later erasures may \
@@ -339,6 +340,7 @@ fn headline(kind: Kind) -> &'static str {
         Kind::UnknownArchive => "a closed book is in an archive that this job does not know",
         Kind::OtherChain => "another ledger's copy of a closed book still has a forgotten value",
         Kind::NotDiscarded => "the book of a cancelled closing cannot be discarded",
+        Kind::Unfinished => "a closing has stopped at a record that is not finished",
         Kind::NotSubmitted => "an operation for a closing cannot be submitted",
         Kind::NoLedger => "the closings cannot be read from the member",
         Kind::Files => "a file about the closed books cannot be used",
@@ -372,7 +374,7 @@ fn warning(problem: &Problem) -> String {
 
 fn describe(problem: &Problem) -> String {
     let prefix = problem.prefix.iter();
-    let prefix = prefix.map(|prefix| format!("prefix {}", terminal::bytes(prefix)));
+    let prefix = prefix.map(|prefix| subject::of(prefix));
     let archive = problem.archive.iter();
     let archive = archive.map(|archive| format!("archive {}", terminal::line(archive)));
 
@@ -431,6 +433,7 @@ fn advice(kind: Kind) -> &'static str {
             "Check that the ledger makes blocks, and that the job can read identity.key. A \
              protected key needs CONSORTIUM_KEY_COMMAND"
         }
+        Kind::Unfinished => "Ask the owner to run `consortium space close PREFIX --cancel`",
         Kind::NoLedger => "Check the member with `consortium status --check`",
         Kind::Files => "Check books.json and the directory `databases` in the member's directory",
     }

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::Membership;
 use crate::cli::commands::member::gone;
+use crate::cli::shared::closing::subject;
 use crate::cli::shared::confidential::blocked::warn_of_departure;
 use crate::cli::shared::effects::confirm;
 use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
@@ -181,7 +182,7 @@ async fn warn_of_books(targets: &Targets, id: MemberId) -> Vec<ShortBook> {
         };
         say(format!(
             "warning: without this member, the closed book of {} will have {copies}",
-            terminal::bytes(&book.prefix)
+            subject::of(&book.prefix)
         ));
     }
     if short.len() > NAMED_BOOKS_MAX {
@@ -209,7 +210,7 @@ fn check_last_copies(short: &[ShortBook]) -> Result<(), Failure> {
         ErrorName::LastCopy,
         format!(
             "nothing was changed, because this member has the last copy of the closed book of {}",
-            terminal::bytes(&book.prefix)
+            subject::of(&book.prefix)
         ),
         "repeat this command when another member has made its copy, or add --force and hand your \
          archive over to them",

@@ -121,7 +121,6 @@ fn source_name(source: Source) -> &'static str {
         Source::Names => "agreements, spaces and closings",
         Source::Agreements => "agreements",
         Source::BlockedSpaces => "blocked spaces",
-        Source::ClosingRequests => "requests for closings",
         Source::Closings => "closings",
         Source::Rulebooks => "rulebooks",
     }
@@ -251,6 +250,15 @@ impl Decision {
                     advice::word(&closing.prefix)
                 ),
                 next_step: agree_to_closing(&closing.prefix),
+                ..Self::default()
+            },
+            Matter::Companions(records) => Self {
+                kind: "closing",
+                description: format!(
+                    "close the documents and private fields of {}",
+                    advice::word(&records.prefix)
+                ),
+                next_step: agree_to_closing(&records.prefix),
                 ..Self::default()
             },
             Matter::Rulebook { proposed, plan } => Self::of_rulebook(*proposed, plan),

@@ -7,6 +7,7 @@ use tokio::task::block_in_place;
 use crate::api::Encoding;
 use crate::blocks::Genesis;
 use crate::cli::shared::closing::book;
+use crate::cli::shared::closing::subject;
 use crate::cli::shared::verification::{BookElsewhere, Found, Keeper, Report};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
@@ -51,7 +52,7 @@ pub(super) fn verify_books(
                 say(format!(
                     "warning: the closed books of {} lack {missing_values} of their forgettable \
                      values",
-                    terminal::bytes(&prefix)
+                    subject::of(&prefix)
                 ));
             }
             BookVerdict::Faulty { object, what } => verified.faults.push(fault(object, what)),
@@ -77,7 +78,7 @@ pub(super) fn report_absent(
             Absence::Inherited => ("cannot be read until `archive` adds its anchor", false),
             Absence::Elsewhere => ("is not in this archive", false),
         };
-        let prefix = terminal::bytes(&book.prefix);
+        let prefix = subject::of(&book.prefix);
         let what = format!("the book of {prefix} {what}");
 
         if is_fault {

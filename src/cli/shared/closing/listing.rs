@@ -2,6 +2,7 @@
 
 use crate::application::records::{Answer, Closing, ClosingRequest, LIMIT_MAX, Query, Range};
 use crate::blocks::time;
+use crate::cli::shared::closing::subject;
 use crate::cli::shared::quota;
 use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shell::failure::Failure;
@@ -64,7 +65,7 @@ async fn all<T>(
 pub(crate) fn requests_table(requests: &[ClosingRequest]) -> String {
     let rows = requests.iter().map(|request| {
         vec![
-            terminal::bytes(&request.prefix),
+            subject::of(&request.prefix),
             terminal::printable(request.requested_by.signer.as_deref().unwrap_or_default()),
             time::write(request.expires_us),
             terminal::printable(&request.agreed.join(",")),
@@ -81,7 +82,7 @@ pub(crate) fn closings_table(closings: &[Closing]) -> String {
     let mut rows = Vec::new();
     for closing in closings {
         let facts = [
-            terminal::bytes(&closing.prefix),
+            subject::of(&closing.prefix),
             closing.phase.name().to_owned(),
             time::write(closing.closed_by.time_us),
             quota::amount(closing.bytes, true),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::case::{RETENTION, may};
+use super::case::{RETENTION, awaits_approval_of, may};
 use crate::access::caller::{Caller, Identity};
 use crate::access::rights::Right;
 use crate::desk::Desk;
@@ -36,6 +36,19 @@ struct Saved {
 }
 
 impl Approvals {
+    /// Adds the caller's approval, unless they have given it or the `needed` number is reached.
+    pub(super) fn add(&mut self, caller: &Caller, needed: usize) {
+        if self.by.len() >= needed || !awaits_approval_of(caller, &self.by, needed) {
+            return;
+        }
+
+        // The person with a link may be the one who has approved through the provider.
+        self.by
+            .retain(|earlier| earlier.identity.is_comparable_with(&caller.identity));
+        self.by.push(caller.clone());
+        self.lapsed.remove(&caller.name);
+    }
+
     /// Lets these approvals lapse unless they were given for the terms with `digest`.
     pub(super) fn keep_only_for(&mut self, digest: Digest) {
         if self.digest.is_some_and(|approved| approved != digest) {

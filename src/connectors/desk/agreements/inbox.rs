@@ -157,6 +157,7 @@ impl Desk {
             waiting.extend(self.list_item(caller, &book, &case.sealed, &gist, true)?);
         }
 
+        let closings = self.closings(caller, &mut problems).await;
         let mut tasks = Vec::new();
         if caller.is_administrator() {
             tasks = self.tasks(&mut problems).await;
@@ -164,6 +165,7 @@ impl Desk {
         Ok(Inbox {
             agreements: waiting,
             sent,
+            closings,
             tasks,
             problems,
         })

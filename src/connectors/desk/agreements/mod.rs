@@ -7,6 +7,7 @@
 mod amounts;
 mod approvals;
 mod case;
+pub(crate) mod closings;
 mod drafts;
 pub(crate) mod inbox;
 mod present;
@@ -369,15 +370,7 @@ impl Desk {
             approvals.keep_only_for(digest);
         }
 
-        if approvals.by.len() < needed && awaits_approval_of(caller, &approvals.by, needed) {
-            // The person with a link may be the one who has approved through the provider.
-            let is_comparable =
-                |earlier: &Caller| earlier.identity.is_comparable_with(&caller.identity);
-            approvals.by.retain(is_comparable);
-            approvals.by.push(caller.clone());
-            approvals.lapsed.remove(&caller.name);
-        }
-
+        approvals.add(caller, needed);
         if approvals.by.len() < needed {
             approvals.digest = digest.or(approvals.digest);
             if approvals.digest.is_none() {

@@ -172,6 +172,8 @@ pub(crate) struct Inbox {
     pub(crate) agreements: Vec<AgreementSummary>,
     /// Open ones that our company has signed, and that wait for partners.
     pub(crate) sent: Vec<AgreementSummary>,
+    /// The closings that wait for our company, in the spaces where the caller may approve.
+    pub(crate) closings: Vec<super::Closing>,
     /// Only administrators get these.
     pub(crate) tasks: Vec<Task>,
     /// The sources that could not be read.

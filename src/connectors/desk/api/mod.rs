@@ -5,6 +5,7 @@
 
 mod agreements;
 mod callers;
+mod closings;
 mod records;
 mod rulebook;
 mod writes;
@@ -14,6 +15,7 @@ pub(crate) use self::agreements::{
     Party, Proposal, Summary, Task, TaskKind, Term, Terms,
 };
 pub(crate) use self::callers::{Ledger, Link, Me, Session, Sessions, Status};
+pub(crate) use self::closings::{Closing, ClosingDecided, ClosingEffect};
 pub(crate) use self::records::{
     Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
     RecordState, Records, Signer, Total,

@@ -1,6 +1,7 @@
 //! Accepts connections, with TLS if the settings ask for it.
 
 mod app;
+mod closings;
 mod guard;
 mod handlers;
 mod openapi;

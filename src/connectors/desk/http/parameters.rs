@@ -86,6 +86,7 @@ pub(super) const IDEMPOTENCY_KEY: Parameter = header(
      with that key gets 409 `key_reused`.",
 );
 pub(super) const AGREEMENT: Parameter = in_path("id", "The agreement's id.");
+pub(super) const CLOSING: Parameter = in_path("id", "The closing's id in the inbox.");
 pub(super) const INDEX: Parameter = in_path("index", "The document's number.").of::<u64>();
 pub(super) const AFTER: Parameter = optional(
     "after",

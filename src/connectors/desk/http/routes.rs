@@ -16,7 +16,7 @@ use super::parameters::{
     SEARCH, SESSION, SHA256, SORT, SPACE, UTC_OFFSET, VERSION, WAIT_S,
 };
 use super::replies::Attachment;
-use super::{handlers, sign_in, sign_out};
+use super::{closings, handlers, sign_in, sign_out};
 use crate::api;
 
 pub(crate) fn router(app: Arc<App>) -> Router {
@@ -47,6 +47,7 @@ fn all() -> impl Iterator<Item = Route> {
     [callers(), records(), writes(), agreements()]
         .into_iter()
         .flatten()
+        .chain(closings::routes())
 }
 
 fn callers() -> Vec<Route> {

@@ -1,4 +1,4 @@
-//! The only calls that sign changes of records and agreements. Their callers check the rights.
+//! The only calls that sign changes of records, agreements and closings. Callers check the rights.
 //!
 //! Writes and proposals always have an id. An acceptance or a rejection needs none, because the
 //! agreement's own state lets it happen only once.
@@ -175,6 +175,13 @@ impl Desk {
 
         self.mirror.note_own_write(submitted.height.0);
         Ok(AgreementState::Executed)
+    }
+
+    /// Consents to a closing, or declines it.
+    pub(crate) async fn sign_answer(&self, answer: &Operation, book: &Book) -> Result<(), Problem> {
+        let submitted = self.client.submit(encode(answer)?, Wait::Durable).await?;
+        result_of(&submitted, &Update::default(), book)?;
+        Ok(())
     }
 
     pub(crate) async fn sign_rejection(&self, id: Digest, book: &Book) -> Result<(), Problem> {

@@ -121,6 +121,11 @@ impl World {
         };
         self.model.note_under(&prefix, Fact::Closing);
 
+        let is_complete = step.kind == Kind::Close && step.has(Flag::Everybody);
+        if is_complete && self.model.rulebook.is_second_edition {
+            return self.close_with_jobs(step, &prefix).await;
+        }
+
         // The companies agree, then copy the records, and then do both for the private fields.
         let rounds = if step.has(Flag::Everybody) { 3 } else { 1 };
         let mut outcome = Outcome::Skipped;

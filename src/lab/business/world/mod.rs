@@ -6,6 +6,7 @@
 mod agreements;
 mod audit;
 mod bills;
+mod closing;
 mod copies;
 mod desk;
 mod hidden_fields;

@@ -21,7 +21,7 @@ const KEY_ROTATION_HOURS_MAX: u32 = 10 * 365 * 24;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 18] = [
+const RARELY_SET: [&str; 19] = [
     "api_ledger_keys",
     "api_url",
     "api_proxy_certificate",
@@ -30,6 +30,7 @@ const RARELY_SET: [&str; 18] = [
     "api_key",
     "api_client_ca",
     "api_idle_seconds",
+    "ask_before_closing",
     "closed_books",
     "datagrams",
     "datagram_loss_percent",
@@ -79,6 +80,9 @@ pub struct Settings {
     pub api_hosts: Option<Vec<String>>,
     /// The number of seconds after which an idle HTTP connection is closed.
     pub api_idle_seconds: u64,
+    /// Whether a closing waits for a person even if the company has written nothing there.
+    /// Otherwise the member's `archive` job consents to it.
+    pub ask_before_closing: bool,
     /// The archive from which the member serves the keys of closed prefixes. A directory is
     /// relative to the member's own. If it is empty, the member only says where those keys are.
     pub closed_books: String,
@@ -134,6 +138,7 @@ impl From<Config> for Settings {
             api_open: Some(false),
             api_hosts: Some(Vec::new()),
             api_idle_seconds: consortium_api::IDLE.as_secs(),
+            ask_before_closing: false,
             closed_books: String::new(),
             datagrams: true,
             datagram_loss_percent: 0,
@@ -350,6 +355,7 @@ mod tests {
             api_open: None,
             api_hosts: None,
             api_idle_seconds: 620,
+            ask_before_closing: true,
             closed_books: "s3://books".into(),
             datagrams: false,
             datagram_loss_percent: 100,

@@ -12,7 +12,7 @@ use super::engine_name::is_engine_name;
 use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
 
 /// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 21] = [
+const MEANINGS: [(&str, &str); 22] = [
     (
         "api_ledger_keys",
         "Whether the keys of members and their named clients may use the API.",
@@ -53,6 +53,10 @@ const MEANINGS: [(&str, &str); 21] = [
     (
         "api_idle_seconds",
         "Seconds until an idle client connection is closed. Set it above a proxy's idle timeout.",
+    ),
+    (
+        "ask_before_closing",
+        "Whether a closing waits for a person even if this company has written nothing there.",
     ),
     (
         "closed_books",

@@ -269,7 +269,7 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
     };
     vec![format!(
         "{prefixes} for this member's copy, and may be dropped without it after 14 days. Find \
-         the prefix with `consortium space show`, and run: consortium space close PREFIX \
+         the prefix with `consortium member pending`, and run: consortium space close PREFIX \
          --archive URL --dir MEMBER_DIR"
     )]
 }

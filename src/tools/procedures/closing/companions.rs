@@ -2,7 +2,7 @@
 //!
 //! The pieces of the records' documents and the parts with their private fields lie under other
 //! prefixes, and each company owns the parts that it has written. A run joins those closings that
-//! have begun, and begins those that its members own, so all companies can repeat one command.
+//! have begun, and begins those that its members own. From format 6, the `archive` jobs do so too.
 //!
 //! Invariants:
 //! - Documents and parts are closed only once their records are dropped, because until then the
@@ -16,8 +16,9 @@
 use bytes::Bytes;
 use consortium_application::records::{FieldSpace, Phase, Query, Range, Who};
 use consortium_client::confidential::PRIVATE;
+use consortium_rulebook::Rulebook;
 
-use super::{AccessError, Error, Options, Outcome};
+use super::{AccessError, Options, Outcome, has_single_consent, rulebook};
 use crate::ledger::{Ledger, RequestError, Scan};
 
 /// What the rulebook says about a prefix of records.
@@ -28,6 +29,8 @@ pub struct Companions {
     /// A record outside the prefix whose pieces and parts lie among theirs, as `a/1` does for
     /// `a/1/`. It stays open, so none of them can be closed.
     pub open_record: Option<Bytes>,
+    /// Whether the ledger [`has_single_consent`], so that the jobs close all of this.
+    pub is_automatic: bool,
     has_private_fields: bool,
 }
 
@@ -37,6 +40,8 @@ pub struct Companion {
     pub prefix: Bytes,
     /// The member that can begin its closing, or several, separated by commas.
     pub owner: String,
+    pub contents: Contents,
+    pub has_begun: bool,
     pub turn: Turn,
 }
 
@@ -55,8 +60,9 @@ pub enum Turn {
     OnRequest,
 }
 
+/// What a [`Companion`] holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+pub enum Contents {
     Pieces,
     LastingParts,
     ErasableParts,
@@ -69,32 +75,23 @@ impl Outcome {
 }
 
 impl Companions {
-    /// Finds nothing if the rulebook cannot be read, which must not prevent a closing.
-    pub async fn of(ledger: &Ledger, prefix: &[u8]) -> Self {
-        let Ok(trust) = ledger.trust() else {
-            return Self::default();
-        };
-
-        let book = ledger.asks().entries(trust).rulebook().await;
-        let book = book.ok().flatten();
-        let Some(space) = book.as_ref().and_then(|book| book.space_of(prefix)) else {
-            return Self::default();
-        };
-
+    pub async fn of(ledger: &Ledger, prefix: &[u8]) -> Result<Self, AccessError> {
         let mut found = Self {
-            pieces: pieces_of(space, prefix),
-            open_record: None,
-            has_private_fields: space.has_private_fields(),
+            is_automatic: has_single_consent(ledger).await?,
+            ..Self::default()
+        };
+        let book = rulebook(ledger).await?;
+        let Some(space) = book.as_ref().and_then(|book| book.space_of(prefix)) else {
+            return Ok(found);
         };
 
-        // If this lookup fails, the further closings are still refused when their turn comes.
-        if (found.pieces.is_some() || found.has_private_fields)
-            && let Ok(scan) = Scan::start(ledger).await
-            && let Ok(record) = open_record_above(&scan, &space.prefix, prefix).await
-        {
-            found.open_record = record;
+        found.pieces = pieces_of(space, prefix);
+        found.has_private_fields = space.has_private_fields();
+        if found.pieces.is_some() || found.has_private_fields {
+            let scan = Scan::start(ledger).await?;
+            found.open_record = open_record_above(&scan, &space.prefix, prefix).await?;
         }
-        found
+        Ok(found)
     }
 
     /// Returns the documents' closing, after a run with `options` has had the outcome `records`.
@@ -108,7 +105,7 @@ impl Companions {
         let Some(mut prefix) = self.pieces.clone() else {
             return Ok(None);
         };
-        if self.open_record.is_some() && !options.is_cancellation {
+        if (self.open_record.is_some() || options.is_by_vote) && !options.is_cancellation {
             return Ok(None);
         }
 
@@ -122,6 +119,14 @@ impl Companions {
         // If the owner or the run has no member, only the ledger can tell whether the key will do.
         let is_own = owner.is_empty() || options.members.is_empty() || has_member(options, owner);
         let begun = begun_under(&scan, &prefix).await?.pop();
+        let has_begun = begun.is_some();
+        let is_wanted = options.includes_documents
+            || has_begun
+            || self.is_automatic && has_entries(&scan, &prefix).await?;
+        if !is_wanted {
+            return Ok(None);
+        }
+
         let turn = if options.is_cancellation {
             let Some(begun) = begun else {
                 return Ok(None);
@@ -137,7 +142,7 @@ impl Companions {
         } else if options.is_dry_run {
             Turn::Now
         } else {
-            let turn = turn_of(Kind::Pieces, records.is_dropped(), begun.is_some(), is_own);
+            let turn = turn_of(Contents::Pieces, records.is_dropped(), has_begun, is_own);
             unless_owner_left(ledger, turn, owner).await?
         };
 
@@ -145,6 +150,8 @@ impl Companions {
         Ok(Some(Companion {
             prefix,
             owner,
+            contents: Contents::Pieces,
+            has_begun,
             turn,
         }))
     }
@@ -190,16 +197,14 @@ impl Companions {
                 }
             }
 
-            let kind = if space.is_erasable {
-                Kind::ErasableParts
-            } else {
-                Kind::LastingParts
-            };
-            let turn = turn_of(kind, records.is_dropped(), has_begun, is_own);
+            let contents = contents_of(&space);
+            let turn = turn_of(contents, records.is_dropped(), has_begun, is_own);
             let turn = unless_owner_left(ledger, turn, &space.writer).await?;
             companions.push(Companion {
                 prefix,
                 owner: space.writer,
+                contents,
+                has_begun,
                 turn,
             });
         }
@@ -207,8 +212,27 @@ impl Companions {
     }
 }
 
-fn turn_of(kind: Kind, are_records_dropped: bool, has_begun: bool, is_own: bool) -> Turn {
-    if kind == Kind::ErasableParts && !has_begun {
+fn contents_of(space: &FieldSpace) -> Contents {
+    if space.is_erasable {
+        Contents::ErasableParts
+    } else {
+        Contents::LastingParts
+    }
+}
+
+/// If `prefix` is a companion, returns what it holds and the prefix of its records.
+pub(crate) fn records_of(book: Option<&Rulebook>, prefix: &[u8]) -> Option<(Contents, Bytes)> {
+    if let Some((space, records)) = FieldSpace::of(prefix) {
+        return Some((contents_of(&space), Bytes::copy_from_slice(records)));
+    }
+
+    let space = book?.space_with_documents_at(prefix)?;
+    let name = &prefix[space.documents_prefix()?.len()..];
+    Some((Contents::Pieces, [&space.prefix[..], name].concat().into()))
+}
+
+fn turn_of(contents: Contents, are_records_dropped: bool, has_begun: bool, is_own: bool) -> Turn {
+    if contents == Contents::ErasableParts && !has_begun {
         return Turn::OnRequest;
     }
 
@@ -241,33 +265,27 @@ async fn unless_owner_left(
 
 /// Returns the prefix or the key of records that are not dropped, if their documents lie under
 /// `prefix`.
-pub(super) async fn open_records<E>(
+pub(crate) async fn open_records(
     ledger: &Ledger,
     prefix: &[u8],
-) -> Result<Option<Bytes>, Error<E>> {
+) -> Result<Option<Bytes>, AccessError> {
     if prefix.split(|byte| *byte == b'/').nth(1) != Some(&b"_documents"[..]) {
         return Ok(None);
     }
 
-    let trust = ledger.trust().map_err(AccessError::from)?;
-    let book = ledger.asks().entries(trust).rulebook().await;
-    let Some(book) = book.map_err(|error| Error::Rulebook(Box::new(error)))? else {
-        return Ok(None);
-    };
-    let Some(space) = book.space_with_documents_at(prefix) else {
+    let book = rulebook(ledger).await?;
+    let space = book
+        .as_ref()
+        .and_then(|book| book.space_with_documents_at(prefix));
+    let (Some(space), Some((_, records))) = (space, records_of(book.as_deref(), prefix)) else {
         return Ok(None);
     };
 
-    let name = &prefix[space.documents_prefix().unwrap_or_default().len()..];
-    let records = Bytes::from([&space.prefix[..], name].concat());
-    let scan = Scan::start(ledger).await.map_err(AccessError::from)?;
-    let dropped = is_dropped(&scan, &records).await;
-    if !dropped.map_err(AccessError::from)? {
+    let scan = Scan::start(ledger).await?;
+    if !is_dropped(&scan, &records).await? {
         return Ok(Some(records));
     }
-
-    let above = open_record_above(&scan, &space.prefix, &records).await;
-    Ok(above.map_err(AccessError::from)?)
+    Ok(open_record_above(&scan, &space.prefix, &records).await?)
 }
 
 /// Returns the key that ends before the last slash of `prefix`, if it is an open record in `space`.
@@ -343,7 +361,7 @@ async fn has_entries(scan: &Scan<'_>, prefix: &Bytes) -> Result<bool, RequestErr
 
 #[cfg(test)]
 mod tests {
-    use super::Kind::{ErasableParts, LastingParts, Pieces};
+    use super::Contents::{ErasableParts, LastingParts, Pieces};
     use super::{Turn, turn_of};
 
     #[test]

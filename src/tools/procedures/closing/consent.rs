@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait as Until};
 use consortium_application::records::{Code, Operation};
-use consortium_crypto::{Digest, SecretKey};
+use consortium_crypto::SecretKey;
 use consortium_membership::register::{Act, Done};
 
 use super::{
-    AccessError, Close, Error, Event, Hazard, Member, OpenBallot, Signers, hazards, reader,
+    AccessError, Close, Error, Event, Hazard, Member, OpenBallot, Signers, hazards, is_voted,
+    reader,
 };
 use crate::effects::{self, Effect};
 use crate::ledger::RequestError;
@@ -47,7 +48,7 @@ impl<S: Signers> Close<'_, S> {
         // A vote speaks for all writers, and a run that freezes the prefix speaks for its members.
         let mut signers = Vec::new();
         let is_by_vote = match &self.state.closing {
-            Some(closing) => closing.closed_by.client.0 == Digest::ZERO,
+            Some(closing) => is_voted(&closing.closed_by),
             None => {
                 signers.extend(options.members.iter().map(|member| member.name.as_str()));
                 options.is_by_vote
@@ -75,7 +76,7 @@ impl<S: Signers> Close<'_, S> {
     }
 
     /// Asks for the closing or for its cancellation, and notes whom the ledger still waits for.
-    pub(super) async fn request(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
+    async fn request(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
         let submitted = self.submit(secret, &self.operation()).await;
         let submitted = submitted.map_err(|error| self.explain_denial(error))?;
 
@@ -88,6 +89,24 @@ impl<S: Signers> Close<'_, S> {
             Some(names) => names.split(',').map(str::to_owned).collect(),
             None => Vec::new(),
         };
+        Ok(())
+    }
+
+    pub(super) async fn freeze(
+        &mut self,
+        secret: SecretKey,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Error<S::Error>> {
+        match self.request(secret).await {
+            // An `archive` job may have begun this closing, which the next observation shows.
+            Err(Error::Rejected(rejection)) if rejection.code() == Some(Code::Closed) => {}
+            result => result?,
+        }
+
+        // A joint owner's run may end here, and its job must know where the copy belongs.
+        if self.state.notes_archive() && !self.state.awaited_owners.is_empty() {
+            self.note_archive(report)?;
+        }
         Ok(())
     }
 

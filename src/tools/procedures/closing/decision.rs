@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consortium_application::records::{Closing, ClosingRequest, Operation, Phase, Who};
 use consortium_crypto::Digest;
 
-use super::{Error, Hazard, History, Member, Next, Options, location_of};
+use super::{Error, Hazard, History, Member, Next, Options, Unfinished, is_voted, location_of};
 
 #[derive(Clone, Debug)]
 pub struct State {
@@ -33,6 +33,7 @@ pub struct State {
     pub(super) hiding_space: Option<Bytes>,
     /// The records that are not dropped, if the prefix has their documents.
     pub(super) open_records: Option<Bytes>,
+    pub(super) unfinished: Option<Unfinished>,
     /// The ballot for the closing that a cancellation has found.
     pub(super) closing_ballot: Option<OpenBallot>,
     /// The prefix of the space, and the joint owners that wait there with some operation.
@@ -126,6 +127,7 @@ impl State {
             is_cancelled: false,
             hiding_space: None,
             open_records: None,
+            unfinished: None,
             closing_ballot: None,
             approvals: None,
             has_cancelled_approvals: false,
@@ -185,6 +187,18 @@ impl State {
         }
     }
 
+    /// Returns whether a vote decides on the closing, or it is too late to object.
+    fn is_decided(&self) -> bool {
+        match &self.closing {
+            Some(closing) => is_voted(&closing.closed_by) || closing.phase >= Phase::Dropping,
+            None => self.options.is_by_vote,
+        }
+    }
+
+    pub(super) fn needs_finished_records(&self) -> bool {
+        self.has_agreed_closings && !self.options.is_cancellation && !self.is_decided()
+    }
+
     fn first_owner(&self) -> String {
         let first = self
             .owner
@@ -208,6 +222,11 @@ pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Err
     }
     check_prefix(state)?;
     check_records_dropped(state)?;
+    if let Some(unfinished) = &state.unfinished
+        && state.needs_finished_records()
+    {
+        return Err(Error::Unfinished(unfinished.clone()));
+    }
 
     let needs_review = options.is_dry_run || state.is_about_to_consent();
     if needs_review && !history.has_taken(&Step::Review) {
@@ -286,12 +305,7 @@ fn check_records_dropped<E>(state: &State) -> Result<(), Error<E>> {
         return Ok(());
     };
 
-    let options = &state.options;
-    let is_decided = |closing: &Closing| {
-        let is_voted = closing.closed_by.client.0 == Digest::ZERO;
-        is_voted || closing.phase >= Phase::Dropping
-    };
-    if options.is_dry_run || options.is_by_vote || state.closing.as_ref().is_some_and(is_decided) {
+    if state.options.is_dry_run || state.is_decided() {
         return Ok(());
     }
     Err(Error::OpenRecords { records })

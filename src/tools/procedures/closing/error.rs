@@ -6,7 +6,7 @@ use consortium_client::{AskError, entries};
 use consortium_datadir::books::BookError;
 use consortium_offline::ArchiveQueryError;
 
-use super::{Hazard, MissingValues, OpenBallot};
+use super::{Hazard, MissingValues, OpenBallot, Unfinished};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;
 use crate::votes::VoteError;
@@ -53,7 +53,7 @@ pub enum Error<E> {
     #[error("documents can be closed only after their records")]
     OpenRecords { records: Bytes },
     #[error(transparent)]
-    Rulebook(Box<entries::Error>),
+    Unfinished(Unfinished),
     #[error("the members have begun to drop the entries")]
     TooLate,
     /// A cancellation has named a prefix that only overlaps the `other` one.
@@ -82,6 +82,8 @@ pub enum AccessError {
     Request(#[from] RequestError),
     #[error(transparent)]
     Query(FormError),
+    #[error(transparent)]
+    Rulebook(Box<entries::Error>),
     /// No member has given a response with a valid proof.
     #[error(transparent)]
     Unproved(#[from] AskError),

@@ -1,7 +1,7 @@
 //! Closes a prefix: freezes its keys, copies them to an archive, and lets the members drop them.
 //!
-//! The owner and each member run the same procedure, which takes whichever steps are left for its
-//! signers. `docs/use/closing.md` describes the phases.
+//! The owner and each company that consents run the same procedure, which takes whichever steps
+//! are left for its signers. `keeping` does the rest, and `docs/use/closing.md` has the phases.
 //!
 //! ```text
 //! first          Review, if the run is about to agree to something
@@ -27,6 +27,7 @@ mod erase;
 mod error;
 mod hazards;
 mod reader;
+mod records;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -37,7 +38,8 @@ use std::{io, mem};
 use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Wait as Until};
 use consortium_application::kv;
-use consortium_application::records::{Closing, Phase, Space};
+use consortium_application::records::{Closing, Phase, Space, Stamp};
+use consortium_blocks::Feature;
 use consortium_client::{AskError, StaleReason};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
@@ -46,14 +48,18 @@ use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 
 pub(crate) use self::anchors::{discard, usable};
-pub use self::companions::{Companion, Companions, Turn};
+pub use self::companions::{Companion, Companions, Contents, Turn};
+pub(crate) use self::companions::{open_records, records_of};
 pub(crate) use self::copy::{Copier, former_copies, keepers, location_of, other_copies};
 pub use self::copy::{MissingValues, Task, describe_former, describe_keepers};
 pub use self::decision::{OpenBallot, Outcome, State, Step, Wait};
 pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
 pub use self::hazards::Hazard;
-pub(crate) use self::reader::each_page;
+pub use self::reader::has_single_consent;
+pub(crate) use self::reader::{each_page, rulebook};
+pub(crate) use self::records::writers;
+pub use self::records::{Unfinished, unfinished};
 use crate::effects::Effect;
 use crate::ledger::Ledger;
 use crate::procedure::{self, Procedure, Reporter};
@@ -73,6 +79,8 @@ pub struct Options {
     pub withdraws_copies: bool,
     /// Whether a copy may lack forgettable values that no member has.
     pub allows_missing_values: bool,
+    /// Whether the records' documents are closed too, even before format 6 or if there are none.
+    pub includes_documents: bool,
     /// Whether the members decide on the closing, instead of the space's owner.
     pub is_by_vote: bool,
     /// Whether the run cancels the closing or the request for it.
@@ -155,7 +163,8 @@ pub struct Close<'a, S> {
     height: Height,
     /// Whether the last step changed only the archive, so that the ledger need not be read again.
     is_current: bool,
-    has_observed: bool,
+    /// Whether the last observation found a closing. It is `None` before the first one.
+    was_frozen: Option<bool>,
 }
 
 impl<'a, S: Signers> Close<'a, S> {
@@ -180,7 +189,7 @@ impl<'a, S: Signers> Close<'a, S> {
             space: None,
             height: Height(0),
             is_current: false,
-            has_observed: false,
+            was_frozen: None,
         })
     }
 
@@ -204,6 +213,29 @@ impl<'a, S: Signers> Close<'a, S> {
         if !state.is_behind {
             state.update(closing, request);
             self.height = height;
+        }
+        Ok(())
+    }
+
+    async fn find_unfinished(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
+        if !self.state.needs_finished_records() {
+            return Ok(());
+        }
+
+        // An owner's credential may not cover the rulebook. The members check before they copy.
+        let book = match rulebook(self.ledger).await {
+            Err(_) if self.state.options.members.is_empty() => None,
+            book => book?,
+        };
+        match unfinished(self.ledger, book.as_deref(), &self.state.options.prefix).await {
+            Ok(found) => self.state.unfinished = found,
+            Err(error) => {
+                // The jobs may have had the records dropped meanwhile.
+                self.read(report).await?;
+                if self.state.needs_finished_records() {
+                    return Err(error);
+                }
+            }
         }
         Ok(())
     }
@@ -364,7 +396,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
         _: &History,
         report: Reporter<'_, Event>,
     ) -> Result<State, Self::Error> {
-        let is_first = !mem::replace(&mut self.has_observed, true);
+        let is_first = self.was_frozen.is_none();
         if is_first {
             // A test ledger keeps the directory of a member that has left, which cannot confirm.
             if self.state.options.is_test_ledger && self.state.options.members.len() > 1 {
@@ -375,7 +407,8 @@ impl<S: Signers> Procedure for Close<'_, S> {
 
             self.space = reader::space(self.ledger, &self.state.options.prefix, report).await?;
             self.state.owner = self.space.as_ref().map(|space| space.owner.clone());
-            self.state.has_agreed_closings = reader::has_agreed_closings(self.ledger).await?;
+            let has_requests = reader::has_feature(self.ledger, Feature::AgreedClosings).await;
+            self.state.has_agreed_closings = has_requests.map_err(AccessError::from)?;
             if self.state.options.is_cancellation {
                 self.read_proposals().await?;
             } else if let Some(space) = &self.space {
@@ -383,12 +416,18 @@ impl<S: Signers> Procedure for Close<'_, S> {
                 let is_hidden = reader::is_hidden_name(self.ledger, space, prefix, report).await?;
                 self.state.hiding_space = is_hidden.then(|| space.prefix.clone());
 
-                let open = companions::open_records::<S::Error>(self.ledger, prefix);
+                let open = open_records(self.ledger, prefix);
                 self.state.open_records = Box::pin(open).await?;
             }
         }
         if !mem::take(&mut self.is_current) {
             self.read(report).await?;
+        }
+
+        // A record can change until it is frozen, so the records are examined again after that.
+        let is_frozen = self.state.closing.is_some();
+        if self.was_frozen.replace(is_frozen) != Some(is_frozen) {
+            Box::pin(self.find_unfinished(report)).await?;
         }
 
         // A client from before format 4 cannot read the genesis file of a later ledger.
@@ -424,13 +463,13 @@ impl<S: Signers> Procedure for Close<'_, S> {
             Step::Review => self.review(report).await?,
             Step::Freeze { owner } => {
                 let secret = self.signers.owner(owner).map_err(Error::Signer)?;
-                self.request(secret).await?;
+                self.freeze(secret, report).await?;
             }
             Step::Cancel { owner } => {
                 let secret = self.signers.owner(owner).map_err(Error::Signer)?;
                 self.cancel(secret).await?;
             }
-            Step::FreezeAs(member) => self.request(votes::identity(&member.dir)?).await?,
+            Step::FreezeAs(member) => self.freeze(votes::identity(&member.dir)?, report).await?,
             Step::Vote => self.vote(report).await?,
             Step::NoteArchive => self.note_archive(report)?,
             Step::Agree(member) => self.agree(member).await?,
@@ -464,6 +503,11 @@ impl<S: Signers> Procedure for Close<'_, S> {
     fn timeout(&self) -> Duration {
         self.ledger.limit
     }
+}
+
+/// Returns whether the members have decided on a closing, given the stamp that began it.
+pub fn is_voted(closed_by: &Stamp) -> bool {
+    closed_by.client.0 == Digest::ZERO
 }
 
 /// Opens the books in the archive at `url`.

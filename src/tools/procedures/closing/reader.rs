@@ -1,5 +1,6 @@
 //! Reads closings, requests, spaces and erasures from the members.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use consortium_blocks::Feature;
 use consortium_client::confidential::{Names, is_private};
 use consortium_client::{Api, AskError, Page};
 use consortium_committee::Height;
+use consortium_rulebook::Rulebook;
 
 use super::{AccessError, Event};
 use crate::ledger::{Ledger, Progress, RequestError};
@@ -45,9 +47,18 @@ pub(super) async fn request(
     Ok((request, page.height))
 }
 
-/// Returns whether the ledger's format has requests and cancellations.
-pub(super) async fn has_agreed_closings(ledger: &Ledger) -> Result<bool, AccessError> {
-    let feature = Feature::AgreedClosings;
+pub(crate) async fn rulebook(ledger: &Ledger) -> Result<Option<Arc<Rulebook>>, AccessError> {
+    let book = ledger.asks().entries(ledger.trust()?).rulebook().await;
+    book.map_err(|error| AccessError::Rulebook(Box::new(error)))
+}
+
+/// Returns whether one consent covers a whole closing, so that desks can give it and jobs do the
+/// rest. The members accept that by moving to format 6.
+pub async fn has_single_consent(ledger: &Ledger) -> Result<bool, RequestError> {
+    has_feature(ledger, Feature::Editions).await
+}
+
+pub(super) async fn has_feature(ledger: &Ledger, feature: Feature) -> Result<bool, RequestError> {
     if ledger.need_genesis()?.rules().has(feature) {
         return Ok(true);
     }
@@ -62,7 +73,7 @@ pub(super) async fn has_agreed_closings(ledger: &Ledger) -> Result<bool, AccessE
             source: AskError::Problem(problem),
             ..
         }) if problem.status == 404 => Ok(false),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }
 

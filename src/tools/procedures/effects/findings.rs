@@ -160,7 +160,7 @@ impl Writer {
 }
 
 /// Returns the member in a signer's name, such as `alice` in `alice/billing`.
-pub(super) fn account_of(signer: &str) -> &str {
+pub(crate) fn account_of(signer: &str) -> &str {
     signer.split_once('/').map_or(signer, |(member, _)| member)
 }
 

@@ -30,6 +30,7 @@ use tokio::time::timeout;
 
 use self::catalog::Catalog;
 pub use self::dependents::is_part_lookup;
+pub(crate) use self::findings::account_of;
 pub use self::findings::{
     AffectedAgreement, Effect, ErasedBook, Gap, Part, Reason, Subject, Tally, Writer,
 };

@@ -8,7 +8,9 @@
 //! ```text
 //! read the ledger if it has changed            state
 //! erase, and discard cancelled books           erasing
+//! consent, if no person has to decide          consent
 //! copy, check, repair, confirm or withdraw     visit, with the choices in decision
+//! close documents and private fields           companions
 //! erase what was forgotten before a closing    missed
 //! notice old versions and deleted buckets      buckets
 //! request a block if a closing needs one       submit
@@ -18,10 +20,12 @@
 //! - A member confirms a location only after it has read back all of the copy there, and withdraws
 //!   it only if the copy is known to be missing or damaged. Tested by
 //!   `a_lost_copy_is_withdrawn_until_it_is_repaired_but_an_unreachable_one_is_not`.
-//! - A keeper never agrees to a closing for its member. Enforced by `is_duty`.
+//! - Before format 6, a keeper never consents for its member. Enforced by `is_duty`.
 
 mod archives;
 mod buckets;
+mod companions;
+mod consent;
 mod decision;
 mod erasing;
 mod missed;
@@ -40,7 +44,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use consortium_application::records::Confirmation;
+use consortium_application::records::{Confirmation, Stamp};
 use consortium_application::{Service, offers};
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
@@ -50,6 +54,7 @@ use consortium_datadir::{Config, read_genesis};
 use tokio::task::block_in_place;
 
 use self::archives::{Archive, confirmed_directories};
+use self::consent::Question;
 use self::records::{Records, Tally};
 pub use self::report::{Event, Kind, Problem};
 use self::schedule::Schedule;
@@ -74,8 +79,10 @@ pub trait Connect {
 }
 
 /// What a problem is about. A number is that of a known archive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
+    Answer(Bytes),
+    Companions(Bytes),
     Book(Digest),
     Erasure(Digest, usize),
     Missed(Digest),
@@ -127,6 +134,13 @@ pub struct Keeper<C> {
     grants: BTreeMap<Bytes, Digest>,
     grants_pace: Pace,
 
+    answers: Schedule<Bytes, Question>,
+    /// The frozen prefixes that the job may copy. A later closing of one has another stamp.
+    accepted: BTreeMap<Bytes, Stamp>,
+    companions: Schedule<Bytes, ()>,
+    /// The closed prefixes whose companions need nothing more from this job.
+    settled: BTreeSet<Bytes>,
+
     visits: Schedule<Digest, Facts>,
     erasures: Schedule<(Digest, usize), Tally>,
     /// The facts are the confirmations, because a new one may bring a book within reach.
@@ -168,6 +182,10 @@ impl<C: Connect> Keeper<C> {
             state_pace: Pace::default(),
             grants: BTreeMap::new(),
             grants_pace: Pace::default(),
+            answers: Schedule::new(follows),
+            accepted: BTreeMap::new(),
+            companions: Schedule::new(follows),
+            settled: BTreeSet::new(),
             visits: Schedule::new(follows),
             erasures: Schedule::new(follows),
             missed: Schedule::new(follows),
@@ -211,6 +229,15 @@ impl<C: Connect> Keeper<C> {
             for index in 0..self.archives.len() {
                 self.erase(&state, index);
                 self.discard_cancelled(&state, index, report);
+            }
+            if let Some(member) = &state.member
+                && state.has_single_consent
+            {
+                Box::pin(self.answer_closings(&ledger, &state, member)).await;
+                Box::pin(self.close_companions(&ledger, &state, member)).await;
+            } else {
+                self.answers = Schedule::new(self.follows);
+                self.companions = Schedule::new(self.follows);
             }
             let is_complete = self.visit_books(&ledger, &state, report).await;
             if is_complete {
@@ -290,7 +317,11 @@ impl<C: Connect> Keeper<C> {
 
     /// Continues with a new state, and forgets the tasks and problems that it no longer has.
     fn adopt(&mut self, state: State) {
-        let duties = BTreeSet::from_iter(state.duties().map(|(content, _)| *content));
+        let frozen = BTreeSet::from_iter(state.unfinished.iter().map(|closing| &closing.prefix));
+        self.accepted.retain(|prefix, _| frozen.contains(prefix));
+
+        let mut duties = BTreeSet::from_iter(state.sealed.keys().copied());
+        duties.retain(|content| self.keeps(&state, &state.sealed[content]));
         self.visits.retain(|content| duties.contains(content));
         self.erasures
             .retain(|(content, _)| state.sealed.contains_key(content));
@@ -299,6 +330,7 @@ impl<C: Connect> Keeper<C> {
             Subject::Erasure(content, _) | Subject::Missed(content) => {
                 state.sealed.contains_key(content)
             }
+            Subject::Answer(_) | Subject::Companions(_) => state.member.is_some(),
             Subject::Discard(_)
             | Subject::Versions(_)
             | Subject::Unaided(..)
@@ -388,7 +420,8 @@ impl<C: Connect> Keeper<C> {
         };
 
         // A closing that waits for this copy comes before the checks of old books.
-        let mut duties = Vec::from_iter(state.duties());
+        let mut duties = Vec::from_iter(&state.sealed);
+        duties.retain(|(_, closing)| self.keeps(state, closing));
         duties.sort_by_key(|(_, closing)| closing.phase);
 
         let pass_start = Instant::now();
@@ -450,6 +483,8 @@ impl<C: Connect> Keeper<C> {
         let visit = self.visits.next_due();
         let all = [
             visit,
+            self.answers.next_due(),
+            self.companions.next_due(),
             self.erasures.next_due(),
             self.missed.next_due(),
             self.discards.next_due(),

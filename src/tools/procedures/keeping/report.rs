@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use consortium_committee::Height;
 
+use crate::closing::AccessError;
+
 /// Something that a keeper has done or noticed, and that needs no action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -72,6 +74,8 @@ pub enum Kind {
     /// Another chain has a value that this one has forgotten. The reason is its directory.
     OtherChain,
     NotDiscarded,
+    /// A closing has a record that is not finished, so the job neither consents nor copies.
+    Unfinished,
     /// A confirmation, a withdrawal or a block could not be requested.
     NotSubmitted,
     /// The member responds, but the closings cannot be read.
@@ -91,6 +95,12 @@ impl Kind {
                 | Self::NotErased
                 | Self::OldVersions
         )
+    }
+}
+
+impl From<AccessError> for Problem {
+    fn from(error: AccessError) -> Self {
+        Self::new(Kind::NoLedger, error)
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use consortium_application::records::closed::Source;
-use consortium_application::records::{Closing, Confirmation, Phase, Query, Range};
+use consortium_application::records::{Closing, ClosingRequest, Confirmation, Phase, Query, Range};
 use consortium_blocks::proof::StateProof;
 use consortium_client::confidential::is_private;
 use consortium_committee::{Height, MemberId};
@@ -14,7 +14,7 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_datadir::keys;
 
 use super::decision::{REST_FACTOR, is_duty};
-use crate::closing::{AccessError, Erasures, each_page};
+use crate::closing::{AccessError, Erasures, each_page, has_single_consent};
 use crate::ledger::Ledger;
 
 /// The closings of one recent state, and what concerns them.
@@ -29,6 +29,9 @@ pub(super) struct State {
     /// The sealed closings, by their content digests.
     pub(super) sealed: BTreeMap<Digest, Closing>,
     pub(super) unfinished: Vec<Closing>,
+    pub(super) has_single_consent: bool,
+    /// These are read only if the job may answer them.
+    pub(super) requests: Vec<ClosingRequest>,
     pub(super) erasures: Erasures,
     /// The names of the voting members.
     pub(super) voters: BTreeSet<String>,
@@ -56,7 +59,17 @@ impl State {
         .await?;
 
         (state.height, state.sequence) = heights.first().copied().unwrap_or_default();
-        if state.sealed.is_empty() && state.unfinished.is_empty() {
+        state.has_single_consent = has_single_consent(ledger).await?;
+        if state.has_single_consent {
+            let query = Query::ClosingRequests(Range::of(""));
+            each_page(ledger, query, &mut drop, |page| {
+                state
+                    .requests
+                    .extend_from_slice(&page.answer.closing_requests);
+            })
+            .await?;
+        }
+        if state.sealed.is_empty() && state.unfinished.is_empty() && state.requests.is_empty() {
             return Ok(state);
         }
 
@@ -81,8 +94,14 @@ impl State {
         Ok(state)
     }
 
-    /// Returns the books that the member keeps.
-    pub(super) fn duties(&self) -> impl Iterator<Item = (&Digest, &Closing)> {
+    /// Returns the closings that can no longer be cancelled.
+    pub(super) fn dropped(&self) -> impl Iterator<Item = &Closing> {
+        let all = self.sealed.values();
+        all.filter(|closing| closing.phase >= Phase::Dropping)
+    }
+
+    /// Returns the books to which the member has consented, or that are dropped.
+    fn duties(&self) -> impl Iterator<Item = (&Digest, &Closing)> {
         let is_kept = |closing: &Closing| {
             let member = self.member.as_deref();
             member.is_some_and(|member| is_duty(closing, member))

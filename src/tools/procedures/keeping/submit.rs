@@ -1,4 +1,4 @@
-//! Submits a keeper's confirmations, and the empty operations that advance closings.
+//! Submits a keeper's operations, including the empty ones that advance closings.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -51,6 +51,14 @@ impl Submitter {
             content: closing.content.expect("only a sealed closing has a book"),
             location,
         };
+        self.send(ledger, &operation).await
+    }
+
+    pub(super) async fn send(
+        &mut self,
+        ledger: &Ledger,
+        operation: &Operation,
+    ) -> Result<(), Problem> {
         let bytes = operation.to_bytes().map_err(not_submitted)?;
         self.submit(ledger, bytes).await
     }

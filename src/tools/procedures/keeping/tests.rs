@@ -4,7 +4,7 @@ use std::fs;
 
 use consortium_application::records::{
     CLOSING_WAIT_SECONDS, Closing, Keep, LOCATION_BYTES_MAX, Mode, Operation, Phase, Query, Range,
-    Rules, Who,
+    Rules, Transaction, Who,
 };
 use consortium_client::confidential::Change;
 use consortium_client::entries::{Content, Entries};
@@ -556,4 +556,72 @@ async fn the_book_of_a_cancelled_closing_is_discarded() {
     })
     .await;
     assert_eq!(held(), (false, 0));
+}
+
+#[test]
+fn a_job_consents_only_after_all_writers_and_never_for_one() {
+    let names = |list: &str| BTreeSet::from_iter(list.split_whitespace().map(str::to_owned));
+    for (writers, consenting, is_voted, want) in [
+        ("", "", false, true),
+        ("alice bob", "alice bob", false, true),
+        ("alice bob", "alice", false, false),
+        ("alice bob", "", true, true),
+        ("alice carol", "alice", false, false),
+        ("alice carol", "alice", true, false),
+    ] {
+        let found = is_bystander("carol", &names(writers), &names(consenting), is_voted);
+        assert_eq!(found, want, "{writers}; {consenting}; {is_voted}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_job_answers_for_a_large_prefix_unless_its_company_has_written_there() {
+    let members = &TestLedger::start(2).await;
+    let rules = Rules {
+        writers: [Who::Everybody].into(),
+        ..Rules::default()
+    };
+    assert_eq!(
+        submit(members, 0, Operation::CreateSpace("big/".into(), rules)).await,
+        0
+    );
+    let write = async |number, transaction| {
+        assert_eq!(
+            submit(members, number, Operation::Transact(transaction)).await,
+            0
+        );
+    };
+    for number in 0..40 {
+        write(
+            0,
+            Transaction::default().put(format!("big/a/{number}"), vec![b'x'; 60_000]),
+        )
+        .await;
+    }
+
+    // The partner's only trace is an earlier version of a deleted key, beyond the first 2 MiB.
+    write(1, Transaction::default().put("big/z", "due")).await;
+    write(0, Transaction::default().delete("big/z")).await;
+
+    let ask = async |prefix: &'static str| {
+        for operation in [Operation::Close, Operation::AgreeToClosing] {
+            assert_eq!(submit(members, 0, operation(prefix.into())).await, 0);
+        }
+        let state = State::read(&members.connect(), &members.dir(1))
+            .await
+            .unwrap();
+        assert_eq!(state.requests[0].awaited, ["member-1"]);
+    };
+    ask("big/").await;
+    assert_eq!(keep(members, 1, "b").await, Run::default());
+    assert_eq!(
+        submit(members, 1, Operation::CancelClosing("big/".into())).await,
+        0
+    );
+
+    ask("big/a/").await;
+    until_async("a copy", async || {
+        (keep(members, 1, "b").await == run_of(&["confirmed"], &[])).then_some(())
+    })
+    .await;
 }

@@ -10,14 +10,14 @@ use tokio::task::block_in_place;
 
 use super::decision::{
     Check, Confirmed, Holder, Home, Shortfall, Sighting, choose_check, choose_home, choose_kind,
-    must_confirm,
+    is_duty, must_confirm,
 };
 use super::report::{Event, Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, now_seconds};
 use crate::closing::{
     AccessError, Copier, describe_former, describe_keepers, each_page, former_copies, keepers,
-    location_of, other_copies,
+    location_of, other_copies, records_of, rulebook,
 };
 use crate::ledger::Ledger;
 use crate::procedure::Reporter;
@@ -76,7 +76,10 @@ impl<C: Connect> Keeper<C> {
         // The confirmations that a successor inherits are about its predecessor's values.
         let may_abandon = !visit.closing.is_forgettable || self.genesis.successor_of.is_some();
         let wanted = match confirmed {
-            Confirmed::NoCopy => self.chosen_archive(visit).map_or(confirmed, Confirmed::At),
+            Confirmed::NoCopy => self
+                .chosen_archive(visit)
+                .await
+                .map_or(confirmed, Confirmed::At),
             Confirmed::At(_) | Confirmed::Elsewhere => confirmed,
         };
         let visited = match choose_home(wanted, &sightings, may_abandon) {
@@ -86,7 +89,8 @@ impl<C: Connect> Keeper<C> {
             }
             Home::Shared => {
                 self.records.moved(visit.content, None);
-                if matches!(confirmed, Confirmed::At(_)) {
+                let is_awaited = !is_duty(visit.closing, visit.member);
+                if is_awaited || matches!(confirmed, Confirmed::At(_)) {
                     self.confirm(visit, None, report).await?;
                 }
                 Ok(())
@@ -111,10 +115,21 @@ impl<C: Connect> Keeper<C> {
         damage.map_or(visited, Err)
     }
 
-    /// Returns the archive that `space close` was given for the book. That command makes no copy
-    /// while the closing is only a request.
-    fn chosen_archive(&self, visit: &Visit<'_>) -> Option<usize> {
-        let read = || locations::chosen(&self.dir, &self.lineage.chain, &visit.closing.prefix);
+    /// Returns the archive that `space close` was given for the book or for its records. That
+    /// command makes no copy while the closing is only a request.
+    async fn chosen_archive(&self, visit: &Visit<'_>) -> Option<usize> {
+        let prefix = &visit.closing.prefix;
+        if let Some(index) = self.archive_for(prefix) {
+            return Some(index);
+        }
+
+        let book = Box::pin(rulebook(visit.ledger)).await.ok()?;
+        let (_, records) = records_of(book.as_deref(), prefix)?;
+        self.archive_for(&records)
+    }
+
+    fn archive_for(&self, prefix: &[u8]) -> Option<usize> {
+        let read = || locations::chosen(&self.dir, &self.lineage.chain, prefix);
 
         // A file that cannot be read has been reported when the archives were loaded.
         let url = as_owner(&self.dir, read).ok()?.ok()??;

@@ -3,6 +3,7 @@
 //! Each source is read on its own, so that one which fails does not hide the others. A member of an
 //! earlier release lacks some of the sources, which then count as empty.
 
+mod closings;
 mod rulebooks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use consortium_api::{Ballots, NamedMember, OpenBallot, Signers};
 use consortium_application::records::{
-    self, Agreement, AgreementState, Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range,
-    Stamp, Who,
+    self, Agreement, AgreementState, Closing, ClosingRequest, Stamp, Who,
 };
 use consortium_application::words;
 use consortium_blocks::LedgerRules;
@@ -20,6 +20,7 @@ use consortium_committee::MemberId;
 use consortium_crypto::Digest;
 use futures_util::future::join_all;
 
+pub use self::closings::closings;
 use crate::agreements::now_us;
 use crate::agreements::with_update;
 use crate::effects::{self, Effect};
@@ -81,6 +82,8 @@ pub enum Matter {
     ClosingRequest(ClosingRequest),
     /// A frozen prefix that the member has not confirmed.
     Closing(Closing),
+    /// Dropped records whose documents or private fields wait for the member.
+    Companions(Closing),
     /// A rulebook that the member has not answered. Its plan is missing if there are too many.
     Rulebook {
         proposed: Box<Proposed>,
@@ -105,7 +108,6 @@ pub enum Source {
     Names,
     Agreements,
     BlockedSpaces,
-    ClosingRequests,
     Closings,
     Rulebooks,
 }
@@ -180,11 +182,10 @@ async fn add_by_name(
         }
     }
 
-    let (agreements, spaces, requests, closings, rulebooks) = tokio::join!(
+    let (agreements, spaces, closings, rulebooks) = tokio::join!(
         agreements(ledger, &members, names),
         blocked_spaces(ledger, &members, names),
-        closing_requests(ledger, &members),
-        closings(ledger, &members),
+        Box::pin(closings(ledger, &members)),
         Box::pin(rulebooks::pending(ledger, &members)),
     );
     pending.add(Source::Agreements, agreements);
@@ -192,7 +193,6 @@ async fn add_by_name(
     if let Some(ballots) = ballots {
         pending.add(Source::Ballots, Ok(owner_requests(ballots, &members)));
     }
-    pending.add(Source::ClosingRequests, requests);
     pending.add(Source::Closings, closings);
     pending.add(Source::Rulebooks, rulebooks);
 }
@@ -361,43 +361,6 @@ fn owner_requests(ballots: Ballots, members: &[NamedMember]) -> Vec<Item> {
     items
 }
 
-async fn closing_requests(
-    ledger: &Ledger,
-    members: &[NamedMember],
-) -> Result<Vec<Item>, RequestError> {
-    let mut items = Vec::new();
-    let query = Query::ClosingRequests(Range::of(Bytes::new())).limited(LIMIT_MAX);
-    let scan = Scan::start(ledger).await?;
-    scan.each_page(query, |page| {
-        let all = page.answer.closing_requests.iter();
-        for request in all.filter(|request| request.expires_us > now_us(page)) {
-            // The closing will need the confirmation of every member, not only of the writers.
-            let is_missing = |name: &str| request.agreed.iter().all(|agreed| agreed != name);
-            let matter = Matter::ClosingRequest(request.clone());
-            items.push(Item::new(matter, awaited(members, is_missing)));
-        }
-    })
-    .await?;
-    Ok(items)
-}
-
-async fn closings(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<Item>, RequestError> {
-    let mut items = Vec::new();
-    let query = Query::Closings(Range::of(Bytes::new())).limited(LIMIT_MAX);
-    let scan = Scan::start(ledger).await?;
-    scan.each_page(query, |page| {
-        let all = page.answer.closings.iter();
-        for closing in all.filter(|closing| closing.phase < Phase::Dropping) {
-            let confirmed = &closing.confirmations;
-            let is_missing = |name: &str| confirmed.iter().all(|by| by.member != name);
-            let matter = Matter::Closing(closing.clone());
-            items.push(Item::new(matter, awaited(members, is_missing)));
-        }
-    })
-    .await?;
-    Ok(items)
-}
-
 async fn add_effects(ledger: &Ledger, items: &mut [Item]) {
     let may_have_effect = |item: &&mut Item| match &item.matter {
         Matter::Ballot(ballot) => ballot.kind == "application",
@@ -405,6 +368,7 @@ async fn add_effects(ledger: &Ledger, items: &mut [Item]) {
         Matter::Upgrade { .. }
         | Matter::Agreement { .. }
         | Matter::BlockedSpace(_)
+        | Matter::Companions(_)
         | Matter::Rulebook { .. }
         | Matter::UngrantedReaders { .. }
         | Matter::OwnerRequest { .. } => false,
@@ -426,6 +390,7 @@ async fn effect_of(ledger: &Ledger, matter: &Matter) -> Option<Effect> {
         Matter::Upgrade { .. }
         | Matter::Agreement { .. }
         | Matter::BlockedSpace(_)
+        | Matter::Companions(_)
         | Matter::Rulebook { .. }
         | Matter::UngrantedReaders { .. }
         | Matter::OwnerRequest { .. } => None,

@@ -295,6 +295,7 @@ fn new_space(heading: String, space: &Space) -> Section {
     }
 
     add_fields(&mut section, space, None);
+    add_finished(&mut section, space, None);
     for rule in &own_rules(space) {
         section.add_rule("It has the rule", rule, Some(space), BY_LEDGER);
     }
@@ -327,6 +328,18 @@ fn new_space(heading: String, space: &Space) -> Section {
     section
 }
 
+fn add_finished(section: &mut Section, space: &Space, before: Option<&Space>) {
+    if space.finished.as_ref() == before.and_then(|before| before.finished.as_ref()) {
+        return;
+    }
+
+    let text = match &space.finished {
+        Some(finished) => format!("A record can be closed only if {finished}."),
+        None => "A record can be closed whether or not it is finished.".into(),
+    };
+    section.add(Topic::Change, text);
+}
+
 fn add_changes(
     section: &mut Section,
     space: &Space,
@@ -355,6 +368,7 @@ fn add_changes(
     add_access(section, declared, current);
     add_retention(section, transition, current);
     add_fields(section, space, before);
+    add_finished(section, space, before);
     add_rules(section, space, before, current);
     derived::add_rules(section, space, before);
 

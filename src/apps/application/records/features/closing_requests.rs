@@ -69,6 +69,7 @@ impl Step<'_, '_> {
         &mut self,
         space: &Space,
         closing: &Closing,
+        agreed: &[String],
     ) -> Result<Option<Bytes>, Outcome> {
         if !self.has(Feature::AgreedClosings) || *self.signer == Signer::Vote {
             return Ok(None);
@@ -92,7 +93,7 @@ impl Step<'_, '_> {
             prefix: closing.prefix.clone(),
             requested_by: closing.closed_by.clone(),
             expires_us: self.block.timestamp_us.saturating_add(REQUEST_LIFETIME_US),
-            agreed: Vec::new(),
+            agreed: agreed.to_vec(),
             awaited,
             account: account.clone(),
         };
@@ -102,8 +103,13 @@ impl Step<'_, '_> {
 
     /// Records that the signer agrees to the closing of `prefix`.
     pub(crate) fn agree_to_closing(&mut self, prefix: &[u8]) -> Result<Bytes, Outcome> {
-        let Some(member) = self.voting_member() else {
-            let why = "only a voting member's identity key can agree to a closing";
+        let Some(member) = self.consenting_member() else {
+            let why = if self.has(Feature::Editions) {
+                "only a voting member's identity key, or a key that reads its private fields, can \
+                 consent to a closing"
+            } else {
+                "only a voting member's identity key can agree to a closing"
+            };
             return Err(refused(Code::Denied, why));
         };
 
@@ -130,9 +136,8 @@ impl Step<'_, '_> {
     /// Ends the request for `prefix`, or has its closing undone after this block's operations. If
     /// only some joint owners have asked for the closing, it ends their approvals.
     pub(crate) fn cancel_closing(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
-        if let Some(request) = self.spaces.requests.at(prefix) {
-            let member = self.voting_member();
-            if !member.is_some_and(|member| request.awaited.contains(&member)) {
+        if let Some(request) = self.spaces.requests.at(prefix).cloned() {
+            if !self.may_decline(&request)? {
                 self.check_owns_around(prefix)?;
             }
 
@@ -163,6 +168,34 @@ impl Step<'_, '_> {
         self.removals
             .set(self.draft, Kind::Reopen, prefix, Some(Bytes::new()));
         Ok(())
+    }
+
+    /// Returns the voting member for which the signer can consent or decline. From format 6, the
+    /// few keys that a company trusts with all its private fields, such as its desk's, can do so.
+    fn consenting_member(&self) -> Option<String> {
+        let Signer::Client { member, name, .. } = self.signer else {
+            return self.voting_member();
+        };
+
+        let client = Who::Client(member.to_string(), name.to_string());
+        let is_trusted = self.has(Feature::Editions) && self.is_declared(&client);
+        (is_trusted && self.signers.is_member(member)).then(|| member.to_string())
+    }
+
+    /// Returns whether `request` needs the signer's consent. From format 6, a writer can take its
+    /// consent back, for example because a stolen key has given it.
+    fn may_decline(&mut self, request: &ClosingRequest) -> Result<bool, Outcome> {
+        let Some(member) = self.consenting_member() else {
+            return Ok(false);
+        };
+        if !self.has(Feature::Editions) || !request.agreed.contains(&member) {
+            return Ok(request.awaited.contains(&member));
+        }
+
+        let space = self.spaces.of(&request.prefix).cloned();
+        let space = space.expect("a request must lie in a space");
+        let writers = self.awaited_writers(&space, &request.prefix, &[])?;
+        Ok(writers.contains(&member))
     }
 
     /// Ends the joint owners' approvals for closing `prefix`, or fails with `none`.
@@ -264,7 +297,7 @@ impl Step<'_, '_> {
     }
 
     /// Returns the voting members that `who` stands for or belongs to.
-    fn members_of(&self, who: &Who) -> Vec<String> {
+    pub(super) fn members_of(&self, who: &Who) -> Vec<String> {
         let mut names = match who {
             Who::Everybody => {
                 Vec::from_iter(self.signers.members().iter().map(ToString::to_string))

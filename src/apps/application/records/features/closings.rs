@@ -34,7 +34,7 @@ impl Step<'_, '_> {
     pub(crate) fn close(&mut self, prefix: Bytes, operation: &[u8]) -> Result<Bytes, Outcome> {
         let is_vote = *self.signer == Signer::Vote;
         let request = self.spaces.requests.at(&prefix).cloned();
-        let agreed = match request {
+        let mut agreed = match request {
             Some(request) if is_vote => request.agreed,
             Some(request) => return self.close_again(request),
             None => Vec::new(),
@@ -51,7 +51,12 @@ impl Step<'_, '_> {
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
-        let waiting = self.wait_for_writers(&space, &closing)?;
+
+        // Every joint owner has now asked, and the earlier ones should not have to come back.
+        if space.owner.is_joint() && !is_vote && self.has(Feature::Editions) {
+            agreed = self.members_of(&space.owner);
+        }
+        let waiting = self.wait_for_writers(&space, &closing, &agreed)?;
 
         if space.owner.is_joint() {
             self.draft.set(rows::row(APPROVALS, &space.prefix), None);

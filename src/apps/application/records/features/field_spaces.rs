@@ -113,7 +113,7 @@ impl Step<'_, '_> {
         require(of_company.count() <= COMPANY_READERS_MAX + 1, &why)
     }
 
-    fn is_declared(&self, who: &Who) -> bool {
+    pub(super) fn is_declared(&self, who: &Who) -> bool {
         let Who::Client(company, _) = who else {
             return matches!(who, Who::Member(_));
         };

@@ -4,6 +4,7 @@ use consortium_procedures::closing::{
     AccessError, Error, Hazard, MissingValues, describe_former, describe_keepers,
 };
 
+use crate::cli::shared::closing::subject;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::KEY_LIMITS;
@@ -29,18 +30,15 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
         ),
         Error::NoSpace { prefix } => Failure::refused(
             ErrorName::NoSpace,
-            format!(
-                "cannot close {}: it is in no space",
-                terminal::bytes(&prefix)
-            ),
+            format!("cannot close {}: it is in no space", subject::of(&prefix)),
             next!["list the spaces with ", on_ledger("space show")],
         ),
         Error::Overlaps { prefix, other } => Failure::refused(
             ErrorName::ClosingOverlaps,
             format!(
                 "cannot close {}: it overlaps the closed prefix {}",
-                terminal::bytes(&prefix),
-                terminal::bytes(&other)
+                subject::of(&prefix),
+                subject::of(&other)
             ),
             next![
                 "choose a prefix that overlaps none of those in ",
@@ -51,8 +49,8 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             ErrorName::ClosingOverlaps,
             format!(
                 "cannot close {}: it overlaps {}, whose closing has been requested",
-                terminal::bytes(&prefix),
-                terminal::bytes(&other)
+                subject::of(&prefix),
+                subject::of(&other)
             ),
             "name that prefix to agree to the request, or add --cancel to it to end the request",
         ),
@@ -141,7 +139,12 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             "close the records with --with-documents. If this closing has begun, its owner ends \
              it with --cancel",
         ),
-        Error::Rulebook(error) => entry_advice::of_entries(*error, Some(targets), None),
+        Error::Unfinished(records) => Failure::refused(
+            ErrorName::NotFinished,
+            terminal::line(&records.to_string()),
+            "finish the records first. If they are frozen, their owner reopens them with --cancel. \
+             The members can close them as they are with --vote",
+        ),
         Error::TooLate => Failure::refused(
             ErrorName::CannotCancel,
             "the closing can no longer be cancelled, because the members have begun to drop its \
@@ -152,7 +155,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             ErrorName::ClosingOverlaps,
             format!(
                 "no closing has exactly this prefix, but it overlaps that of {}",
-                terminal::bytes(&other)
+                subject::of(&other)
             ),
             "name that prefix if you mean to cancel its closing",
         ),
@@ -217,6 +220,7 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
         AccessError::Request(error) => error.into(),
         AccessError::Query(why) => Failure::usage(ErrorName::InvalidKey, why, KEY_LIMITS),
         AccessError::Unproved(error) => proved::failure(targets, &error),
+        AccessError::Rulebook(error) => entry_advice::of_entries(*error, Some(targets), None),
         AccessError::Book(error) => error.into(),
         AccessError::Anchor(error) => error.into(),
     }

@@ -3,19 +3,10 @@
 use std::collections::BTreeSet;
 
 use consortium_datadir::shell_quoting::word;
-use consortium_procedures::closing::{Companion, Turn};
+use consortium_procedures::closing::{Companion, Contents, Turn};
 
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
-
-/// Names the `pieces` of documents that the command was not asked to close.
-pub(super) fn note_pieces(pieces: &[u8]) {
-    say(format!(
-        "note: the documents of these records are a closing of their own. Add --with-documents, or \
-         run {} with the same options once the records are dropped",
-        command(pieces)
-    ));
-}
 
 /// Warns that nothing but the records can be closed, because of the open `record` above them.
 pub(super) fn warn_of_open_record(record: &[u8]) {
@@ -27,70 +18,48 @@ pub(super) fn warn_of_open_record(record: &[u8]) {
     ));
 }
 
-fn note_vote(companion: &Companion) {
-    say(format!(
-        "next: {} has left the ledger, so the members must begin one closing by running {} with \
-         --vote. Repeat this command after that",
-        terminal::line(&companion.owner),
-        command(&companion.prefix)
-    ));
-}
-
-pub(super) fn note_documents(documents: &Companion) {
-    let owner = terminal::line(&documents.owner);
-    match documents.turn {
-        Turn::AfterRecords => say(
-            "next: the documents wait until the records are dropped. Their owner then repeats \
-             this command, and after it each other member",
-        ),
-        Turn::AfterOwner => say(format!(
-            "next: the documents wait for {owner} to run this command with --with-documents. \
-             Repeat it after that"
-        )),
-        Turn::AfterVote => note_vote(documents),
-        Turn::OnRequest => say(format!(
-            "warning: this does not cancel the closing of the records' documents. For that, run {} \
-             with the same options",
-            command(&documents.prefix)
-        )),
-        Turn::Now => {}
+/// Says what is left to do. If that `is_automatic`, the `archive` jobs do it.
+pub(super) fn note(companions: &[Companion], is_automatic: bool) {
+    let notes = companions
+        .iter()
+        .filter_map(|companion| note_of(companion, is_automatic));
+    for note in BTreeSet::from_iter(notes) {
+        say(note);
     }
 }
 
-pub(super) fn note_parts(parts: &[Companion]) {
-    let with_turn = |turn: Turn| parts.iter().filter(move |part| part.turn == turn);
-    let writers = |turn: Turn| {
-        let names = BTreeSet::from_iter(with_turn(turn).map(|part| part.owner.as_str()));
-        (!names.is_empty()).then(|| terminal::line(&Vec::from_iter(names).join(", ")))
+fn note_of(companion: &Companion, is_automatic: bool) -> Option<String> {
+    let owner = terminal::line(&companion.owner);
+    let is_documents = companion.contents == Contents::Pieces;
+    let what = if is_documents {
+        "documents"
+    } else {
+        "private fields"
     };
 
-    if let Some(writers) = writers(Turn::AfterRecords) {
-        say(format!(
-            "next: the private fields wait until the records are dropped. Their writers \
-             ({writers}) then repeat this command, and after them each other member"
-        ));
-    }
-    if let Some(writers) = writers(Turn::AfterOwner) {
-        say(format!(
-            "next: private fields wait for their writers ({writers}) to repeat this command. \
-             Repeat it after them"
-        ));
-    }
-    with_turn(Turn::AfterVote).for_each(note_vote);
-
-    if with_turn(Turn::OnRequest).next().is_some() {
-        say(
-            "note: erasable private fields stay on the members, so that they can be erased \
-             without an archive. They can be closed too, once the records are dropped",
-        );
-    }
-    for part in with_turn(Turn::OnRequest) {
-        let owner = terminal::line(&part.owner);
-        say(format!(
-            "note: for that, {owner} runs {}",
-            command(&part.prefix)
-        ));
-    }
+    Some(match companion.turn {
+        Turn::Now => return None,
+        Turn::AfterRecords | Turn::AfterOwner if is_automatic => {
+            format!("note: the `archive` jobs close the {what} once the records are dropped")
+        }
+        Turn::AfterRecords | Turn::AfterOwner => format!(
+            "next: once the records are dropped, {owner} repeats this command for its {what}, and \
+             then each other member"
+        ),
+        Turn::AfterVote => format!(
+            "note: {owner} has left the ledger, so only a vote can close its {what}. See \
+             docs/reference/closing.md#documents-and-private-fields"
+        ),
+        Turn::OnRequest if is_documents => format!(
+            "warning: this does not cancel the closing of the records' documents. For that, run {} \
+             with the same options",
+            command(&companion.prefix)
+        ),
+        Turn::OnRequest => {
+            "note: erasable fields stay on the members, so that erasing them needs no archive"
+                .into()
+        }
+    })
 }
 
 /// Returns the command that closes `prefix`, in backquotes.

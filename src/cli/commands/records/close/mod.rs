@@ -13,7 +13,7 @@ use bytes::Bytes;
 use clap::Args;
 use consortium_admin::Cluster;
 use consortium_procedures::closing::{
-    Close, Companions, Event, Member, Options, Outcome, Signers, Step, Task, Turn,
+    Close, Companions, Contents, Event, Member, Options, Outcome, Signers, Step, Task, Turn,
 };
 use consortium_procedures::effects::Effect;
 use consortium_procedures::{Observer, RunError};
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::application::records::{CLOSING_WAIT_SECONDS, Closing, ClosingRequest};
 use crate::blocks::time;
-use crate::cli::shared::closing::listing;
+use crate::cli::shared::closing::{listing, subject};
 use crate::cli::shared::effects;
 use crate::cli::shared::membership::application_ballot::{Preview, print_vote};
 use crate::cli::shared::membership::folders;
@@ -35,9 +35,9 @@ use crate::cli::shell::{procedure, signing, terminal};
 use crate::crypto::SecretKey;
 
 pub(crate) const HELP: &str = "\
-The owner of the space runs this first, and then each other member. It shows the effect before it
-agrees, also closes the records' private fields, and says what still waits for whom. With the
-directory of a `dev` ledger, one run does everything. It is safe to interrupt and to repeat.
+The owner of the space runs this once. Each company that has written there consents once, with this
+command or at its desk. The `archive` jobs do the rest, including private fields and documents. With
+the directory of a `dev` ledger, one run does everything. It is safe to interrupt and to repeat.
 
 Example:  consortium space close invoices/2026/ --archive s3://books/ledger --as alice";
 
@@ -59,7 +59,7 @@ pub(crate) struct CloseArgs {
     /// Accept a copy that lacks forgettable values which no member has.
     #[arg(long)]
     allow_missing_values: bool,
-    /// Also close the pieces of these records' documents, once the records are dropped.
+    /// Also close the records' documents, which is the default from format 6.
     #[arg(long, conflicts_with = "vote")]
     with_documents: bool,
     /// Put the closing to a vote of the members, instead of signing as the owner.
@@ -94,7 +94,8 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
     let targets = Targets::find(common)?;
     targets.trust()?;
 
-    let found = Companions::of(&targets, &prefix).await;
+    // A credential that may not read the rulebook can still close its records.
+    let found = Companions::of(&targets, &prefix).await.unwrap_or_default();
     if args.with_documents && found.pieces.is_none() {
         say("note: no space for the documents of these keys was found, so none are closed");
     }
@@ -106,33 +107,28 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
     }
 
     let options = options_of(common, args, prefix)?;
-    let (records, outcome) = run(common, &targets, options.clone(), &args.signing, true).await?;
+    let (records, outcome) = run(common, &targets, options.clone(), &args.signing, None).await?;
 
     // A failure in one of the further closings must neither stop nor hide the others.
     let mut failures = Vec::new();
-    let mut documents = None;
-    if args.with_documents || args.cancel {
-        match found.documents(&targets, &options, &outcome).await {
-            Ok(companion) => documents = companion,
-            Err(error) => failures.push(Failure::from(error)),
-        }
+    let mut all = Vec::new();
+    match found.documents(&targets, &options, &outcome).await {
+        Ok(documents) => all.extend(documents),
+        Err(error) => failures.push(Failure::from(error)),
     }
-    let parts = match found.parts(&targets, &options, &outcome).await {
-        Ok(parts) => parts,
-        Err(error) => {
-            failures.push(Failure::from(error));
-            Vec::new()
-        }
-    };
+    match found.parts(&targets, &options, &outcome).await {
+        Ok(parts) => all.extend(parts),
+        Err(error) => failures.push(Failure::from(error)),
+    }
 
     let mut further = Vec::new();
-    for companion in documents.iter().chain(&parts) {
+    for companion in &all {
         if companion.turn != Turn::Now {
             continue;
         }
 
         // Parts belong to the company that wrote them, even if another one signed the records.
-        let is_documents = documents.as_ref() == Some(companion);
+        let is_documents = companion.contents == Contents::Pieces;
         let signing = if is_documents || options.members.is_empty() {
             args.signing.clone()
         } else {
@@ -145,14 +141,22 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
             prefix: companion.prefix.clone(),
             ..options.clone()
         };
-        match run(common, &targets, options, &signing, false).await {
+        match run(
+            common,
+            &targets,
+            options,
+            &signing,
+            Some(companion.contents),
+        )
+        .await
+        {
             Ok((printer, outcome)) => further.push(Further {
                 is_documents,
                 printer,
                 outcome,
             }),
             Err(mut failure) => {
-                let prefix = terminal::bytes(&companion.prefix);
+                let prefix = subject::of(&companion.prefix);
                 failure.what = format!("in the closing of {prefix}: {}", failure.what);
                 failures.push(failure);
             }
@@ -160,24 +164,17 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
     }
 
     records.print(&outcome, &further)?;
-    note_next_steps(args, &outcome);
-    for other in &further {
-        if mem::discriminant(&other.outcome) != mem::discriminant(&outcome) {
-            let prefix = terminal::bytes(&other.printer.prefix);
-            say(format!("note: the following concerns {prefix}"));
-            note_next_steps(args, &other.outcome);
+    note_next_steps(args, &outcome, found.is_automatic);
+    companions::note(&all, found.is_automatic);
+    if !found.is_automatic && !args.cancel {
+        if found.pieces.is_some() && !args.with_documents {
+            say("note: before format 6, add --with-documents to close the documents too");
+        }
+        let is_done = |other: &Further<'_>| matches!(other.outcome, Outcome::Done(_));
+        if !options.is_dry_run && !further.iter().all(is_done) {
+            say("next: each member that has not confirmed all of this runs the same command");
         }
     }
-    if let Some(documents) = &documents {
-        companions::note_documents(documents);
-    } else if let Some(pieces) = &found.pieces
-        && found.open_record.is_none()
-        && !args.with_documents
-        && !args.cancel
-    {
-        companions::note_pieces(pieces);
-    }
-    companions::note_parts(&parts);
 
     let Some(last) = failures.pop() else {
         return Ok(());
@@ -202,6 +199,7 @@ fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Option
         archive: args.written_archive().map(str::to_owned),
         withdraws_copies: args.no_copy,
         allows_missing_values: args.allow_missing_values,
+        includes_documents: args.with_documents,
         is_by_vote: args.vote,
         is_cancellation: args.cancel,
         is_dry_run: args.preview.dry_run,
@@ -211,14 +209,13 @@ fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Option
     })
 }
 
-/// Takes the steps that are left in one closing. Only the command's first run gives the warning
-/// that applies to all closings.
+/// Takes the steps that are left in the closing of the records, or in that of a `companion`.
 async fn run<'a>(
     common: &'a Common,
     targets: &'a Targets,
     options: Options,
     signing: &Signing,
-    is_first: bool,
+    companion: Option<Contents>,
 ) -> Result<(Printer<'a>, Outcome), Failure> {
     let prefix = options.prefix.clone();
     let is_dry_run = options.is_dry_run;
@@ -231,7 +228,7 @@ async fn run<'a>(
         targets,
         prefix,
         is_dry_run,
-        is_first,
+        companion,
         effect: None,
         must_ask: false,
         meter: None,
@@ -257,11 +254,13 @@ async fn run<'a>(
     Ok((printer, outcome))
 }
 
-fn note_next_steps(args: &CloseArgs, outcome: &Outcome) {
+fn note_next_steps(args: &CloseArgs, outcome: &Outcome, is_automatic: bool) {
     match outcome {
-        Outcome::WaitingForApproval { owners } if !args.cancel => note_missing_approval(owners),
-        Outcome::WaitingForWriters(request) => note_missing_writers(request),
-        Outcome::WaitingForMembers(closing) => note_missing_members(closing),
+        Outcome::WaitingForApproval { owners } if !args.cancel => {
+            note_missing_approval(owners, is_automatic)
+        }
+        Outcome::WaitingForWriters(request) => note_missing_writers(request, is_automatic),
+        Outcome::WaitingForMembers(closing) => note_missing_members(closing, is_automatic),
         Outcome::Cancelled => say(
             "note: if members have made copies for this closing, their `archive` jobs remove them",
         ),
@@ -300,7 +299,7 @@ struct Printer<'a> {
     targets: &'a Targets,
     prefix: Bytes,
     is_dry_run: bool,
-    is_first: bool,
+    companion: Option<Contents>,
     effect: Option<Box<Effect>>,
     /// Whether the effect has been shown, and the person has yet to decide.
     must_ask: bool,
@@ -326,7 +325,7 @@ impl Printer<'_> {
             text = if !other.is_documents
                 && let Outcome::WaitingForMembers(closing) | Outcome::Done(closing) = &other.outcome
             {
-                let prefix = terminal::bytes(&closing.prefix);
+                let prefix = subject::of(&closing.prefix);
                 let agreed = closing.confirmations.iter();
                 let agreed = agreed.map(|agreed| terminal::bytes(agreed.member.as_bytes()));
                 let agreed = Vec::from_iter(agreed).join(",");
@@ -349,7 +348,7 @@ impl Printer<'_> {
 
     /// Returns `outcome` as JSON and as text.
     fn describe(&self, outcome: &Outcome) -> (Value, String) {
-        let prefix = terminal::bytes(&self.prefix);
+        let prefix = subject::of(&self.prefix);
         let with = |name: &str, value: Value| {
             let mut document = effects::prefix_json(&self.prefix);
             document[name] = value;
@@ -409,7 +408,7 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
     fn before_step(&mut self, _: &Step) -> ControlFlow<()> {
         self.meter = None;
 
-        let question = format!("Agree to close {}?", terminal::bytes(&self.prefix));
+        let question = format!("Agree to close {}?", subject::of(&self.prefix));
         let is_declined = mem::take(&mut self.must_ask) && !effects::confirm(&question);
         if is_declined || matches!(self.vote, Some(Err(_))) {
             return ControlFlow::Break(());
@@ -420,14 +419,15 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
     fn on_event(&mut self, event: Event) {
         match event {
             Event::Effect(effect) => {
-                if !self.is_dry_run {
+                // The consent to the records covers all but their erasable fields.
+                self.must_ask = matches!(self.companion, None | Some(Contents::ErasableParts));
+                if self.must_ask && !self.is_dry_run {
                     effects::show(&effect);
                 }
-                if self.is_first {
+                if self.companion.is_none() {
                     warn_of_longer_names(&self.prefix);
                 }
                 self.effect = Some(effect);
-                self.must_ask = true;
             }
             Event::Hazard(hazard) => say(format!(
                 "warning: before format 5, {}",
@@ -438,7 +438,9 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
                  after this copy only if it writes to the same archive",
                 dir.display()
             )),
-            Event::OldClientsAtRisk if self.is_first => say(format!("warning: {OLD_CLIENTS}")),
+            Event::OldClientsAtRisk if self.companion.is_none() => {
+                say(format!("warning: {OLD_CLIENTS}"))
+            }
             Event::OldClientsAtRisk => {}
             Event::Stale {
                 height,
@@ -476,7 +478,39 @@ fn warn_of_longer_names(prefix: &[u8]) {
     ));
 }
 
-fn note_missing_approval(owners: &[String]) {
+fn note_missing_writers(request: &ClosingRequest, is_automatic: bool) {
+    let at_desk = if is_automatic { " or at the desk" } else { "" };
+    say(format!(
+        "note: nothing is frozen yet. The closing is waiting for {} to consent with the same \
+         command{at_desk}, or to decline with --cancel. The `archive` jobs then make the copies",
+        terminal::line(&request.awaited.join(","))
+    ));
+}
+
+fn note_missing_members(closing: &Closing, is_automatic: bool) {
+    let command = match subject::of_companion(&closing.prefix) {
+        Some(_) => "the same command".into(),
+        None => companions::command(&closing.prefix),
+    };
+    if !is_automatic {
+        say(format!(
+            "next: each member that is not listed runs {command}"
+        ));
+    }
+    say(format!(
+        "note: the records stay on the members until the `archive` jobs have made their copies. A \
+         member without that job runs {command} with --archive URL"
+    ));
+
+    if let Some(ready_us) = closing.ready_us {
+        let time = time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000));
+        say(format!(
+            "note: enough members have agreed, so the wait ends at {time} at the latest"
+        ));
+    }
+}
+
+fn note_missing_approval(owners: &[String], is_automatic: bool) {
     if !owners.is_empty() {
         say(format!(
             "note: the space is owned jointly, and nothing is closed yet. It is waiting for {} to \
@@ -484,40 +518,7 @@ fn note_missing_approval(owners: &[String]) {
             terminal::line(&owners.join(","))
         ));
     }
-    say("next: once the others have approved, repeat this command so that the copy is made");
-}
-
-fn note_missing_writers(request: &ClosingRequest) {
-    say(format!(
-        "note: nothing is frozen yet. The closing is waiting for {} to run the same command, or to \
-         decline with --cancel",
-        terminal::line(&request.awaited.join(","))
-    ));
-    say(
-        "note: once they have agreed, the `archive` job of each member that has agreed makes its \
-         copy by itself. A member without that job repeats this command with --archive URL",
-    );
-}
-
-fn note_missing_members(closing: &Closing) {
-    say(format!(
-        "next: each member that is not listed runs {} on its own machine. The entries stay on the \
-         members until they have agreed and enough copies exist",
-        companions::command(&closing.prefix)
-    ));
-
-    let mut confirmations = closing.confirmations.iter();
-    if confirmations.any(|confirmation| confirmation.location.is_none()) {
-        say(
-            "note: a listed member without a copy gets one from its `archive` job, or by adding \
-             --archive URL to this command",
-        );
-    }
-
-    if let Some(ready_us) = closing.ready_us {
-        let time = time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000));
-        say(format!(
-            "note: enough members have agreed, so the wait ends at {time} at the latest"
-        ));
+    if owners.is_empty() || !is_automatic {
+        say("next: once the others have approved, repeat this command so that the copy is made");
     }
 }

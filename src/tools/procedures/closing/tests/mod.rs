@@ -438,7 +438,8 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
-    let scene = Scene::start(2).await;
+    // From format 6, the first owner need not come back, which a system test covers.
+    let scene = Scene::of_format(2, 5).await;
     let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
     scene.create_space("joint/", false).await;
     for key in ["joint/a/1", "joint/b/1"] {

@@ -1,0 +1,155 @@
+//! Takes the steps of a closing that need no decision of the member's company, from format 6.
+//!
+//! The job consents if the company has written nothing under the prefix, and to the documents and
+//! lasting private fields of dropped records. If the prefix is frozen, it consents by confirming
+//! its copy, so nothing is dropped before it has one.
+//!
+//! Invariants:
+//! - A job never consents to records that its company has written. Enforced by `is_bystander`.
+//! - Only a vote makes a job copy an unfinished record before it is dropped. Enforced by `judge`.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use bytes::Bytes;
+use consortium_application::records::{Closing, Operation, Phase, Stamp};
+use consortium_datadir::config::Settings;
+
+use super::decision::{is_bystander, is_duty};
+use super::report::{Kind, Problem};
+use super::state::State;
+use super::{Connect, Keeper, Subject};
+use crate::closing::{Contents, is_voted, open_records, records_of, rulebook, unfinished, writers};
+use crate::ledger::Ledger;
+
+/// A request that waits for the member, or a sealed closing that waits for its copy.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Question {
+    prefix: Bytes,
+    asked_by: Stamp,
+    consenting: BTreeSet<String>,
+    is_frozen: bool,
+}
+
+impl<C: Connect> Keeper<C> {
+    /// Returns whether the member keeps the book of the sealed `closing`.
+    pub(super) fn keeps(&self, state: &State, closing: &Closing) -> bool {
+        let Some(member) = &state.member else {
+            return false;
+        };
+        if !state.has_single_consent {
+            return is_duty(closing, member);
+        }
+
+        closing.phase >= Phase::Dropping
+            || state.location(closing).is_some()
+            || self.accepted.get(&closing.prefix) == Some(&closing.closed_by)
+    }
+
+    pub(super) async fn answer_closings(&mut self, ledger: &Ledger, state: &State, member: &str) {
+        let questions = self.questions(state, member);
+        let open = BTreeSet::from_iter(questions.iter().map(|question| &question.prefix));
+        self.answers.retain(|prefix| open.contains(prefix));
+        self.problems.retain(
+            |subject, _| !matches!(subject, Subject::Answer(prefix) if !open.contains(prefix)),
+        );
+
+        for question in questions {
+            let prefix = question.prefix.clone();
+            if !self.answers.is_due(&prefix, &question) {
+                continue;
+            }
+
+            let start = Instant::now();
+            let problem = match self.judge(ledger, state, member, &question).await {
+                Ok(true) if question.is_frozen => {
+                    self.accepted
+                        .insert(prefix.clone(), question.asked_by.clone());
+                    None
+                }
+                Ok(true) => {
+                    let consent = Operation::AgreeToClosing(prefix.clone());
+                    self.submitter.send(ledger, &consent).await.err()
+                }
+                Ok(false) => None,
+                Err(problem) => Some(problem),
+            };
+
+            let problem = problem.map(|problem| problem.of_book(&prefix));
+            self.answers
+                .ended(prefix.clone(), question, start, problem.is_some());
+            self.set(Subject::Answer(prefix), problem);
+        }
+    }
+
+    fn questions(&self, state: &State, member: &str) -> Vec<Question> {
+        let mut questions = Vec::new();
+        for request in &state.requests {
+            if request.awaited.iter().any(|name| name == member) {
+                questions.push(Question {
+                    prefix: request.prefix.clone(),
+                    asked_by: request.requested_by.clone(),
+                    consenting: request.agreed.iter().cloned().collect(),
+                    is_frozen: false,
+                });
+            }
+        }
+
+        for closing in &state.unfinished {
+            if closing.phase == Phase::Copying && !self.keeps(state, closing) {
+                let confirmations = closing.confirmations.iter();
+                questions.push(Question {
+                    prefix: closing.prefix.clone(),
+                    asked_by: closing.closed_by.clone(),
+                    consenting: confirmations.map(|by| by.member.clone()).collect(),
+                    is_frozen: true,
+                });
+            }
+        }
+        questions
+    }
+
+    /// Returns whether the job may go ahead. Otherwise some company has yet to decide.
+    async fn judge(
+        &self,
+        ledger: &Ledger,
+        state: &State,
+        member: &str,
+        question: &Question,
+    ) -> Result<bool, Problem> {
+        let Question {
+            prefix, consenting, ..
+        } = question;
+        let has_consented = consenting.contains(member);
+        let is_voted = is_voted(&question.asked_by);
+        if has_consented && is_voted {
+            return Ok(true);
+        }
+
+        let book = rulebook(ledger).await?;
+        if let Some((contents, records)) = records_of(book.as_deref(), prefix) {
+            let is_covered = contents != Contents::ErasableParts
+                && state.dropped().any(|closing| closing.prefix == records)
+                && open_records(ledger, prefix).await?.is_none();
+            return Ok(has_consented || is_covered);
+        }
+
+        if !has_consented {
+            let settings = Settings::load(&self.dir);
+            let settings = settings.map_err(|error| Problem::new(Kind::Files, error))?;
+            if settings.ask_before_closing {
+                return Ok(false);
+            }
+
+            let writers = &writers(ledger, prefix).await? & &state.voters;
+            if !is_bystander(member, &writers, consenting, is_voted) {
+                return Ok(false);
+            }
+        }
+
+        if !is_voted && let Some(found) = unfinished(ledger, book.as_deref(), prefix).await? {
+            return Err(Problem::new(Kind::Unfinished, found));
+        }
+        Ok(true)
+    }
+}

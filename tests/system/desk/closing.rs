@@ -1,0 +1,228 @@
+//! Closes the first year of the building project, with one step at each company that has written.
+
+use std::fs;
+use std::sync::Arc;
+
+use consortium::api::Wait;
+use consortium::application::records::Operation;
+use consortium::blocks::Genesis;
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
+use consortium_datadir::keys;
+use serde_json::{Value, json};
+
+use super::world::{World, problem, set, text};
+use crate::support::{Dev, Place, assert_error, code, err};
+
+const RULEBOOK: &str = include_str!("../../../examples/construction/rulebook.toml");
+const COMPANIES: [&str; 4] = ["mason", "sparks", "harbour", "volt"];
+const CLOSE: &str = "space close defects/2026/";
+
+/// Runs a command with only the member's own directory, and returns all that it has printed.
+fn operate(world: &World, company: &str, line: &str) -> String {
+    let line = format!("{line} --dir ledger/{company}");
+    let output = world.command(company, &line).output().unwrap();
+    let printed = format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        err(&output)
+    );
+    assert_eq!(code(&output), 0, "{line}: {printed}");
+    for internal in ["_fields/", "_documents/"] {
+        assert!(!printed.contains(internal), "{line}: {printed}");
+    }
+    printed
+}
+
+fn run_job(world: &World, company: &str) -> String {
+    operate(world, company, &format!("archive {company}-archive"))
+}
+
+fn closings(world: &World) -> Vec<Value> {
+    let shown: Value = world.run("mason", "space show -o json").parse().unwrap();
+    shown["closings"].as_array().cloned().unwrap_or_default()
+}
+
+fn client_of(world: &World, company: &str) -> Client {
+    let genesis = fs::read_to_string(world.place.path("ledger/genesis.json")).unwrap();
+    let genesis = Genesis::from_json(&genesis).unwrap();
+    let apis = world.member_urls().map(|url| Api::new(&url).unwrap());
+    let transport = Arc::new(HttpTransport(apis.into()));
+    let trust = TrustRoot::of(&genesis).unwrap();
+    let key = keys::identity(&world.place.path(&format!("ledger/{company}"))).unwrap();
+    Client::new(
+        transport,
+        trust,
+        &genesis.parameters,
+        key,
+        Options::default(),
+    )
+}
+
+fn set_status(world: &World, company: &str, number: u8, status: &str) {
+    let line = format!("submit set defects/2026/{number} status={status} --as {company}");
+    world.run(company, &line);
+}
+
+/// Mason has raised two defects. Sparks has fixed them.
+fn first_year() -> World {
+    let place = Place::new();
+    let dev = Dev::start(&place, &["--names", &COMPANIES.join(",")]);
+    let world = World { place, dev };
+    fs::write(world.place.path("rulebook.toml"), RULEBOOK).unwrap();
+    for company in COMPANIES {
+        world.run(
+            company,
+            &format!("rulebook propose rulebook.toml --as {company}"),
+        );
+    }
+    world.run("sparks", "desk setup --as sparks");
+
+    let item = json!({"ref": "1", "description": "Cable", "quantity": 4, "unit": "m", "rate": 9});
+    let order = json!({
+        "number": "E1", "title": "Wiring", "payer": "mason", "payee": "sparks", "items": [item],
+    });
+    let propose = format!("agreement propose --as mason --with sparks put orders/ {order}");
+    let id = world.run("mason", &propose);
+    world.run("sparks", &format!("agreement accept {id} --as sparks"));
+
+    let defect = json!({
+        "order": "E1", "raised": "2026-06-14", "location": "Hall", "description": "Loose",
+        "fix_by": "2026-06-21", "operative": "Ada", "photos": [],
+    });
+    for number in [1, 2] {
+        world.run("mason", &format!("submit put defects/ {defect} --as mason"));
+        set_status(&world, "sparks", number, "fixed");
+    }
+    world
+}
+
+#[tokio::test]
+async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
+    let world = &first_year();
+    let desk = world.desk("sparks", "two_people = ['defects']");
+    let clerk = desk.person("Clerk --group clerks").await;
+    let manager = desk.person("Manager --group approvers").await;
+    let director = desk.person("Director --group approvers").await;
+
+    let upload = "/v1/spaces/defects/documents?name=hall.jpg&key=2026/1";
+    let photo = clerk.upload(upload, "a photo").await.unwrap();
+    let change = set(
+        "defects",
+        &["2026/1"],
+        json!({"photos": [{"photo": photo}]}),
+    );
+    clerk.write(&[change]).await.unwrap();
+
+    set_status(world, "mason", 1, "closed");
+    let early = world.command("mason", CLOSE).output().unwrap();
+    assert_error(&err(&early), "not_finished: defects/2026/2");
+    set_status(world, "mason", 2, "closed");
+
+    // The owner asks. Only Sparks has something to decide, which its job leaves to its people.
+    operate(world, "mason", &format!("{CLOSE} --archive books"));
+    assert!(!operate(world, "volt", "member pending").contains("defects/"));
+    run_job(world, "sparks");
+    let inbox = manager
+        .until("/v1/inbox", "/closings/0/prefix", "2026/".into())
+        .await;
+    let path = format!("/v1/closings/{}", text(&inbox["closings"][0]["id"]));
+    assert_eq!(manager.get(&path).await.unwrap()["records"], 2);
+
+    let consent = format!("{path}/consent");
+    let nothing = json!({});
+    assert_eq!(problem(clerk.post(&consent, &nothing).await), "not_found");
+    set_status(world, "mason", 2, "open");
+    assert_eq!(problem(manager.post(&consent, &nothing).await), "rule");
+    set_status(world, "mason", 2, "closed");
+    for (person, missing) in [(&manager, 1), (&manager, 1), (&director, 0)] {
+        let decided = person.post(&consent, &nothing).await.unwrap();
+        assert_eq!(decided["approvals_missing"], missing);
+    }
+
+    // The records, the photo, and the private fields of each of the two writers
+    world.place.until("four closed books", || {
+        for company in COMPANIES {
+            run_job(world, company);
+        }
+        operate(world, "mason", "member pending");
+        let all = closings(world);
+        (all.len() == 4 && all.iter().all(|it| it["phase"] == "closed")).then_some(())
+    });
+
+    world.run(
+        "mason",
+        "file get defects/2026/1 --archive books --out copy --as mason",
+    );
+    assert_eq!(fs::read(world.place.path("copy")).unwrap(), b"a photo");
+    world.run("sparks", "forget defects/2026/2 --as sparks");
+}
+
+#[tokio::test]
+async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_asks() {
+    let world = &World::with_rulebook(
+        "edition = 2
+        [spaces.bills]
+        owner = 'alice'
+        writers = ['alice', 'bob']
+        fields.paid = 'boolean'
+        finished.paid = true",
+    );
+    for (key, is_paid, company) in [
+        ("a", true, "bob"),
+        ("b", false, "alice"),
+        ("c", true, "alice"),
+    ] {
+        let bill = json!({"paid": is_paid});
+        world.run(
+            company,
+            &format!("submit put bills/{key}/1 {bill} --as {company}"),
+        );
+    }
+
+    // A client that is no reader of private fields cannot answer for its company, but a desk can.
+    operate(world, "alice", "space close bills/a/");
+    world.run("bob", "client add shop --as bob");
+    let mut decline = world.command("bob", "space close bills/a/ --cancel --key shop");
+    assert_error(&err(&decline.output().unwrap()), "denied");
+    let desk = world.desk("bob", "");
+    let erp = desk.program("erp --approve bills");
+    let inbox = erp
+        .until("/v1/inbox", "/closings/0/may_decline", true.into())
+        .await;
+    let decline = format!("/v1/closings/{}/decline", text(&inbox["closings"][0]["id"]));
+    erp.post(&decline, &json!({})).await.unwrap();
+    assert_eq!(erp.get("/v1/inbox").await.unwrap()["closings"], json!([]));
+
+    // An owner's program can freeze an unfinished record, but no job copies it.
+    let client = client_of(world, "alice");
+    for operation in [Operation::Close, Operation::AgreeToClosing] {
+        let bytes = operation("bills/b/".into()).to_bytes().unwrap();
+        client
+            .submit(bytes::Bytes::from(bytes), Wait::Durable)
+            .await
+            .unwrap();
+    }
+    for company in ["alice", "bob"] {
+        world.place.until("a job that objects", || {
+            run_job(world, company)
+                .contains("bills/b/1 is not finished")
+                .then_some(())
+        });
+    }
+    assert_eq!(closings(world)[0]["phase"], "copying");
+    operate(world, "alice", "space close bills/b/ --cancel");
+
+    let settings = world.place.path("ledger/bob/member.toml");
+    let before = fs::read_to_string(&settings).unwrap();
+    fs::write(settings, format!("ask_before_closing = true\n{before}")).unwrap();
+    operate(world, "alice", "space close bills/c/ --archive books");
+    let inbox = erp
+        .until("/v1/inbox", "/closings/0/prefix", "c/".into())
+        .await;
+    run_job(world, "bob");
+    assert_eq!(closings(world)[0]["phase"], "copying");
+
+    let consent = format!("/v1/closings/{}/consent", text(&inbox["closings"][0]["id"]));
+    erp.post(&consent, &json!({})).await.unwrap();
+    assert_eq!(closings(world)[0]["phase"], "closed");
+}
