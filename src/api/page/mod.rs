@@ -54,7 +54,7 @@ const DESK_FILES: &[(&str, &str)] = files! {
         "desk/import-layout.js" "desk/import.css"
         "desk/query.js" "desk/record.js" "desk/review.js" "desk/session.js" "desk/sign-in.js"
         "desk/signing.js" "desk/space.js" "desk/table.js" "desk/terms.js" "desk/types.js"
-        "desk/uploads.js" "desk/waiting.js";
+        "desk/uploads.js" "desk/waiting.js" "desk/closing.js";
 };
 
 /// A script or a style sheet.

@@ -43,7 +43,7 @@ const FORMS = Object.entries({
 export const setting = (label, control) => el("label", {}, soft(label), control);
 
 /** @param {Field} field @returns {[string, string]} */
-const optionFor = (field) => [field.name, labelOf(field.name)];
+const optionFor = (field) => [field.name, labelOf(field)];
 
 export class LayoutEditor {
   element = el("details", { class: "import-layout" });

@@ -5,13 +5,14 @@
 
 import { el, note, remark, soft, tag } from "../dom.js";
 import { clipped } from "../grid.js";
-import { count, listed, number, words } from "../shown.js";
+import { listed, words } from "../shown.js";
 import { hasCode, inSpace, readRecord, request } from "./api.js";
 import { columnsFor, isNumeric, isSame, labelOf, replacement } from "./cells.js";
-import { company, shownField, shownValue, valueIn } from "./cells.js";
+import { company, companyName, shownField, shownValue, valueIn } from "./cells.js";
 import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
 import { termOf } from "./draft.js";
 import { LayoutEditor, setting } from "./import-layout.js";
+import { count, number } from "./locale.js";
 import { approvalNote, showReview } from "./review.js";
 import { inTurns, Latest } from "./waiting.js";
 
@@ -100,7 +101,7 @@ function readerList({ new_readers }) {
     el(
       "li",
       {},
-      [words(company), " becomes a reader of "],
+      [words(companyName(company)), " becomes a reader of "],
       listed(fields.map((name) => labelOf(name))),
       ` in ${count(records, "record")}`,
     ),
@@ -310,7 +311,7 @@ function openImport(space, file, onDone) {
     setting("Saved layout", editor.savedChoice),
   );
   existing.onchange = refresh;
-  const title = ["Import ", clipped(file.name), ` into ${labelOf(space.name)}`];
+  const title = ["Import ", clipped(file.name), ` into ${labelOf(space)}`];
   const show = () => {
     const buttons = [dialog.cancelButton(), signButton, reviewButton];
     dialog.show(title, [options, editor.element, result], buttons);

@@ -8,6 +8,7 @@ import { listed, words } from "../shown.js";
 import { shownDeadline } from "./actions.js";
 import { avatar, brief, companyName, figure, joined, labelOf } from "./cells.js";
 import { amountField, recordAddress, spaceLabel } from "./cells.js";
+import { closingItem } from "./closing.js";
 import { action, toast, warning } from "./controls.js";
 import { openEmailSettings } from "./email.js";
 import { emptyState, topBar } from "./layout.js";
@@ -101,7 +102,7 @@ function section(title, items, explanation) {
 
 /** @param {Inbox} inbox @returns {Content[]} */
 function sections(inbox) {
-  const { items, agreements, sent, tasks, problems, items_left_out: leftOut } = inbox;
+  const { items, agreements, sent, closings, tasks, problems, items_left_out: leftOut } = inbox;
   const draw = (/** @type {InboxItem} */ item) =>
     workItem(
       item,
@@ -109,12 +110,14 @@ function sections(inbox) {
     );
   const mine = items.filter((item) => item.may_act);
   const others = items.filter((item) => !item.may_act);
-  const isDone = inbox.is_complete && mine.length + tasks.length + problems.length === 0;
+  const isDone =
+    inbox.is_complete && mine.length + closings.length + tasks.length + problems.length === 0;
   const needsKey = "These need your company's identity key, which the desk does not have.";
   return [
     problems.map((problem) => warning("This list may be incomplete.", words(problem))),
     isDone && emptyState("check", "Nothing waits for you", "Tasks and agreements appear here."),
     section("Waiting for you", mine.map(draw)),
+    section("Closings", closings.map(closingItem)),
     section("For administrators", tasks.map(taskItem), needsKey),
     section("Waiting for a colleague", others.filter((item) => !item.obstacle).map(draw)),
     section("Blocked", others.filter((item) => item.obstacle).map(draw)),

@@ -184,6 +184,7 @@
  * @property {boolean} is_complete
  * @property {AgreementSummary[]} agreements
  * @property {AgreementSummary[]} sent
+ * @property {import("./closing.js").Closing[]} closings
  * @property {Task[]} tasks
  * @property {string[]} problems
  */

@@ -6,6 +6,7 @@
 mod actions;
 mod agreements;
 mod callers;
+mod closings;
 mod records;
 mod rulebook;
 mod saved;
@@ -19,6 +20,7 @@ pub(crate) use self::agreements::{
 pub(crate) use self::callers::{
     EmailChoice, EmailSettings, Ledger, Link, Me, Session, Sessions, Status,
 };
+pub(crate) use self::closings::{Closing, ClosingDecided, ClosingEffect};
 pub(crate) use self::records::{
     Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
     RecordState, Records, Signer, Total,

@@ -1,6 +1,7 @@
 //! Accepts connections, with TLS if the settings ask for it.
 
 mod app;
+mod closings;
 mod email;
 mod guard;
 mod handlers;

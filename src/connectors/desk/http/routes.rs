@@ -16,7 +16,7 @@ use super::parameters::{
     SKIP_LIKE, SPACE, UTC_OFFSET, VERSION, WAIT_S,
 };
 use super::replies::Attachment;
-use super::{email, handlers, lists, sign_in, sign_out};
+use super::{closings, email, handlers, lists, sign_in, sign_out};
 use crate::api;
 
 pub(crate) fn router(app: Arc<App>) -> Router {
@@ -53,6 +53,7 @@ fn all() -> impl Iterator<Item = Route> {
     ]
     .into_iter()
     .flatten()
+    .chain(closings::routes())
 }
 
 fn callers() -> Vec<Route> {
