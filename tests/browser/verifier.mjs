@@ -1,20 +1,23 @@
 // The offline verifier, opened from a file, with proofs that the program has made.
 
 import assert from "node:assert/strict";
-import { copyFileSync, writeFileSync } from "node:fs";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 
+import { Guard } from "../../clients/javascript/guard.js";
 import { text, Verifier } from "../../clients/javascript/index.js";
-import { verifyRecordFile } from "../../clients/javascript/record-file.js";
 import { changed, exec, Front, Ledger, until } from "../../clients/javascript/test/support.js";
+import { verifyRecordFile } from "../../src/api/page/verifier/record-file.js";
 import { assertAccessible } from "./accessibility.mjs";
 import { Browser } from "./driver.mjs";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const toml = createRequire(join(ROOT, "target/servers/lint/"))("smol-toml");
+const source = (name) => readFileSync(join(ROOT, name), "utf8");
+const TOOLS = { parseToml: toml.parse, zones: source("src/apps/rulebook/read/time_zones.txt") };
 
 const GENESIS = "ledger/genesis.json";
 const CHECKED = /Checked in your browser/;
@@ -104,11 +107,16 @@ async function choose(step, name) {
   });
 }
 
-/** Asserts that the page shows `pattern`, and accepts the proof exactly if the program does. */
+/** Asserts that the page shows `pattern`, and has the same verdicts as the program. */
 async function assertProof(name, pattern, genesis) {
   const shown = await choose("proof", name);
   assert.match(shown, pattern, name);
-  assert.equal(CHECKED.test(shown), (await report(name, genesis)).ok, name);
+  const { ok, proof } = await report(name, genesis);
+  assert.equal(CHECKED.test(shown), ok, name);
+  for (const { message, result } of proof?.record?.rules ?? []) {
+    const row = `${message} ${result.replace("_", " ")}`;
+    assert.ok(shown.replace(/\s+/g, " ").includes(row), `${name} lacks "${row}": ${shown}`);
+  }
   return shown;
 }
 
@@ -151,10 +159,10 @@ test("the genesis file gives the chain id, and another file does not", async () 
   assert.match(await choose("genesis", GENESIS), new RegExp(ledger.chain));
 });
 
-test("a record shows its disclosed fields and documents, and no verdict on rules", async () => {
-  await assertProof("partial.proof", /total\s+120\.50\s.*does not show scan/s);
+test("a record shows its disclosed fields and documents, and the results of rules", async () => {
+  await assertProof("partial.proof", /were not checked.*total\s+120\.50\s.*does not show scan/s);
   await assertDocument("partial.proof", "scan.pdf", /shows no document/);
-  await assertProof("whole.proof", /alice wrote version 1 of invoices\/1.*were not evaluated/s);
+  await assertProof("whole.proof", /alice wrote version 1 of invoices\/1.*meets the private/s);
   assert.deepEqual(await browser.texts("#document [role=status]"), [""]);
   await assertDocument("whole.proof", "scan.pdf", /matches.*field scan of version 1/);
   await assertAccessible(browser, "verifier");
@@ -254,19 +262,19 @@ test("another genesis file ends a verdict, and a breach is not called a clean re
   assert.deepEqual(await browser.texts("#proof [role=status]"), [""]);
   await assertProof("whole.proof", /proves nothing.*another ledger/, "record-genesis.json");
   await browser.picture("verifier-other-ledger");
-  await assertProof("record-2.proof.json", /may be in breach/, "record-genesis.json");
+  await assertProof("record-2.proof.json", /is in breach/, "record-genesis.json");
 });
 
-test("a file with the inputs of rules shows the other records, and names the command", async () => {
+test("a file with the inputs of rules shows the other records", async () => {
   await run("submit --as alice put discounts/", '{"invoice":"1","number":1,"amount":5}');
   await run("submit --as alice put discounts/", '{"invoice":"1","number":2,"amount":7}');
   await run("disclose discounts/1/2 --as alice --with-inputs --proof inputs.proof");
   await choose("genesis", GENESIS);
-  const shown = await assertProof("inputs.proof", /consortium verify.*Computed fields/s);
+  const shown = await assertProof("inputs.proof", /meets the private rules.*earlier\s+5/s);
   assert.match(shown, /Other records.*invoices\/1.*net 30.*discounts\/1\/1/s);
 });
 
-test("the client joins a record's parts as the program does", async () => {
+test("the page joins a record's parts as the program does", async () => {
   await adopt(LATER_RULEBOOK);
   await run("submit --as alice set invoices/1 status=paid");
   await run("disclose invoices/1 --as bob --proof moved.proof");
@@ -287,7 +295,7 @@ test("the client joins a record's parts as the program does", async () => {
 
   const verifier = new Verifier(ledger.genesis);
   for (const name of [...names, ...Object.keys(edited)]) {
-    const verify = () => verifyRecordFile(verifier, ledger.read(name), toml.parse);
+    const verify = () => verifyRecordFile(verifier, ledger.read(name), TOOLS);
     const { ok, proof } = await report(name);
     if (!ok) {
       assert.throws(verify, /^ProofError: .*(rulebook|not a part of the proved record)/, name);
@@ -302,6 +310,72 @@ test("the client joins a record's parts as the program does", async () => {
   await choose("genesis", GENESIS);
   await assertProof("moved.proof", /may be out of date.*replaced terms.*net 30/s);
   await browser.picture("verifier-moved");
+});
+
+test("a certificate of the building project meets its rules, or is in breach", async (t) => {
+  await ledger.stop();
+  ledger = await Ledger.start("--names", "mason,sparks,harbour,volt");
+  write("rulebook.toml", source("examples/construction/rulebook.toml"));
+  for (const { name } of ledger.members) await run(`rulebook propose rulebook.toml --as ${name}`);
+  const cheat = await ledger.named(0, "cheat");
+  await cheat.confidential.announce();
+  await run("client readers --add cheat --as mason");
+
+  const items = [{ ref: "1", description: "Cable", quantity: 500, unit: "m", rate: 20 }];
+  const order = { number: "E1", title: "Wiring", payer: "mason", payee: "sparks", items };
+  const line = "agreement propose --as mason --with sparks put orders/";
+  await run(`agreement accept ${(await run(line, JSON.stringify(order))).trim()} --as sparks`);
+  for (const [index, gross] of [7777.77, 9000].entries()) {
+    await run(`submit --as sparks put applications/ {"order":"E1","gross":${gross}}`);
+    const certificate = JSON.stringify({ application: `E1/${index + 1}`, gross });
+    await run("submit --as mason put certificates/", certificate);
+  }
+
+  // A client without its checks certifies more than the order, and retains a penny too much.
+  await run('submit --as sparks put applications/ {"order":"E1","gross":11000}');
+  const earlier = JSON.parse(text((await cheat.get("certificates/E1/2")).value));
+  const id = "0".repeat(32);
+  const references = { "payee,payer": `mason/mason,sparks/${id}` };
+  const record = { ...earlier, application: "E1/3", number: 3, _private: references };
+  const figures = { gross: 11000, increase: 2000, retention: 60.01, net_due: 1939.99 };
+  const part = `_private/mason/_fields/lasting/mason,sparks/certificates/E1/3/${id}`;
+  t.mock.method(Guard.prototype, "check", async () => {});
+  await cheat.transact({
+    do: [
+      { key: "certificates/E1/3", value: JSON.stringify(record) },
+      { key: part, value: JSON.stringify(figures) },
+    ],
+  });
+
+  await run("disclose certificates/E1/2 --as sparks --proof alone.proof");
+  await run("disclose certificates/E1/2 --as sparks --with-inputs --proof met.proof");
+  await run("disclose certificates/E1/3 --as sparks --with-inputs --proof broken.proof");
+  await choose("genesis", GENESIS);
+  await assertProof("alone.proof", /were not checked/);
+  await assertProof("met.proof", /meets the private rules.*net_due\s+1185\.56/s);
+  await assertProof("broken.proof", /is in breach.*retention must equal.*no more is certified/);
+  await assertAccessible(browser, "verifier with a breach");
+  await browser.picture("verifier-breach");
+
+  // Whatever is left out, the file is invalid or leaves a rule open, and breaks none.
+  const file = JSON.parse(ledger.read("met.proof"));
+  const verifier = new Verifier(ledger.genesis);
+  for (const list of ["parts", "states"]) {
+    for (const [index, item] of file[list].entries()) {
+      // The amount of an application does not matter within its five days.
+      const isNeeded =
+        list === "states" || !text(verifier.disclosure(item).key).includes("/applications/");
+      const less = { ...file, [list]: file[list].filter((other) => other !== item) };
+      try {
+        const { rules } = verifyRecordFile(verifier, `${JSON.stringify(less, null, 2)}\n`, TOOLS);
+        const results = rules.map(({ isMet }) => isMet);
+        assert.ok(!results.includes(false), `${list} ${index}`);
+        assert.equal(results.includes(null), isNeeded, `${list} ${index}`);
+      } catch (error) {
+        assert.match(`${error}`, /^ProofError: .*(rulebook|not a part of the proved record)/);
+      }
+    }
+  }
 });
 
 test("the page has made no request, and its policy would block one", async (t) => {

@@ -6,6 +6,7 @@ mod companies;
 mod derived;
 mod following;
 mod guards;
+mod page_rules;
 mod plans;
 mod proofs;
 mod records;

@@ -3,25 +3,27 @@
 
 import { parse } from "smol-toml";
 
+// @ts-expect-error The bundler reads this file as text.
+import zones from "../../../apps/rulebook/read/time_zones.txt";
 import { ATTACHMENT_BYTES_MAX } from "../attachment.js";
 import { same, savedText } from "../bytes.js";
 import { el, note, remark, table } from "../dom.js";
 import { ProofError } from "../errors.js";
 import { clipped } from "../grid.js";
 import { PAGES } from "../pages-file.js";
-import { RECORD, RULEBOOK, UndecidedError, verifyRecordFile } from "../record-file.js";
 import * as show from "../shown.js";
 import { statementOf } from "../statements.js";
 import { verdictOfFile } from "../trust.js";
 import { size } from "../units.js";
 import { folded } from "../values.js";
+import { RECORD, RULEBOOK, UndecidedError, verifyRecordFile } from "./record-file.js";
 import { statementOfRecord } from "./record.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { Member } from "../member.js" */
 /** @import { ProvedPages } from "../pages-file.js" */
 /** @import { Verifier } from "../proofs.js" */
-/** @import { ProvedRecord } from "../record-file.js" */
+/** @import { ProvedRecord } from "./record-file.js" */
 /** @import { Outcome } from "./main.js" */
 /** @typedef {ReturnType<Verifier["check"]> | ProvedPages | ProvedRecord} AnyProved */
 /** @typedef {{proved: AnyProved, application: string}} CheckedProof */
@@ -92,7 +94,8 @@ function verify(verifier, text, hasAttachment) {
   if (hasAttachment) throw new UndecidedError(`it is a '${kind}' with an attachment`);
   if (kind === PAGES) return verifier.pages(text);
   if (kind === RECORD) {
-    return verifyRecordFile(verifier, text, (toml) => parse(toml, { integersAsBigInt: true }));
+    const parseToml = (/** @type {string} */ toml) => parse(toml, { integersAsBigInt: true });
+    return verifyRecordFile(verifier, text, { parseToml, zones });
   }
   throw new UndecidedError(`it does not know the kind '${kind}', which may be of a later release`);
 }

@@ -2,7 +2,7 @@
 // Says what the proof of a record with private fields shows, and what it leaves open.
 
 import { text } from "../bytes.js";
-import { el, note, remark } from "../dom.js";
+import { el, note, remark, table, tag } from "../dom.js";
 import { fieldsOf } from "../fields.js";
 import { itemOf } from "../reading.js";
 import * as show from "../shown.js";
@@ -10,27 +10,23 @@ import { wrote } from "../statements.js";
 import { folded, wholeValue } from "../values.js";
 
 /** @import { Content } from "../dom.js" */
-/** @import { Part, ProvedRecord, ShownRecord } from "../record-file.js" */
+/** @import { ProvedRecord, ShownRecord } from "./record-file.js" */
 /** @import { Statement } from "../statements.js" */
 
 /** @param {ProvedRecord} proved @returns {Statement} */
-export function statementOfRecord({ record, previous, others, rulebook }) {
+export function statementOfRecord({ record, previous, others, rulebook, rules }) {
   const disclosed = record.parts.map(({ disclosure }) => disclosure);
   const hasFurtherParts = previous?.parts.some(({ disclosure }) => !disclosed.includes(disclosure));
   const { value: rulebookText } = rulebook;
 
   return [
     el("span", {}, wrote(record.version), ". The record may have later versions."),
-    ...record.parts.map(malformed),
-    note(
-      "open",
-      "Private rules were not evaluated.",
-      "The ledger cannot enforce the types of private fields or the rules that use them, so this " +
-        "version may be in breach of one. To check them, use ",
-      el("code", {}, "consortium verify --genesis genesis.json --proof FILE"),
-      ".",
-    ),
+    summary(rules),
     ...details(record),
+    table(
+      ["Private rule", "Result"],
+      rules.map(({ message, isMet }) => [show.words(message), result(isMet)]),
+    ),
     ...(previous && hasFurtherParts
       ? [
           el("h2", {}, "The previous version, which the file also discloses"),
@@ -47,16 +43,35 @@ export function statementOfRecord({ record, previous, others, rulebook }) {
   ];
 }
 
-/** Reports the only breach that needs no rule. @param {Part} part */
-function malformed({ names, fields }) {
-  const why = el("span", {}, "What was encrypted for ", show.listed(names), " is malformed.");
-  return !fields && note("bad", "This version is in breach of the rulebook.", why);
+/** @param {ProvedRecord["rules"]} rules */
+function summary(rules) {
+  const broken = rules.filter(({ isMet }) => isMet === false).map(({ message }) => message);
+  if (broken.length > 0) {
+    return note("bad", "This version is in breach of the rulebook:", show.listed(broken), ".");
+  }
+  if (rules.every(({ isMet }) => isMet)) {
+    return note("good", "✓ This version meets the private rules.");
+  }
+  return note(
+    "open",
+    "Some private rules were not checked, so this version may be in breach.",
+    "Ask for a file from ",
+    el("code", {}, "consortium disclose --with-inputs"),
+    ". If this is one, use ",
+    el("code", {}, "consortium verify"),
+    ", which evaluates more kinds of rule.",
+  );
+}
+
+/** @param {boolean | null} isMet */
+function result(isMet) {
+  if (isMet === null) return tag("open", "not checked");
+  return isMet ? tag("good", "met") : tag("bad", "broken");
 }
 
 /** @param {ShownRecord} record @returns {Content[]} */
 function details({ version, value, parts, hiddenFields, uncertainFields }) {
   const item = value && itemOf(version.key, value);
-  const computed = parts.flatMap((part) => part.computed);
   const merged = fieldsOf(text(value) ?? "");
   // Whoever passes the file on must know of every value in it.
   const unmerged = parts.filter(
@@ -65,10 +80,10 @@ function details({ version, value, parts, hiddenFields, uncertainFields }) {
 
   return [
     item && wholeValue(item),
-    ...parts.map(({ names, computed, version: written }) =>
+    ...parts.map(({ names, version: written }) =>
       remark(
         "A reader has disclosed ",
-        show.listed([...names, ...computed]),
+        show.listed(names),
         written.time < version.time && [", which ", show.signer(written), " had written at "],
         written.time < version.time && show.time(written.time),
         ".",
@@ -83,14 +98,6 @@ function details({ version, value, parts, hiddenFields, uncertainFields }) {
         "A part that the file lacks could have replaced ",
         show.listed(uncertainFields),
         ".",
-      ),
-    computed.length > 0 &&
-      note(
-        "open",
-        "Computed fields were not checked.",
-        "Only the program can tell whether the values of ",
-        show.listed(computed),
-        " below belong to the record.",
       ),
     ...unmerged.map(({ disclosure }) => [
       remark("The file also contains this. Only the fields above are proved to be the record's."),

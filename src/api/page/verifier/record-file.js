@@ -2,37 +2,45 @@
 // Verifies the file with which a reader proves a record's private fields to an outsider.
 //
 // The file claims nothing itself. This module verifies its proofs and disclosures, and joins them
-// by steps 1 to 4 under "Proofs" in docs/reference/private-fields.md. It evaluates no private rule,
-// so its result never says that a record is free of breaches.
+// by the steps under "Proofs" in docs/reference/private-fields.md. The rules come from the text of
+// the rulebook that the ledger has certified.
 //
 // Invariants:
 // - A field is in the result only if no part that the file lacks could have replaced it.
 // - Every disclosed part is in the result, or the file is rejected.
 
-import { bytes, compare, join, parseExactly, same, startsWith, text, unhex } from "./bytes.js";
-import { standInOf } from "./disclosure.js";
-import { need, ProofError } from "./errors.js";
-import { fieldsOf } from "./field-patch.js";
-import { digestIn } from "./operations.js";
-import { refusing } from "./proofs.js";
-import { momentOf } from "./queries.js";
+import { signersIn } from "../../../../clients/javascript/answers.js";
+import {
+  bytes,
+  join,
+  parseExactly,
+  same,
+  startsWith,
+  text,
+} from "../../../../clients/javascript/bytes.js";
+import { isPrivate as isEncrypted, standInOf } from "../../../../clients/javascript/disclosure.js";
+import { need, ProofError } from "../../../../clients/javascript/errors.js";
+import { fieldsOf } from "../../../../clients/javascript/field-patch.js";
+import { digestIn } from "../../../../clients/javascript/operations.js";
+import { refusing } from "../../../../clients/javascript/proofs.js";
+import { momentOf } from "../../../../clients/javascript/queries.js";
+import { checkRules } from "./rules/private-rules.js";
+import { groupOf, isPrivate, readRulebook } from "./rules/rulebook.js";
+import { byBytes, PartialRecord, unknown } from "./rules/values.js";
+import { totalAt } from "./totals.js";
 
-/** @import { Proved, ProvedDisclosure, ProvedPage, Verifier } from "./proofs.js" */
-/** @import { Version } from "./records.js" */
-/** @typedef {(toml: string) => any} ParseToml This package has no dependencies, so no parser. */
+/** @import { Proved, ProvedDisclosure, ProvedPage, Verifier } from "../proofs.js" */
+/** @import { Version } from "../records.js" */
+/** @import { Write } from "./rules/evaluate.js" */
+/** @import { CheckedRule } from "./rules/private-rules.js" */
+/** @import { Rulebook, Space } from "./rules/rulebook.js" */
+/** @typedef {{parseToml: (toml: string) => any, zones: string}} Tools What the bundler supplies. */
 /** @typedef {Map<string, string>} Fields The JSON of each field as it is written, by its name. */
-/**
- * @typedef {object} Space What a rulebook declares about a space that has private fields.
- * @property {Uint8Array} prefix
- * @property {{name: string, group: string | null}[]} fields A public field has no group, and a
- *   computed one has `INFERRED` unless the rulebook states its readers.
- */
 /**
  * @typedef {object} Part Private fields that were encrypted together, and that a file discloses.
  * @property {ProvedDisclosure} disclosure
  * @property {Version} version The part's own writer and time.
  * @property {string[]} names The fields of its group.
- * @property {string[]} computed The fields in it whose group only the program can work out.
  * @property {Fields | null} fields All that it contains, or null if it is not a JSON object.
  * @property {number} rulebook The number of the rulebook under which it was written.
  */
@@ -42,17 +50,17 @@ import { momentOf } from "./queries.js";
  * @property {Uint8Array | null} value The public and the disclosed fields, or null for a deletion.
  * @property {string[]} hiddenFields The private fields about which the file says nothing.
  * @property {string[]} uncertainFields Disclosed fields that a missing part may have replaced.
+ * @property {Set<string>} [certainFields] If a part is missing, the fields that it cannot have.
  * @property {Part[]} parts
  */
 /**
  * @typedef {Proved & {kind: "record", record: ShownRecord, previous: ShownRecord | null,
- *   others: ShownRecord[], rulebook: Version}} ProvedRecord
+ *   others: ShownRecord[], rulebook: Version, rules: CheckedRule[]}} ProvedRecord
  */
 
 export const RECORD = "consortium record 1";
 export const RULEBOOK = bytes("_tables/rulebook");
 const PARTS_FIELD = "_private";
-const INFERRED = "/inferred";
 const PARTS_MAX = 512;
 const STATES_MAX = 64;
 const NAME_BYTES_MAX = 64;
@@ -67,27 +75,27 @@ export class UndecidedError extends Error {
 
 /**
  * Verifies the text of a file from `disclose`. Throws a `ProofError` or an `UndecidedError`.
- * @param {Verifier} verifier @param {string} file @param {ParseToml} parseToml
+ * @param {Verifier} verifier @param {string} file @param {Tools} tools
  * @returns {ProvedRecord}
  */
-export function verifyRecordFile(verifier, file, parseToml) {
+export function verifyRecordFile(verifier, file, tools) {
   const { state, parts, states } = refusing("the proof is malformed", () => read(verifier, file));
-  const evidence = new Evidence(parts, states, parseToml);
+  const evidence = new Evidence(parts, states, tools);
 
   const [version, older] = /** @type {Version[]} */ (state.entries);
   need(state.query.name === "history" && version, NO_VERSION);
   const rulebook = evidence.rulebookOf(version);
   if (!rulebook) throw new ProofError("the proof does not show the record's rulebook");
-  need(
-    evidence.spaceOf(version.key, rulebook),
-    "the rulebook of that time declares no private fields for the record",
-  );
+  const space = evidence.spaceOf(version.key, rulebook);
+  if (!space) {
+    throw new ProofError("the rulebook of that time declares no private fields for the record");
+  }
 
   const record = evidence.show(version);
   if (!record) throw new ProofError(NO_VERSION);
   const previous = older?.version === version.version - 1 ? evidence.show(older) : null;
 
-  // Only the program can tell whether a rule really reads another record.
+  // A rule that the page cannot evaluate may read any record, so all of them are shown.
   const isOwn = (/** @type {Version} */ { key }) => same(key, version.key);
   const others = evidence.recordsAt(version).filter((other) => !isOwn(other.version));
   const shown = [record, previous, ...others].flatMap((each) => each?.parts ?? []);
@@ -96,8 +104,14 @@ export function verifyRecordFile(verifier, file, parseToml) {
     "the file discloses a value that is not a part of the proved record",
   );
 
+  const rules = checkRules(evidence.read(rulebook), space, evidence.writeOf(record, previous));
+  for (const { names } of record.parts.filter(({ fields }) => !fields)) {
+    const message = `the part with ${names.join(", ")} must be a JSON object`;
+    rules.unshift({ message, isMet: false });
+  }
+
   const { certified } = state;
-  return { kind: "record", record, previous, others, rulebook, certified, proof: file };
+  return { kind: "record", record, previous, others, rulebook, rules, certified, proof: file };
 }
 
 /** Verifies each proof in a file, and its layout. @param {Verifier} verifier */
@@ -134,32 +148,97 @@ function read(verifier, /** @type {string} */ file) {
 }
 
 /** The verified parts and states of a file. They are related by the times of their blocks. */
-class Evidence {
+export class Evidence {
   #parts;
   #states;
-  #parseToml;
-  /** The spaces of each rulebook that has been read. @type {Map<Version, Space[]>} */
-  #spaces = new Map();
+  #tools;
+  /** @type {Map<Version, Rulebook>} */
+  #rulebooks = new Map();
 
-  /** @param {ProvedDisclosure[]} parts @param {ProvedPage[]} states @param {ParseToml} parseToml */
-  constructor(parts, states, parseToml) {
+  /** @param {ProvedDisclosure[]} parts @param {ProvedPage[]} states @param {Tools} tools */
+  constructor(parts, states, tools) {
     this.#parts = parts;
     this.#states = states;
-    this.#parseToml = parseToml;
+    this.#tools = tools;
   }
 
   /** Returns the rulebook that governed the write of `version`. @param {Version} version */
   rulebookOf(version) {
-    const before = microsecondsOf(version.time) - 1n;
-    const rulebook = this.#versionsAt(before).find(({ key }) => same(key, RULEBOOK));
+    return this.rulebookAt(version.time, -1n);
+  }
+
+  /** @param {string} time */
+  rulebookAt(time, offsetMicroseconds = 0n) {
+    const versions = this.#versionsAt(microsecondsOf(time) + offsetMicroseconds);
+    const rulebook = versions.find(({ key }) => same(key, RULEBOOK));
     return rulebook?.value ? rulebook : null;
+  }
+
+  /** @param {Version} rulebook */
+  read(rulebook) {
+    const book = this.#rulebooks.get(rulebook) ?? parseRulebook(rulebook, this.#tools);
+    this.#rulebooks.set(rulebook, book);
+    return book;
   }
 
   /** Returns the space of `key`, if it has private fields. @param {Uint8Array} key */
   spaceOf(key, /** @type {Version} */ rulebook) {
-    const spaces = this.#spaces.get(rulebook) ?? spacesIn(rulebook, this.#parseToml);
-    this.#spaces.set(rulebook, spaces);
-    return spaces.find(({ prefix }) => startsWith(key, prefix));
+    const { spaces } = this.read(rulebook);
+    return spaces.find(({ prefix, fields }) => startsWith(key, prefix) && fields.some(isPrivate));
+  }
+
+  /**
+   * Returns the only page of a query about the present, from a state of `time` or later.
+   * @param {string} name @param {Uint8Array} subject Its key or prefix. @param {string} time
+   */
+  wholeAnswer(name, subject, time) {
+    const found = this.#states.find(({ query, next, certified }) => {
+      const { key, prefix, from, at } = /** @type {any} */ (query);
+      const isWhole = !at && !from?.length && next === null && certified.time >= time;
+      return query.name === name && same(key ?? prefix, subject) && isWhole;
+    });
+    return found ?? unknown();
+  }
+
+  /** @param {{value: Uint8Array | null}} entry @param {string} name */
+  storedField({ value }, name) {
+    return JSON.parse(fieldsIn(value && text(value))?.get(name) ?? "null");
+  }
+
+  /**
+   * Returns what rules see of `other`. No proof shows the order of the writes within a block.
+   * @param {Version} write @param {Version} [other]
+   */
+  recordBefore(write, other) {
+    if (!other || other.time >= write.time || isEncrypted(other.key)) return unknown();
+    return forRules(this.show(other));
+  }
+
+  /** @param {ShownRecord} shown @param {ShownRecord | null} previous @returns {Write} */
+  writeOf(shown, previous) {
+    const { version } = shown;
+    const others = this.#versionsAt(microsecondsOf(version.time));
+    const records = new Map();
+    const own = (/** @type {boolean} */ isAfter) => {
+      const record = isAfter ? shown : previous;
+      if (!isAfter && version.version === 1) return null;
+      if (!records.has(record)) records.set(record, forRules(record));
+      return records.get(record);
+    };
+
+    return {
+      get key() {
+        return text(version.key) ?? unknown();
+      },
+      now: secondsOf(version),
+      height: version.height,
+      signers: signersIn(version.signer),
+      total: (total, group, isAfter) => totalAt(this, total, group, version, own(isAfter)),
+      record: (name, isAfter) => {
+        const isNamed = (/** @type {Version} */ { key }) => same(key, bytes(name));
+        return isNamed(version) ? own(isAfter) : this.recordBefore(version, others.find(isNamed));
+      },
+    };
   }
 
   /**
@@ -229,19 +308,21 @@ class Evidence {
     }
 
     // A missing part can be older than the rulebook, and then have any private field.
-    const mayBeMissing = missingGroups.length > 0 ? space.fields.filter(({ group }) => group) : [];
-    const computed = parts.flatMap((part) => part.computed);
-    const unknown = mayBeMissing
-      .map(({ name }) => name)
-      .filter((name) => !known.has(name) && !computed.includes(name));
+    const isWhole = missingGroups.length === 0;
+    const unshown = [];
+    for (const field of space.fields) {
+      if (isWhole || !isPrivate(field)) known.add(field.name);
+      if (!known.has(field.name)) unshown.push(field.name);
+    }
     const contained = parts.flatMap(({ names, fields }) =>
       fields ? [...names, ...fields.keys()] : [],
     );
     return {
       version,
       value: objectOf(fields, space),
-      hiddenFields: unknown.filter((name) => !contained.includes(name)),
-      uncertainFields: unknown.filter((name) => contained.includes(name)),
+      hiddenFields: unshown.filter((name) => !contained.includes(name)),
+      uncertainFields: unshown.filter((name) => contained.includes(name)),
+      certainFields: isWhole ? undefined : known,
       parts,
     };
   }
@@ -276,7 +357,7 @@ class Evidence {
 
     for (let book = this.rulebookOf(record); book; book = this.rulebookOf(book)) {
       if (book.version <= since) return names;
-      names.push(...namesIn(this.spaceOf(record.key, book), [...groups, INFERRED]));
+      names.push(...namesIn(this.spaceOf(record.key, book), groups));
     }
     return null;
   }
@@ -296,56 +377,34 @@ class Evidence {
     if (!rulebook) return null;
     const space = this.spaceOf(record.key, rulebook);
     const names = namesIn(space, [group]);
-    const inferred = namesIn(space, [INFERRED]);
-    if (names.length === 0 && inferred.length === 0) return null;
+    if (names.length === 0) return null;
 
     const fields = fieldsIn(text(disclosure.value));
-    const computed = inferred.filter((name) => fields?.has(name));
-    return { disclosure, version, names, computed, fields, rulebook: rulebook.version };
+    return { disclosure, version, names, fields, rulebook: rulebook.version };
   }
 }
 
-/**
- * Reads the spaces that have private fields. It does not check the rest of the rulebook.
- * @param {Version} rulebook @param {ParseToml} parseToml @returns {Space[]}
- */
-function spacesIn({ value }, parseToml) {
+/** @param {Version} rulebook @param {Tools} tools */
+function parseRulebook({ value }, { parseToml, zones }) {
   try {
     const toml = new TextDecoder().decode(value ?? undefined).replaceAll("\r\n", "\n");
-    const spaces = Object.entries(parseToml(toml).spaces ?? {}).map(([name, space]) => {
-      const digits = space.prefix_hex?.toLowerCase();
-      const prefix = digits ? unhex(digits) : bytes(space.prefix ?? `${name}/`);
-      const declared = space.fields ?? {};
-      const names = Object.keys(declared);
-      return { prefix, fields: names.map((name) => ({ name, group: groupOf(name, declared) })) };
-    });
-    return spaces.filter(({ fields }) => fields.some(({ group }) => group));
+    return readRulebook(parseToml(toml), zones);
   } catch {
     throw new UndecidedError("the record's rulebook cannot be read here");
   }
 }
 
-/**
- * @param {string} name
- * @param {Record<string, {readers?: string[], erasable?: boolean, computed?: string,
- *   public?: boolean}>} declared
- */
-function groupOf(name, declared) {
-  const field = declared[name];
-  if (!field.readers) return field.computed && !field.public ? INFERRED : null;
-
-  // A reader such as `order.payer` stands for the field `payer`.
-  const readers = field.readers.map((reader) => {
-    const path = reader.split(".");
-    return Object.hasOwn(declared, path[0]) ? path[path.length - 1] : reader;
-  });
-  return [...new Set(readers)].sort(byBytes).join(",") + (field.erasable ? ",erasable" : "");
+/** @param {ShownRecord | null} shown */
+function forRules(shown) {
+  const { value, certainFields = null, version } = shown ?? unknown();
+  if (!value) return null;
+  return new PartialRecord(fieldsIn(text(value)) ?? unknown(), certainFields, secondsOf(version));
 }
 
 /** @param {Space | undefined} space @param {string[]} groups */
 function namesIn(space, groups) {
-  const fields = space?.fields.filter(({ group }) => group && groups.includes(group)) ?? [];
-  return fields.map(({ name }) => name);
+  const fields = space?.fields.filter(isPrivate) ?? [];
+  return fields.filter((field) => groups.includes(groupOf(field))).map(({ name }) => name);
 }
 
 /**
@@ -399,8 +458,8 @@ function includes(parts, wanted) {
 /** @param {ProvedDisclosure} disclosure */
 const versionOf = ({ provenance }) => /** @type {Version} */ (provenance.entry);
 
-/** @param {string} one @param {string} other */
-const byBytes = (one, other) => compare(bytes(one), bytes(other));
+/** @param {Version} version */
+const secondsOf = ({ time }) => Number(microsecondsOf(time) / 1_000_000n);
 
 /** @param {string} time */
 function microsecondsOf(time) {

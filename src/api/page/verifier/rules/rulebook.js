@@ -1,0 +1,173 @@
+// @ts-check
+// Reads the spaces of a rulebook that the ledger has certified (docs/reference/rulebook.md).
+//
+// It takes the text for valid, because each approver has compiled it. A setting that it does not
+// know could add or change a rule, so such a rulebook is marked as not understood.
+
+import { bytes, unhex } from "../../../../../clients/javascript/bytes.js";
+import { expand } from "./names.js";
+import { inferReaders } from "./readers.js";
+import { byBytes } from "./values.js";
+
+/** @import { Expanded } from "./names.js" */
+/**
+ * @typedef {object} Field
+ * @property {string} name
+ * @property {any} settings As in the file.
+ * @property {string[]} readers A public field has none.
+ * @property {Field[]} columns The fields of its lines.
+ * @property {boolean} [isInKey]
+ * @property {boolean} [isKept] Whether it keeps its first value.
+ * @property {Space} [target] The space that it refers to.
+ * @property {Expanded} [formula]
+ */
+/**
+ * @typedef {object} Total
+ * @property {string} name
+ * @property {string[]} readers
+ * @property {Space} source
+ * @property {Field} reference
+ * @property {Field} [summed] A count has none.
+ * @property {[string, string]} [condition] A field, and the value that it must have.
+ * @property {Field[]} inputs
+ */
+/**
+ * @typedef {object} Space
+ * @property {string} name
+ * @property {any} settings As in the file.
+ * @property {Uint8Array} prefix
+ * @property {Field[]} fields
+ * @property {Total[]} totals
+ * @property {string[]} writers Those that are not fields.
+ * @property {boolean} isOnce
+ * @property {boolean} isDeletable
+ */
+/** @typedef {ReturnType<typeof readRulebook>} Rulebook */
+
+export const SETTINGS = new Set(
+  `edition title time_zone members labels spaces case_state
+  description owner writers readers prefix prefix_hex hide_keys forgettable mode deletable
+  keep_versions keep_for key fields totals rules cases label columns sums amount actions finished
+  type one_of refers_to lines places optional fixed erasable computed default public unit multiline
+  sum count by where`.split(/\s+/),
+);
+
+/** @template {{name: string}} T @param {T[]} items @param {string} wanted */
+export const find = (items, wanted) => items.find(({ name }) => name === wanted);
+/** @param {string[]} names */
+export const sorted = (names) => [...new Set(names)].sort(byBytes);
+/** @param {Field | Total} [value] */
+export const isPrivate = (value) => Boolean(value?.readers.length);
+/** Returns the name under which a record refers to the field's part. @param {Field} field */
+export const groupOf = ({ readers, settings }) =>
+  readers.join() + (settings.erasable ? ",erasable" : "");
+
+/** @param {any} file The parsed TOML. @param {string} zones The program's table of time zones. */
+export function readRulebook(file, zones) {
+  const edition = Number(file.edition ?? 1);
+  const hasShortNames = edition > 1;
+  const spaces = Object.entries(file.spaces ?? {}).map(readSpace);
+  const tables = [file];
+  for (const space of spaces) {
+    if (hasShortNames) followReferences(space);
+    tables.push(space.settings, ...Object.values(space.settings.totals ?? {}));
+    for (const field of space.fields) {
+      field.target = find(spaces, field.settings.refers_to);
+      tables.push(field.settings, ...field.columns.map(({ settings }) => settings));
+    }
+  }
+
+  for (const space of spaces) {
+    const declared = Object.entries(space.settings.totals ?? {});
+    space.totals = declared.map((total) => readTotal(total, space, spaces));
+  }
+  for (const space of spaces) readFormulas(space);
+  inferReaders(spaces);
+
+  const name = file.time_zone ?? "UTC0";
+  const lines = zones.split("\n").map((line) => line.split(" "));
+  const [zone] = lines.find((words) => words[0] !== "#" && words.includes(name)) ?? [name];
+  const isUnderstood = edition <= 2 && tables.flatMap(Object.keys).every((n) => SETTINGS.has(n));
+  return { spaces, zone, members: membersOf(file, spaces), hasShortNames, isUnderstood };
+}
+
+/** @param {[string, any]} declaration @returns {Space} */
+function readSpace([name, settings]) {
+  const { key = "", prefix_hex: digits, readers, writers = [] } = settings;
+  const [owner] = String(settings.owner).split(/[,/]/);
+  const usual = readers ? `_private/${owner}/${name}/` : `${name}/`;
+  const prefix = digits ? unhex(digits.toLowerCase()) : bytes(settings.prefix ?? usual);
+
+  const fields = readFields(settings.fields);
+  for (const field of fields) field.isInKey = key.includes(`{${field.name}}`);
+
+  const isOnce = settings.mode === "once";
+  const hasFixed = fields.some((field) => field.settings.fixed && !field.isInKey);
+  const isDeletable = !isOnce && (settings.deletable ?? !(settings.totals || hasFixed));
+  return { name, settings, prefix, fields, totals: [], writers, isOnce, isDeletable };
+}
+
+/** @param {Record<string, any>} declared @returns {Field[]} */
+function readFields(declared = {}) {
+  return Object.entries(declared).map(([name, value]) => {
+    const settings = typeof value === "string" ? { type: value } : value;
+    const readers = sorted(settings.readers ?? []);
+    return { name, settings, readers, columns: readFields(settings.lines) };
+  });
+}
+
+/** Adds the field `payer` for a reader or writer such as `order.payer`. @param {Space} space */
+function followReferences(space) {
+  const { fields } = space;
+  const follow = (/** @type {string} */ path) => {
+    const [first, ...rest] = path.split(".");
+    const name = rest.at(-1);
+    if (!name || !find(fields, first)) return path;
+
+    const declared = fields.find((field) => field.name.toLowerCase() === name.toLowerCase());
+    if (!declared) fields.push(...readFields({ [name]: { type: "member", computed: path } }));
+    return declared?.name ?? name;
+  };
+
+  const writers = sorted(space.writers).map(follow);
+  for (const field of fields) field.readers = sorted(field.readers.map(follow));
+  space.writers = writers.filter((name) => !find(fields, name));
+}
+
+/** @param {[string, any]} declaration @param {Space} space @param {Space[]} spaces */
+function readTotal([name, { sum, count, by, where = {} }], space, spaces) {
+  const [sourceName, summedName] = (sum ?? count).split(".");
+  const source = /** @type {Space} */ (find(spaces, sourceName));
+  const references = source.fields.filter(({ target }) => target === space);
+  const reference = find(references, by) ?? references[0];
+  const [condition] = Object.entries(where);
+
+  const names = [reference.name, summedName, condition?.[0]];
+  const inputs = source.fields.filter((field) => names.includes(field.name));
+  const summed = find(inputs, summedName);
+  return { name, readers: [], source, reference, summed, condition, inputs };
+}
+
+/** @param {Space} space */
+function readFormulas(space) {
+  for (const field of space.fields) {
+    const { computed, fixed, optional } = field.settings;
+    field.isKept = space.isOnce || field.isInKey || (fixed && !optional);
+    if (computed) field.formula = expand(computed, space, { isFormula: true });
+  }
+
+  // A formula can use a later field, and each pass settles at least one more.
+  for (let pass = 0; pass < space.fields.length; pass++) {
+    for (const field of space.fields) {
+      field.isKept ||= field.formula?.ownFields.every(({ isKept }) => isKept);
+    }
+  }
+}
+
+/** Returns the values of the type `member`. @param {any} file @param {Space[]} spaces */
+function membersOf(file, spaces) {
+  const lists = spaces.map(({ settings, writers }) => [settings.owner, settings.readers, writers]);
+  const signers = [file.members, lists].join().split(",");
+  const names = signers.map((signer) => signer.split("/")[0]);
+  return sorted(names.filter((name) => !/^(|everybody|[0-9a-fA-F]{64})$/.test(name)));
+}

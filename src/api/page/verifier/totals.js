@@ -1,0 +1,100 @@
+// @ts-check
+// Works out a private total from the proved history of its records, by step 6 under "Proofs" in
+// docs/reference/private-fields.md.
+//
+// Invariants:
+// - A total is known only if the file proves that no vote or closing has removed a record.
+
+import { bytes, hex, join, part, same } from "../../../../clients/javascript/bytes.js";
+import { sha256 } from "../../../../clients/javascript/hashes.js";
+import { isPrivate } from "./rules/rulebook.js";
+import { Decimal, unknown } from "./rules/values.js";
+
+/** @import { Version } from "../records.js" */
+/** @import { Evidence } from "./record-file.js" */
+/** @import { Total } from "./rules/rulebook.js" */
+/** @import { PartialRecord } from "./rules/values.js" */
+
+/** In the definition of a total, this marks a counter of writes. */
+const WRITES = [2, 0, 0];
+
+/**
+ * Returns the total of `group` at the time of `write`, if the written record is `own`.
+ * @param {Evidence} evidence @param {Total} total @param {string} group @param {Version} write
+ * @param {PartialRecord | null} own
+ */
+export function totalAt(evidence, total, group, write, own) {
+  if (!isPrivate(total)) unknown();
+  const [, separator] = total.source.settings.key.split(/\{\w+\}/);
+  const prefix = join([total.source.prefix, bytes(group + separator)]);
+  const listing = evidence.wholeAnswer("histories", prefix, write.time);
+  const { time } = listing.certified;
+  if (evidence.wholeAnswer("closings", prefix, time).closings?.length !== 0) unknown();
+
+  // A listing has the versions of each key newest first. Other groups can share its prefix.
+  /** @type {Map<string, Version[]>} */
+  const histories = new Map();
+  for (const entry of listing.entries) {
+    if (entry.state === "not_kept") continue;
+    histories.set(hex(entry.key), [...(histories.get(hex(entry.key)) ?? []), entry]);
+  }
+  const isInGroup = (/** @type {Version} */ version) =>
+    evidence.storedField(version, total.reference.name) === group;
+  const records = [...histories.values()].filter((versions) => versions.some(isInGroup));
+
+  const { count, since } = writeCount(evidence, total, group, time);
+  const listed = records.flat().filter((version) => version.time > since);
+  if (since >= write.time || listed.length !== count) unknown();
+
+  let sum = new Decimal(0);
+  for (const versions of records) {
+    const isOwn = same(versions[0].key, write.key);
+    const then = versions.find((version) => version.time <= write.time);
+    const record = isOwn ? own : then && evidence.recordBefore(write, then);
+    if (record) sum = sum.plus(shareOf(record, total, group));
+  }
+  return sum;
+}
+
+/**
+ * Returns the group's counter at `time` or later, and the time at which it began to count.
+ * @param {Evidence} evidence @param {Total} total @param {string} group @param {string} time
+ */
+function writeCount(evidence, total, group, time) {
+  const prefix = counterPrefix(total);
+  const { entries, certified } = evidence.wholeAnswer("record", bytes(prefix + group), time);
+  const count = entries.length > 0 ? evidence.storedField(entries[0], "total") : 0;
+
+  // A counter starts again after a rulebook that lacks it.
+  let since;
+  let rulebook = evidence.rulebookAt(certified.time);
+  for (;;) {
+    if (!rulebook) return unknown();
+    const totals = evidence.read(rulebook).spaces.flatMap((space) => space.totals);
+    if (!totals.filter(isPrivate).map(counterPrefix).includes(prefix)) break;
+    since = rulebook.time;
+    if (rulebook.version === 1) break;
+    rulebook = evidence.rulebookOf(rulebook);
+  }
+  return { count, since: since ?? unknown() };
+}
+
+/** @param {Total} total */
+function counterPrefix({ source, reference }) {
+  const name = bytes(reference.name);
+  const definition = join([bytes("total\0"), part(source.prefix), WRITES, [name.length], name]);
+  return `_tables/total,${hex(sha256(definition)).slice(0, 32)},`;
+}
+
+/** @param {PartialRecord} record @param {Total} total @param {string} group */
+function shareOf(record, { reference, condition, summed }, group) {
+  const meetsCondition = !condition || record.get(condition[0]) === condition[1];
+  if (!meetsCondition || record.get(reference.name) !== group) return new Decimal(0);
+  if (!summed) return new Decimal(1);
+
+  // An amount that lacks its type counts as zero.
+  const amount = record.get(summed.name);
+  if (!(amount instanceof Decimal)) return new Decimal(0);
+  const units = new Decimal(amount.units, amount.places - Number(summed.settings.places ?? 0));
+  return units.places === 0 ? amount : new Decimal(0);
+}
