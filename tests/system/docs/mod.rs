@@ -26,8 +26,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use consortium_testing::tiered;
-use typing::{flags, has_word, help, run, run_next_steps, run_page, text, verbs};
+use typing::{run, run_next_steps, run_page, text};
 
+mod budgets;
+mod commands;
 mod typing;
 
 const NAME: &str = "consortium";
@@ -75,7 +77,7 @@ fn with_fewest_members(path: &str, page: &str) -> String {
 /// Declares a test for each page, and the list of all.
 macro_rules! pages {
     ($($test:ident: $path:literal,)*) => {
-        const PAGES: &[&str] = &[APPLICATION, ENGINE, $($path),*];
+        const PAGES: &[&str] = &["README.md", APPLICATION, ENGINE, $($path),*];
         $(
             #[test]
             fn $test() {
@@ -87,7 +89,6 @@ macro_rules! pages {
 }
 
 pages! {
-    readme: "README.md",
     contents: "docs/SUMMARY.md",
     concepts: "docs/concepts.md",
     example: "docs/example.md",
@@ -97,6 +98,7 @@ pages! {
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
     use_rulebook: "docs/use/rulebook.md",
+    use_spaces: "docs/use/spaces.md",
     use_rules: "docs/use/rules.md",
     use_computed: "docs/use/computed.md",
     use_safeguards: "docs/use/safeguards.md",
@@ -135,6 +137,7 @@ pages! {
     operate_configure: "docs/operate/configure.md",
     operate_access: "docs/operate/access.md",
     operate_members: "docs/operate/members.md",
+    operate_sql: "docs/operate/sql.md",
     operate_limits: "docs/operate/limits.md",
     operate_quotas: "docs/operate/quotas.md",
     operate_overlay: "docs/operate/overlay.md",
@@ -150,6 +153,7 @@ pages! {
     operate_upgrade: "docs/operate/upgrade.md",
     operate_keys: "docs/operate/keys-and-ports.md",
     reference_command_line: "docs/reference/command-line.md",
+    reference_commands: "docs/reference/commands.md",
     reference_formats: "docs/reference/formats.md",
     reference_ledger_operations: "docs/reference/ledger-operations.md",
     reference_archive: "docs/reference/archive.md",
@@ -184,6 +188,13 @@ pages! {
     notes_fuzzing: "fuzz/README.md",
     notes_campaigns: "examples/campaign/README.md",
     notes_formats: "src/consortium/FORMATS.md",
+}
+
+/// Runs the README's tour with the continuation that the checks of a release use.
+#[test]
+fn readme() {
+    let pages = ["README.md", "deploy/checks/tour-postgres.md"].map(|path| read(Path::new(path)));
+    run_page("README.md", &pages.concat());
 }
 
 #[test]
@@ -248,28 +259,6 @@ fn pages_that_the_source_names_are_there() {
         }
     }
     assert!(wrong.is_empty(), "these pages are not there:\n{wrong}");
-}
-
-#[test]
-fn every_verb_and_flag_has_its_place() {
-    let page = read(Path::new("docs/reference/command-line.md"));
-    let mut missing = String::new();
-    for verb in verbs(&[]) {
-        let mut commands = vec![vec![verb.clone()]];
-        let inner = verbs(&[&verb]).into_iter();
-        commands.extend(inner.map(|inner| vec![verb.clone(), inner]));
-        for command in commands {
-            let name = command.join(" ");
-            let words: Vec<&str> = command.iter().map(String::as_str).collect();
-            let flags = flags(&help(&words));
-            let lacking = flags.iter().filter(|flag| !has_word(&page, flag));
-            let lacking: Vec<&str> = lacking.map(String::as_str).collect();
-            if !page.contains(&format!("`{name}")) || !lacking.is_empty() {
-                writeln!(missing, "{name} {}", lacking.join(" ")).expect("text");
-            }
-        }
-    }
-    assert!(missing.is_empty(), "command-line.md lacks:\n{missing}");
 }
 
 #[test]

@@ -10,7 +10,8 @@ from ..expect import require
 from ..world import Life
 from . import spaces
 
-CONSENT, ADD, ADD_READER = manual.blocks("Add a key")
+CONSENT, ADD = manual.blocks("Add a key")
+[ADD_READER] = manual.blocks("Add a reader")
 (REVOKE,) = manual.blocks("Revoke a key")
 REPLACE, CONSENT_AGAIN, REPLACE_REMOTE = manual.blocks("Replace a key")
 
