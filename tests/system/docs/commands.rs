@@ -2,12 +2,11 @@
 //!
 //! The test fails if the page is out of date. With `UPDATE_DOCS=1`, it writes the page first.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::{env, fs};
 
-use super::typing::{flags, help, verbs};
+use super::typing::{help, verbs};
 use super::{read, root};
 
 const PAGE: &str = "docs/reference/commands.md";
@@ -32,11 +31,7 @@ fn the_page_of_commands_is_current() {
 
 fn generate() -> String {
     let overview = help(&[]);
-    let global = flags(&overview);
-    let mut page = format!(
-        "{INTRODUCTION}\nThe global options are {}.\n",
-        list(&global)
-    );
+    let mut page = String::from(INTRODUCTION);
 
     // Between the usage and the options, each heading is followed by its indented commands.
     let (_, rest) = overview.split_once("\nUsage:").expect("a usage line");
@@ -44,10 +39,7 @@ fn generate() -> String {
     for line in groups.lines().skip(1) {
         if let Some(row) = line.strip_prefix("  ") {
             let (name, _) = row.split_once(' ').expect("a name and a summary");
-            let options = &describe(&[name], &mut page) - &global;
-            if !options.is_empty() {
-                writeln!(page, "  - Options: {}", list(&options)).expect("text");
-            }
+            describe(&[name], &mut page);
         } else if let Some(heading) = line.strip_suffix(':') {
             writeln!(page, "\n## {heading}\n").expect("text");
         }
@@ -55,23 +47,19 @@ fn generate() -> String {
     page
 }
 
-/// Appends a list item for `command` and each of its subcommands, and returns all their options.
-fn describe(command: &[&str], page: &mut String) -> BTreeSet<String> {
+/// Appends a list item for `command`, and one for each of its subcommands.
+fn describe(command: &[&str], page: &mut String) {
     let text = help(command);
-    let summary = text.lines().next().expect("a summary");
+    let summary = text
+        .lines()
+        .next()
+        .expect("a summary")
+        .trim_end_matches('.');
     let (name, parents) = command.split_last().expect("a command");
     let indent = "  ".repeat(parents.len());
-    writeln!(page, "{indent}- `{name}`: {summary}").expect("text");
+    writeln!(page, "{indent}- `{name}`: {summary}.").expect("text");
 
-    let mut options = flags(&text);
     for subcommand in verbs(command) {
-        let path = [command, &[subcommand.as_str()]].concat();
-        options.extend(describe(&path, page));
+        describe(&[command, &[subcommand.as_str()]].concat(), page);
     }
-    options
-}
-
-fn list(options: &BTreeSet<String>) -> String {
-    let quoted: Vec<String> = options.iter().map(|name| format!("`{name}`")).collect();
-    quoted.join(", ")
 }

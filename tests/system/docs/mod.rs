@@ -101,6 +101,7 @@ pages! {
     use_spaces: "docs/use/spaces.md",
     use_rules: "docs/use/rules.md",
     use_computed: "docs/use/computed.md",
+    use_actions: "docs/use/actions.md",
     use_safeguards: "docs/use/safeguards.md",
     use_agreements: "docs/use/agreements.md",
     use_postgres: "docs/use/postgres.md",
