@@ -47,7 +47,9 @@ async fn actions_lead_from_an_order_to_its_paid_certificate() {
 
     let line =
         json!({"ref": "1", "description": "Wiring", "quantity": 1, "unit": "item", "rate": 10000});
-    let order = json!({"number": "E1", "title": "Wiring", "payer": "alice", "payee": "bob", "items": [line]});
+    let order = json!({
+        "number": "E1", "title": "Wiring", "payer": "alice", "payee": "bob", "items": [line],
+    });
     let proposed = payer
         .propose("bob", &[put("orders", "E1", 0, order)])
         .await
@@ -88,15 +90,14 @@ async fn actions_lead_from_an_order_to_its_paid_certificate() {
         "changed"
     );
 
-    let reason =
-        "it would fail now, because it breaks a rule: no more is certified than was ordered";
+    let reason = "no more is certified than was ordered";
     for (caller, list) in [(&payer, "sent"), (&payee, "items")] {
         let poll = async || {
             let inbox = caller.get(INBOX).await.ok()?;
             inbox[list][0]["obstacle"].as_str().map(str::to_owned)
         };
         let obstacle = consortium_testing::until_async("an obstacle", poll).await;
-        assert!(obstacle.starts_with(reason), "{obstacle}");
+        assert!(obstacle.contains(reason), "{obstacle}");
     }
 
     let unversioned = json!({"key": "E1/1"});
@@ -217,7 +218,9 @@ async fn a_site_manager_raises_a_defect_without_prices(desk: &Desk<'_>, payee: &
         );
     }
 
-    let fields = json!({"location": "Flat 3", "description": "No earth\nin the hall", "fix_by": "2020-06-21"});
+    let fields = json!({
+        "location": "Flat 3", "description": "No earth\nin the hall", "fix_by": "2020-06-21",
+    });
     let raised = act(
         &site,
         "orders.raise_defect",
@@ -259,22 +262,15 @@ fields = { year = 'integer', question.refers_to = 'questions' }
 ";
 
 #[tokio::test]
-async fn tasks_outlast_a_closing_a_flood_and_a_new_rulebook() {
+async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
     let world = World::with_rulebook(QUESTIONS);
     let desk = world.desk("alice", "");
     let erp = desk.program("erp --write *");
     let question = |number: usize| put("questions", &number.to_string(), 0, json!({"fee": 1}));
-    for start in [0, 101] {
-        erp.write(&Vec::from_iter((start..start + 101).map(question)))
-            .await
-            .unwrap();
-    }
-    world.run("bob", r#"submit --as bob put questions/late {"fee":1}"#);
-    let inbox = erp.until(INBOX, "/items/200/key", "late".into()).await;
-    assert_eq!(inbox["items_left_out"], 2);
+    erp.write(&[question(1000), question(1001)]).await.unwrap();
 
     // The desk's copy loses the answer, but the question must not become a task again.
-    let answer = json!({"key": "late", "fields": {"year": 2025}});
+    let answer = json!({"key": "1000", "fields": {"year": 2025}});
     act(&erp, "questions.answer", &answer).await.unwrap();
     world.run(
         "alice",
@@ -287,21 +283,26 @@ async fn tasks_outlast_a_closing_a_flood_and_a_new_rulebook() {
     )
     .await;
     let inbox = erp.until(INBOX, "/is_complete", true.into()).await;
-    assert_eq!(each(&inbox["items"], "key").len(), 200);
+    assert_eq!(each(&inbox["items"], "key"), ["1001"]);
 
     let changed = QUESTIONS
         .replace("GBP", "EUR")
-        .replace("by = ['alice']", "by = ['bob']");
+        .replace("answers == 0", "fee > 0");
     std::fs::write(world.place.path("rulebook.toml"), changed).unwrap();
     let plan = world.run("bob", "rulebook plan rulebook.toml");
-    for part in [
-        r#"becomes "EUR". It was "GBP""#,
-        "old figures",
-        "offered to bob",
-    ] {
+    for part in [r#"becomes "EUR". It was "GBP""#, "old figures", "`fee > 0`"] {
         assert!(plan.contains(part), "{plan}");
     }
     world.run("alice", "rulebook propose rulebook.toml --as alice");
     world.run("bob", "rulebook approve rulebook.toml --as bob");
-    erp.until(INBOX, "/items", json!([])).await;
+    erp.until(INBOX, "/items/0/key", "1000".into()).await;
+
+    for start in [0, 101] {
+        erp.write(&Vec::from_iter((start..start + 101).map(question)))
+            .await
+            .unwrap();
+    }
+    world.run("bob", r#"submit --as bob put questions/late {"fee":1}"#);
+    let inbox = erp.until(INBOX, "/items/200/key", "late".into()).await;
+    assert_eq!(inbox["items_left_out"], 4);
 }

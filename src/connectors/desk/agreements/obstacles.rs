@@ -110,6 +110,16 @@ impl Desk {
             return None;
         }
 
+        // The members cannot tell whether another write has since broken a private limit.
+        let spaces = case.spaces.iter().filter_map(|name| book.named(name));
+        let mut private_rules = spaces.flat_map(|space| &space.private_rules);
+        if private_rules.any(PrivateRule::depends_on_context)
+            && let Err(problem) = self.check_acceptable(case).await
+            && problem.code == Code::Rule
+        {
+            return Some(problem.message);
+        }
+
         let problem = Box::pin(self.try_case(case, book)).await?;
         let reason = if problem.code == Code::Changed {
             "a record does not have the version or the values that the terms require".to_owned()
@@ -132,14 +142,6 @@ impl Desk {
             return self.try_terms(&terms, &parties, book).await.err();
         }
 
-        // The members cannot tell whether another write has since broken a private limit.
-        let spaces = case.spaces.iter().filter_map(|name| book.named(name));
-        let mut private_rules = spaces.flat_map(|space| &space.private_rules);
-        if private_rules.any(PrivateRule::depends_on_context)
-            && let Err(problem) = self.check_acceptable(case).await
-        {
-            return Some(problem);
-        }
         self.why_failing(&case.sealed, book).await
     }
 

@@ -35,7 +35,8 @@ fields.net = { type = 'decimal', places = 2, computed = 'gross - retention' }
 fields.cost = { type = 'decimal', places = 2, readers = ['order.payer', 'order.payee'] }
 fields.status = { one_of = ['due', 'paid'], default = 'due' }
 amount = 'gross'
-actions.pay = { by = ['order.payer', 'order.payee'], when = 'status == \"due\"', sets.status = 'paid' }
+actions.pay = { by = ['order.payer', 'order.payee'], when = 'status == \"due\"', \
+    sets.status = 'paid' }
 [spaces.orders]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
