@@ -269,7 +269,7 @@ async fn an_import_writes_what_its_preview_has_shown() {
 
     let extra = erp.upload(preview, "key,text,remark\nn1,a,b\n").await;
     let extra = extra.unwrap_err().to_string();
-    assert!(extra.contains("delete the column"), "{extra}");
+    assert!(extra.contains("leave it out"), "{extra}");
 }
 
 #[tokio::test]

@@ -355,7 +355,7 @@ fn rows_are_proposed_together_or_not_at_all() {
     write(129);
     ledger.fails(&format!("{import} c/"), 2, "too_large");
     write(3);
-    ledger.fails(&format!("{import} people/"), 1, "unsupported");
+    ledger.fails(&format!("{import} people/"), 1, "invalid: forgettable");
     let id = ledger.done(&format!("{import} c/"));
     assert_eq!(ledger.versions("c/"), [] as [Value; 0]);
 

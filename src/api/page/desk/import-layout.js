@@ -286,7 +286,8 @@ export class LayoutEditor {
     const path = inSpace(this.space, "saved/layouts");
     const save = async () => {
       const constants = this.#lastingConstants();
-      const body = { text: JSON.stringify({ ...this.layout, constants }) };
+      // The headings find the header, even if the next file has another number of title rows.
+      const body = { text: JSON.stringify({ ...this.layout, constants, header_row: undefined }) };
       await request("PUT", path, { query: { name: this.#name.value }, body });
       await this.offerSaved();
       toast("You have saved the layout.");

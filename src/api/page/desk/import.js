@@ -233,12 +233,12 @@ function openImport(space, file, onDone) {
       const isUpdate = existing.value === "update";
       const hasProblems = found.problems.length > 0 && !found.agreement;
       editor.element.open ||= hasProblems;
+      dialog.alert(hasProblems && problemList(found.problems, editor));
       result.replaceChildren(
         el(
           "div",
           {},
           figures(found, isUpdate),
-          hasProblems && problemList(found.problems, editor),
           found.agreement && agreementNote(found.agreement.parties),
           found.notes.map((text) => remark("Note: ", words(text), ".")),
           isUpdate

@@ -220,9 +220,6 @@ impl<'a> Report<'a> {
                 what: format!("{error}: {}", describe(Kind::Transact, &rejection.outcome)),
                 ..Failure::from((**rejection).clone())
             },
-            Error::ForgettableAgreement => {
-                Failure::refused(ErrorName::Unsupported, error, "remove --with")
-            }
             Error::Batch { .. } if !self.args.with.is_empty() => Failure::usage(
                 ErrorName::TooLarge,
                 error,

@@ -60,18 +60,9 @@ impl Importer<'_> {
             return Ok(());
         };
 
-        let client = &self.judge.client;
         let operation = self.encode(transaction)?;
-        if !client
-            .splitting_records()
-            .inspect(&operation)
-            .await?
-            .is_empty()
-        {
-            return Err(Error::ForgettableAgreement);
-        }
         if let Some(outcome) = self.rejection_of(&operation, Step::Try).await? {
-            let rejection = Rejection::of(client, &operation, &outcome).await;
+            let rejection = Rejection::of(&self.judge.client, &operation, &outcome).await;
             return Err(Error::RejectedTogether(Box::new(rejection)));
         }
         if step != Step::Write {

@@ -181,8 +181,6 @@ pub enum Error {
     RejectedAfterTrial,
     #[error("the rows cannot be proposed together")]
     RejectedTogether(Box<Rejection>),
-    #[error("an agreement cannot write to a forgettable space")]
-    ForgettableAgreement,
     #[error("the import was interrupted")]
     Cancelled,
     #[error("cannot use a temporary file: {0}")]
