@@ -26,9 +26,9 @@ pub const LAYOUTS: Target = Target {
             allocated_bytes: 8 << 20,
             time_ns: 200_000_000,
         },
-        // Three bytes describe a column.
+        // One dot can open a table of TOML.
         per_byte: Cost {
-            peak_bytes: 1024,
+            peak_bytes: 2048,
             allocated_bytes: 16 << 10,
             time_ns: 200_000,
         },

@@ -13,6 +13,8 @@ use crate::{Encoding, Kind, Locale, UtcOffset};
 
 /// Leaves room for the most columns that a table can have.
 const TEXT_BYTES_MAX: usize = 1 << 20;
+/// Each dot or brace can open a table of TOML, which takes about 1 KiB of memory.
+const TABLES_MAX: usize = 8192;
 
 /// How the rows of a table become records. `docs/use/export.md` describes its file.
 #[skip_serializing_none]
@@ -77,8 +79,8 @@ impl Layout {
     ///
     /// Fails if a setting is unknown or out of range.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        if text.len() > TEXT_BYTES_MAX {
-            return Err(invalid("it is longer than 1 MiB"));
+        if text.len() > TEXT_BYTES_MAX || text.matches(['.', '{']).count() > TABLES_MAX {
+            return Err(invalid("it has over 1 MiB, or over 8,192 dots and braces"));
         }
         let layout: Self = if text.trim_start().starts_with('{') {
             serde_json::from_str(text).map_err(invalid)?
