@@ -149,9 +149,16 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
         (all.len() == 4 && all.iter().all(|it| it["phase"] == "closed")).then_some(())
     });
 
+    // The archive that Mason has named for the records gets the other books too.
+    run_job(world, "mason");
+    for closing in closings(world) {
+        assert!(closing.to_string().contains("/books (mason)"), "{closing}");
+    }
+
+    run_job(world, "sparks");
     world.run(
-        "mason",
-        "file get defects/2026/1 --archive books --out copy --as mason",
+        "sparks",
+        "file get defects/2026/1 --archive sparks-archive --out copy --as sparks",
     );
     assert_eq!(fs::read(world.place.path("copy")).unwrap(), b"a photo");
     world.run("sparks", "forget defects/2026/2 --as sparks");

@@ -64,11 +64,16 @@ impl World {
         let trust = TrustRoot::of(&self.ledger.genesis)?;
         let ask = async |query: Query| members.query(query.limited(LIMIT_MAX), &trust).await;
 
+        // The prefix `a/1/x` can also cover the data of the record `a/1`, which must then stay.
+        let above = prefix.rsplit_once('/').map(|(above, _)| above);
+        let is_nested = above.is_some_and(|above| self.model.records.contains_key(above));
+
         let mut prefixes = vec![prefix.as_bytes().to_vec()];
         let book = self.observer.stored.rulebook().await?;
         if let Some(space) = book
             .as_ref()
             .and_then(|book| book.space_of(prefix.as_bytes()))
+            && !is_nested
         {
             let name = &prefix[space.prefix.len()..];
             prefixes.extend(
