@@ -57,7 +57,7 @@ fn the_api_prefers_the_hybrid_group_and_serves_older_clients() {
 
 #[test]
 fn a_dropped_handshake_names_the_setting_that_shortens_it() {
-    const PACKET_BYTES: u16 = 1448;
+    const ML_KEM_KEY_BYTES: u16 = 1184;
     let place = Place::new();
     for (setting, is_long) in [("hybrid", true), ("classical", false)] {
         let firewall = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -78,7 +78,7 @@ fn a_dropped_handshake_names_the_setting_that_shortens_it() {
         assert!(message.contains("without a proxy"), "{message}");
         assert_eq!(message.contains("=classical"), is_long, "{message}");
         assert_eq!(
-            lengths.try_recv().expect("a handshake") > PACKET_BYTES,
+            lengths.try_recv().expect("a handshake") > ML_KEM_KEY_BYTES,
             is_long
         );
     }

@@ -139,7 +139,8 @@ impl Mailer<'_> {
         let mut history = saved.clone();
         let mut present = BTreeSet::from_iter(inbox.items.iter().map(|item| item.id));
         present.extend(waiting.iter().map(|item| item.id));
-        history.retain(&present, inbox.is_complete && inbox.items_left_out == 0);
+        let lacks_items = inbox.items_left_out > 0 || !inbox.problems.is_empty();
+        history.retain(&present, inbox.is_complete && !lacks_items);
 
         if let Some(notices) = history.next(&waiting, choice, now_s()) {
             let connection = self.connect().await?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use consortium_outbound::{Connector, Proxying, root_cause};
 use consortium_util::text_file;
+use hyper::Uri;
 use lettre::Message;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
@@ -28,6 +29,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 pub(super) struct Server<'a> {
     pub(super) config: &'a MailConfig,
+    address: Uri,
     connector: Connector,
 }
 
@@ -35,8 +37,12 @@ pub(super) struct Connection(AsyncSmtpConnection);
 
 impl<'a> Server<'a> {
     pub(super) fn new(config: &'a MailConfig) -> Self {
-        let connector = Connector::system(Proxying::Never);
-        Self { config, connector }
+        let address = format!("smtp://{}", config.server).parse();
+        Self {
+            config,
+            address: address.expect("the settings have been checked"),
+            connector: Connector::system(Proxying::Never),
+        }
     }
 
     /// Does all that is the same for every recipient, so a failure here is the server's.
@@ -46,13 +52,13 @@ impl<'a> Server<'a> {
             Ok(Err(error)) => error,
             Err(_) => "no response, so check the port and `tls`".into(),
         };
-        let server = &self.config.server;
+        let server = &self.address;
         let route = self.connector.describe(server, &*error);
         Err(format!("{server}: {} ({route})", root_cause(&*error)))
     }
 
     async fn sign_in(&self) -> Result<AsyncSmtpConnection, Failure> {
-        let server = &self.config.server;
+        let server = &self.address;
         let socket = self.connector.open(server).await?;
         let mut smtp = match self.config.tls {
             Tls::None => self.greet(Box::new(socket)).await?,
@@ -83,7 +89,7 @@ impl<'a> Server<'a> {
         started.map_err(|error| format!("STARTTLS has failed: {error}"))?;
 
         let socket = TcpStream::from_std(socket)?;
-        let (reader, writer) = split(self.connector.secure(&self.config.server, socket).await?);
+        let (reader, writer) = split(self.connector.secure(&self.address, socket).await?);
 
         // The library expects the server's greeting, which is not repeated (RFC 3207).
         let reader = b"220 ready\r\n".as_slice().chain(reader);
