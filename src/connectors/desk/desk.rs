@@ -22,7 +22,7 @@ use crate::access::files::Files;
 use crate::actions::scan::Scans;
 use crate::agreements::inbox::Gists;
 use crate::agreements::obstacles::Obstacles;
-use crate::agreements::two_people;
+use crate::agreements::{closings, two_people};
 use crate::compat::create_memberships;
 use crate::config::Config;
 use crate::mirror::Mirror;
@@ -125,6 +125,7 @@ pub(crate) struct Desk {
     pub(crate) gists: Gists,
     pub(crate) obstacles: Obstacles,
     pub(crate) scans: Scans,
+    pub(crate) waiting_closings: closings::Cache,
     pub(crate) two_people_prefixes: Mutex<two_people::Prefixes>,
     pub(crate) unconfirmed: Unconfirmed,
     locks: Mutex<HashMap<Digest, Weak<Semaphore>>>,
@@ -202,6 +203,7 @@ impl Desk {
             gists: Gists::default(),
             obstacles: Obstacles::default(),
             scans: Scans::default(),
+            waiting_closings: closings::Cache::default(),
             two_people_prefixes: Mutex::new(prefixes),
             unconfirmed: Unconfirmed::default(),
             locks: Mutex::default(),

@@ -7,6 +7,8 @@
 
 mod actions;
 mod agreements;
+mod bills;
+mod closing;
 mod computed;
 mod events;
 mod mail;

@@ -6,8 +6,10 @@
 mod actions;
 mod agreements;
 mod callers;
+mod closings;
 mod records;
 mod rulebook;
+mod saved;
 mod writes;
 
 pub(crate) use self::actions::{ActionRequest, Amount, InboxItem, ItemKind, OpenAction, Performed};
@@ -18,6 +20,7 @@ pub(crate) use self::agreements::{
 pub(crate) use self::callers::{
     EmailChoice, EmailSettings, Ledger, Link, Me, Session, Sessions, Status,
 };
+pub(crate) use self::closings::{Closing, ClosingDecided, ClosingEffect};
 pub(crate) use self::records::{
     Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
     RecordState, Records, Signer, Total,
@@ -25,9 +28,10 @@ pub(crate) use self::records::{
 pub(crate) use self::rulebook::{
     Derivation, Field, FieldType, Mode, Relation, Rule, Rulebook, Space, SpaceAction, SpaceTotal,
 };
+pub(crate) use self::saved::{SavedItem, SavedItems, SavedText};
 pub(crate) use self::writes::{
-    Action, Change, Existing, Import, ImportRow, NewReader, Removal, RowProblem, Trial, Verdict,
-    Write, Written,
+    Action, Change, Existing, Import, ImportLayout, ImportRow, NewReader, Removal, RowProblem,
+    Trial, Verdict, Write, Written,
 };
 
 /// The values of a record by name.

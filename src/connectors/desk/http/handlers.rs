@@ -14,6 +14,7 @@ use consortium_api::page;
 use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
 use consortium_procedures::import::Existing;
+use consortium_sheets::Layout;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
@@ -26,7 +27,6 @@ use crate::actions::Call;
 use crate::api::{self, Decision, Write};
 use crate::documents::DOCUMENT_BYTES_MAX;
 use crate::import::{FILE_BYTES_MAX, Import};
-use crate::listing::{ROWS_DEFAULT, Selection};
 use crate::problem::{Code, Problem};
 use crate::writes::journal::Ticket;
 
@@ -92,30 +92,6 @@ pub(super) async fn rulebook(State(app): Shared, Known(caller): Known) -> Json<a
 pub(super) async fn genesis(State(app): Shared, _: Known) -> Result<Attachment, Problem> {
     let genesis = app.desk.ledger.need_genesis()?;
     Ok(attachment("genesis.json", genesis.to_json()))
-}
-
-pub(super) async fn records(
-    State(app): Shared,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Answer<api::Records> {
-    let known = ["filter", "search", "sort", "group_by", "offset", "limit"];
-    let parameters = Parameters::only(&uri, &known)?;
-    let selection = Selection {
-        filters: parameters.all("filter"),
-        search: parameters.optional("search")?.unwrap_or_default(),
-        sort: parameters.optional("sort")?.unwrap_or_default(),
-        group_by: parameters.optional("group_by")?,
-        offset: parameters.optional("offset")?.unwrap_or(0),
-        limit: parameters.optional("limit")?.unwrap_or(ROWS_DEFAULT),
-    };
-
-    app.desk.mirror.include_own_writes_and_load(&space).await;
-    let list = app
-        .desk
-        .search(move |desk| desk.list(&caller, &space, &selection));
-    list.await.map(Json)
 }
 
 pub(super) async fn record(
@@ -191,13 +167,23 @@ pub(super) async fn proposed_document(
 
 async fn download(app: &App, caller: &Caller, document: Document) -> Result<Attachment, Problem> {
     let name = document.name().to_owned();
-    let _permit = begin_transfer(app, caller).await?;
     let file = app
         .desk
         .on_thread(async move |desk| desk.download(&document).await);
+    send_file(app, caller, &name, file).await
+}
+
+/// Waits for a place among the transfers, and only then produces the `file`.
+pub(super) async fn send_file(
+    app: &App,
+    caller: &Caller,
+    name: &str,
+    file: impl Future<Output = Result<Vec<u8>, Problem>>,
+) -> Result<Attachment, Problem> {
+    let _permit = begin_transfer(app, caller).await?;
     let file = file.await?;
     Ok(attachment(
-        &name,
+        name,
         Bytes::from_owner(Transfer { file, _permit }),
     ))
 }
@@ -237,6 +223,7 @@ pub(super) async fn import(
         "locale",
         "utc_offset",
         "offset_changes",
+        "layout",
         "digest",
     ];
     let parameters = Parameters::only(&uri, &known)?;
@@ -255,7 +242,7 @@ pub(super) async fn import(
         previewed = Some(parameters.required("digest")?);
     }
 
-    let locale = parameters.optional("locale")?;
+    let layout = layout(&parameters)?;
     let utc_offset = parameters.optional("utc_offset")?;
     let offset_changes = parameters.optional("offset_changes")?.unwrap_or_default();
     let (file, permit) = receive(&app, &caller, &space, &headers, body, FILE_BYTES_MAX).await?;
@@ -263,7 +250,8 @@ pub(super) async fn import(
         space,
         file,
         existing,
-        locale,
+        layout,
+        skip_like: Vec::new(),
         utc_offset,
         offset_changes,
         previewed,
@@ -273,6 +261,41 @@ pub(super) async fn import(
         desk.import(&caller, import).await
     });
     imported.await.map(Json)
+}
+
+pub(super) async fn import_layout(
+    State(app): Shared,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<api::ImportLayout> {
+    let parameters = Parameters::only(&uri, &["layout", "skip_like"])?;
+    let layout = layout(&parameters)?;
+    let skip_like = Vec::from_iter(parameters.optional::<u64>("skip_like")?);
+    let (file, permit) = receive(&app, &caller, &space, &headers, body, FILE_BYTES_MAX).await?;
+    let import = Import {
+        space,
+        file,
+        layout,
+        skip_like,
+        ..Import::default()
+    };
+    let proposed = app.desk.on_thread(async move |desk| {
+        let _permit = permit;
+        desk.propose_layout(&caller, &import)
+    });
+    proposed.await.map(Json)
+}
+
+fn layout(parameters: &Parameters) -> Result<Layout, Problem> {
+    let text: String = parameters.optional("layout")?.unwrap_or_default();
+    let mut layout = Layout::parse(&text).map_err(|error| Code::Invalid.because(error))?;
+    if let Some(locale) = parameters.optional("locale")? {
+        layout.set_locale(locale);
+    }
+    Ok(layout)
 }
 
 /// Reads a file for `space`. A caller who may not write there takes no memory.

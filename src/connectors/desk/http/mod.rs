@@ -1,9 +1,11 @@
 //! Accepts connections, with TLS if the settings ask for it.
 
 mod app;
+mod closings;
 mod email;
 mod guard;
 mod handlers;
+mod lists;
 mod openapi;
 mod parameters;
 mod replies;
