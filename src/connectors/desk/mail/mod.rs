@@ -139,7 +139,8 @@ impl Mailer<'_> {
         let mut history = saved.clone();
         let mut present = BTreeSet::from_iter(inbox.items.iter().map(|item| item.id));
         present.extend(waiting.iter().map(|item| item.id));
-        history.retain(&present, inbox.is_complete && inbox.items_left_out == 0);
+        let lacks_items = inbox.items_left_out > 0 || !inbox.problems.is_empty();
+        history.retain(&present, inbox.is_complete && !lacks_items);
 
         if let Some(notices) = history.next(&waiting, choice, now_s()) {
             let connection = self.connect().await?;
@@ -179,6 +180,10 @@ fn waiting_in(inbox: &Inbox) -> Vec<Waiting> {
             id: item.id,
             due_s: item.due_s,
         });
+    }
+    for closing in inbox.closings.iter().filter(|closing| closing.may_decide) {
+        let id = closing.id;
+        waiting.push(Waiting { id, due_s: None });
     }
     for task in &inbox.tasks {
         let id = sha256(&[task.title.as_bytes(), task.command.as_bytes()]);
