@@ -39,6 +39,8 @@ import { noSpace, notReader } from "./keyring.js";
 const PAGE_ITEMS = 256;
 /** How many values of a page are fetched and decrypted at once. */
 const FETCHES_MAX = 8;
+/** No event shows that a total has changed, so a listing must not pass one off as a record. */
+const TOTALS = bytes("_tables/total,");
 
 export class EntryReader {
   #ledger;
@@ -102,6 +104,7 @@ export class EntryReader {
     const query = /** @type {Query} */ ({ name: "list", ...range, at: mode.at });
 
     for await (const entry of this.#entries(query, target, mode, onState)) {
+      if (startsWith(entry.key, TOTALS) && !startsWith(prefix, TOTALS)) continue;
       const mayBeInside = entry.content === "unreadable" || entry.content === "withheld";
       const isUnnamed = mayBeInside && same(entry.key, entry.storedKey);
       if (isUnnamed || entry.content === "closed" || startsWith(entry.key, prefix)) yield entry;

@@ -16,7 +16,7 @@ import { describeOperation, stepsOf } from "./format3.js";
 import { remember } from "./keyring.js";
 import { looksPrivate } from "./near-miss.js";
 import { digestIn, readOperation } from "./operations.js";
-import { hasPrivateFields, PARTS_FIELD } from "./private-fields.js";
+import { hasPrivateFields, PARTS_FIELD, TOTALS_MARK, unsupported } from "./private-fields.js";
 import { keepOutPrivateValues } from "./reservation.js";
 import { ruleWarnings } from "./rule-warnings.js";
 import { pageQuery, pathOf, Spaces } from "./space-search.js";
@@ -101,6 +101,7 @@ export class Guard {
       const forgettable = await this.inspect(all, options);
       if (forgettable.length > 0) throw new NeedsSalt();
       await this.keepOutPrivateFields(all);
+      this.#refusePrivateTotals(steps.do);
       if (name === "propose" || name === "accept") await this.#agreement(steps, operation.id);
     } else if (name === "get") {
       await this.inspect([{ key, value: null }]);
@@ -157,6 +158,18 @@ export class Guard {
       // The declarations can be a second older than the space.
       if (this.#declarations.fieldsOf(key)?.includes(PARTS_FIELD)) continue;
       await (await this.#firstEdition()).keepOutPrivateFields(space, key, value);
+    }
+  }
+
+  /**
+   * Throws if a change could pass the limit of a private total, as even a public field can.
+   * @param {Step[]} changes
+   */
+  #refusePrivateTotals(changes) {
+    for (const { key, value } of changes) {
+      if (value && this.#declarations.fieldsOf(key)?.includes(TOTALS_MARK)) {
+        throw unsupported(`this client cannot check the private totals of ${shown(key)}`);
+      }
     }
   }
 

@@ -12,6 +12,8 @@ import { fieldsOf } from "./field-patch.js";
 const MARK = "#private-fields";
 /** The field of a public record that maps each group to the reference of its encrypted part. */
 export const PARTS_FIELD = "_private";
+/** A space that has this among its declared fields has private rules that read a total. */
+export const TOTALS_MARK = "_totals";
 export const ADVICE =
   "for private fields, use the Rust client, the command line or the desk's HTTP API";
 const REFERENCE = /^[^/,]+\/([^/,]+(?:,[^/,]+){0,3})\/[0-9a-f]{32}$/;
@@ -50,7 +52,7 @@ export const isPart = (key) => FIELD_SPACES.test(new TextDecoder().decode(key));
  * @param {string} what It must not quote a value.
  */
 export function unsupported(what) {
-  const help = "This client can write only the public fields of a record.";
+  const help = "This client can neither encrypt private fields nor check their rules.";
   return new LedgerError("private_field", `${what}, so nothing was sent: ${ADVICE}`, help);
 }
 

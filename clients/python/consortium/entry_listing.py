@@ -17,6 +17,9 @@ from .listing import continuation
 from .proofs import Page
 from .records import Query
 
+TOTALS = b"_tables/total,"
+"""No event shows that a total has changed, so a listing must not pass one off as a record."""
+
 
 class EntryListing:
     """The entries under a prefix, or the versions of a key, as one state of the ledger has them."""
@@ -80,6 +83,8 @@ class EntryListing:
 
     def _entries(self, page: Page[Any]) -> Iterator[Entry]:
         for item in page.items:
+            if item.key.startswith(TOTALS) and not self._asked.key.startswith(TOTALS):
+                continue
             entry = self._reader.open_version(item, page.height)
             if self._asked.name != "list":
                 yield replace(entry, key=self._asked.key)

@@ -145,6 +145,15 @@ class Guard:
             error.prefix = space.prefix
             raise error
         self.keep_out_private_fields(transaction.steps)
+        self._refuse_private_totals(transaction.changes)
+
+    def _refuse_private_totals(self, changes: tuple[Step, ...]) -> None:
+        """Raises if a change could pass the limit of a private total, as a public field can too."""
+        for step in changes:
+            fields = self._declarations.fields_of(step.key) or ()
+            if step.value is not None and private_fields.TOTALS_MARK in fields:
+                what = f"this client cannot check the private totals of {quoted(step.key)}"
+                raise private_fields.unsupported(what)
 
     def keep_out_private_fields(self, steps: tuple[Step, ...]) -> None:
         """Raises if a value for a space with private fields has more than its public fields."""

@@ -14,6 +14,8 @@ MARK = "#private-fields"
 """A space that has this among its writers has private fields."""
 PARTS_FIELD = "_private"
 """The field of a public record that maps each group to the reference of its encrypted part."""
+TOTALS_MARK = "_totals"
+"""A space that has this among its declared fields has private rules that read a total."""
 ADVICE = "for private fields, use the Rust client, the command line or the desk's HTTP API"
 REFERENCE = re.compile(r"[^/,]+/([^/,]+(?:,[^/,]+){0,3})/[0-9a-f]{32}")
 FIELD_SPACES = re.compile(rb"_private/[^/]+/_fields/")

@@ -7,6 +7,7 @@ use consortium_application::records::{Declarations, DeclaredFields, PARTS_FIELD}
 
 use crate::error::Error;
 use crate::field::{Field, Kind};
+use crate::private::PrivateRule;
 use crate::read::{self, Values};
 use crate::space::Space;
 
@@ -16,6 +17,10 @@ pub const TEXT_BYTES_MAX: usize = 64 << 10;
 pub const SPACES_MAX: usize = 64;
 /// The maximum size of the stored rules of all spaces together.
 pub const COMPILED_BYTES_MAX: usize = 60 << 10;
+
+/// A name among the declared fields of a space whose private rules read a total. It tells the
+/// clients that cannot check such rules not to write there.
+const TOTALS_MARK: &str = "_totals";
 
 /// The fields of the object that describes a file.
 const DOCUMENT_FIELDS: [&str; 6] = ["name", "size", "sha256", "id", "secret", "at"];
@@ -70,6 +75,9 @@ impl Rulebook {
             let mut fields = public_fields(&space.fields);
             if space.has_derived_fields() {
                 fields.add(DERIVED_MARK, DeclaredFields::default());
+            }
+            if space.private_rules.iter().any(PrivateRule::reads_total) {
+                fields.add(TOTALS_MARK, DeclaredFields::default());
             }
             if space.has_private_fields() {
                 fields.add(PARTS_FIELD, DeclaredFields::default());

@@ -27,5 +27,6 @@ mod rounds;
 mod safeguards;
 mod spaces;
 mod terms;
+mod totals;
 mod updates;
 mod verdicts;

@@ -106,7 +106,7 @@ pub(super) fn assert_lacks(text: &str, parts: &[&str]) {
 
 /// Asserts that each of `calls` fails with `reason` before a member sees the write.
 #[track_caller]
-fn assert_refused(scene: &mut Scene<'_>, calls: &[Value], reason: &str) {
+pub(super) fn assert_refused(scene: &mut Scene<'_>, calls: &[Value], reason: &str) {
     let traffic = traffic(scene, |scene| {
         for call in calls {
             let message = scene.fails(call, "failed");
