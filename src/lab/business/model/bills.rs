@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::Object;
+use crate::plan::Company;
 
 pub(crate) const ORDER: &str = "orders/1";
 pub(crate) const BILLS: &str = "bills/";
+pub(crate) const FEES: &str = "fees/";
 /// The limit of the net amounts that are due, and also of their private costs.
 const LIMIT_CENTS: i64 = 10_000;
 /// A bill's gross amount and its cost add up to this, so that either limit can be reached first.
@@ -32,6 +34,11 @@ fields.retention = { type = 'decimal', places = 2, \
 fields.net = { type = 'decimal', places = 2, computed = 'gross - retention' }
 fields.cost = { type = 'decimal', places = 2, readers = ['order.payer', 'order.payee'] }
 fields.status = { one_of = ['due', 'paid'], default = 'due' }
+[spaces.fees]
+owner = 'alice'
+writers = ['alice', 'bob', 'carol', 'dave']
+fields.order = { refers_to = 'orders' }
+fields.amount = 'integer'
 [spaces.orders]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
@@ -42,6 +49,7 @@ fields.limit = { type = 'decimal', places = 2, fixed = true }
 fields.budget = { type = 'decimal', places = 2, readers = ['payer', 'payee'] }
 rules.'the bills stay within the order' = 'billed <= limit'
 rules.'the costs stay within the order' = 'costs <= budget'
+totals.fees = { sum = 'fees.amount' }
 totals.billed = { sum = 'bills.net', where = { status = 'due' } }
 totals.costs = { sum = 'bills.cost', where = { status = 'due' } }
 ";
@@ -55,6 +63,16 @@ pub(crate) struct Bills {
     ever: BTreeMap<String, i64>,
     /// The present bills by their keys.
     present: BTreeMap<String, Bill>,
+    /// The bills and fees as they were last seen, including the closed ones.
+    pub(crate) stored: BTreeMap<String, Object>,
+    /// The agreements that no acceptance has failed for, oldest first.
+    pub(crate) proposed: Vec<ProposedBill>,
+}
+
+pub(crate) struct ProposedBill {
+    pub(crate) id: String,
+    pub(crate) gross: i64,
+    pub(crate) awaited: BTreeSet<Company>,
 }
 
 struct Bill {
@@ -102,11 +120,26 @@ impl Bills {
         Some(key.clone())
     }
 
-    /// Takes note of the bills that the ledger has now, and returns what is wrong with them.
-    pub(crate) fn observe(&mut self, stored: &BTreeMap<String, Object>) -> Vec<String> {
+    pub(crate) fn stored_under<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a String, &'a Object)> {
+        self.stored
+            .iter()
+            .filter(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// Returns a key that sorts after those of all earlier fees, and is the prefix of no other.
+    pub(crate) fn next_fee_key(&mut self) -> String {
+        self.sent += 1;
+        format!("{FEES}{:06}", self.sent)
+    }
+
+    /// Takes note of the records that the ledger has now, and returns what is wrong with them.
+    pub(crate) fn observe(&mut self, stored: BTreeMap<String, Object>) -> Vec<String> {
         let mut faults = Vec::new();
         let before = BTreeSet::from_iter(std::mem::take(&mut self.present).into_keys());
-        for (key, record) in stored {
+        for (key, record) in stored.iter().filter(|(key, _)| key.starts_with(BILLS)) {
             let gross = cents(record.get("gross")).unwrap_or(0);
             let found = ["retention", "net"].map(|name| cents(record.get(name)));
             let number = record.get("number").unwrap_or(&Value::Null);
@@ -124,6 +157,7 @@ impl Bills {
             let is_due = record.get("status") == Some(&json!("due"));
             self.present.insert(key.clone(), Bill { gross, is_due });
         }
+        self.stored = stored;
 
         for name in ["billed", "costs"] {
             if self.recount(name) > LIMIT_CENTS {
@@ -135,6 +169,11 @@ impl Bills {
 
     /// Returns the total with this `name` in hundredths.
     fn recount(&self, name: &str) -> i64 {
+        if name == "fees" {
+            let fees = self.stored_under(FEES);
+            return fees.filter_map(|(_, fee)| cents(fee.get("amount"))).sum();
+        }
+
         let due = self.present.values().filter(|bill| bill.is_due);
         let amounts = due.map(|bill| match name {
             "billed" => bill.gross - retention(bill.gross),

@@ -8,6 +8,16 @@ use super::{Arguments, Company, Flag, Kind, Plan, Step};
 /// The probability of a step on bills before each other step.
 const BILL_PERCENT: u32 = 15;
 
+impl Step {
+    /// Returns the companies that must accept the bill which this step proposes.
+    pub(crate) fn parties_of_bill(&self) -> BTreeSet<Company> {
+        let mut parties = BTreeSet::from([Company::Alice, Company::Bob]);
+        parties.extend(self.arguments.with);
+        parties.remove(&self.company);
+        parties
+    }
+}
+
 impl Plan {
     /// Founds the ledger with edition 2, or for every third seed moves it there after some steps.
     /// Every second seed also gets bills.
@@ -58,15 +68,35 @@ impl Plan {
 
     /// Scatters steps on bills among those after `start`, so that they meet the ledger's events.
     fn add_bills(&mut self, dice: &mut Dice, start: usize) {
-        let kinds = [Kind::Bill, Kind::Bill, Kind::PayBill];
+        let kinds = [
+            Kind::Bill,
+            Kind::Bill,
+            Kind::PayBill,
+            Kind::ProposeBill,
+            Kind::ProposeBill,
+            Kind::Fee,
+            Kind::Fee,
+            Kind::DeleteFee,
+            Kind::CloseBill,
+        ];
         for index in (start + 1..self.steps.len()).rev() {
             let Some(kind) = dice.maybe(BILL_PERCENT, &kinds) else {
                 continue;
             };
 
             let mut step = Step::new(dice.pick(&[Company::Alice, Company::Bob]), kind);
-            if kind == Kind::Bill {
+            if matches!(kind, Kind::Bill | Kind::ProposeBill | Kind::Fee) {
                 step.arguments.count = Some(dice.pick(&[5, 20, 25, 39]));
+            }
+            if kind == Kind::ProposeBill {
+                // Other bills and events come between an agreement and its acceptances.
+                step.arguments.with = dice.maybe(40, &[Company::Carol]);
+                for party in step.parties_of_bill() {
+                    let later = self.steps.len().min(index + dice.pick(&[0, 3, 10, 20]));
+                    self.steps.insert(later, Step::new(party, Kind::AcceptBill));
+                }
+            }
+            if kind == Kind::Bill {
                 step.arguments
                     .flags
                     .extend(dice.maybe(40, &[Flag::Together]));

@@ -363,7 +363,13 @@ impl Generator {
             Kind::Revise | Kind::ApproveRulebook | Kind::RejectRulebook => {
                 unreachable!("`revision` adds these steps itself")
             }
-            Kind::Bill | Kind::PayBill => {
+            Kind::Bill
+            | Kind::PayBill
+            | Kind::ProposeBill
+            | Kind::AcceptBill
+            | Kind::Fee
+            | Kind::DeleteFee
+            | Kind::CloseBill => {
                 unreachable!("`use_second_edition` adds these steps")
             }
         }

@@ -156,6 +156,15 @@ words! {
         /// Writes a bill of about `count`, and leaves its number and its figures to the rulebook.
         Bill = "bill",
         PayBill = "pay-bill",
+        /// Proposes a bill to the other party. `with` adds a company that cannot read its cost.
+        ProposeBill = "propose-bill",
+        /// Accepts the oldest proposed bill that waits for the company.
+        AcceptBill = "accept-bill",
+        /// Writes a fee of `count`, which a public total adds up. Unlike a bill, it can be deleted.
+        Fee = "fee",
+        DeleteFee = "delete-fee",
+        /// All companies close the first bill and the first fee.
+        CloseBill = "close-bill",
     }
 }
 

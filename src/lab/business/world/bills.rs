@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consortium_client::Keystore;
-use consortium_client::entries::Entries;
+use consortium_client::entries::{Content, Entries};
 use futures_util::future::join_all;
 use serde_json::json;
 
@@ -14,24 +14,32 @@ use super::{Outcome, World};
 use crate::Result;
 use crate::findings::{Fact, Symptom};
 use crate::model::Origin;
-use crate::model::bills::{self, BILLS, ORDER};
-use crate::plan::{Company, Flag, Step};
+use crate::model::bills::{self, BILLS, FEES, ORDER, ProposedBill};
+use crate::plan::{Company, Flag, Kind, Step};
 
 /// The approximate gross amount of a bill whose step has no `count`.
 const GROSS_UNITS: u8 = 20;
 
 impl World {
-    pub(super) async fn bill(&mut self, step: &Step) -> Result<Outcome> {
+    /// Writes the order if it is missing. Returns the step's outcome if there can be none.
+    async fn prepare_order(&mut self, step: &Step) -> Result<Option<Outcome>> {
         if !self.model.rulebook.has_totals {
-            return Ok(Outcome::Skipped);
+            return Ok(Some(Outcome::Skipped));
         }
 
         if !self.has_order().await? {
             let order = bills::order().to_string();
             let written = self.new_client(step.company)?.write(ORDER, order).await;
             if written.is_err() {
-                return Ok(outcome_of(written));
+                return Ok(Some(outcome_of(written)));
             }
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn bill(&mut self, step: &Step) -> Result<Outcome> {
+        if let Some(outcome) = self.prepare_order(step).await? {
+            return Ok(outcome);
         }
 
         let mut companies = vec![step.company];
@@ -52,18 +60,107 @@ impl World {
 
         self.check_bills().await?;
         for (gross, outcome) in amounts.into_iter().zip(&outcomes) {
-            let symptom = match (self.model.bills.count_of(gross), outcome) {
-                (2.., _) => Symptom::ExecutedTwice,
-                (0, Outcome::Done) => Symptom::AcknowledgedInVain,
-                (1, Outcome::Refused(_)) => Symptom::EffectDenied,
-                _ => continue,
-            };
-            self.report_bills(symptom, &format!("the bill of {gross} cents: {outcome:?}"));
+            self.check_bill_once(gross, outcome);
         }
 
         // Bills that are written together succeed if any of them does.
         let done = outcomes.iter().find(|outcome| **outcome == Outcome::Done);
         Ok(done.unwrap_or(&outcomes[0]).clone())
+    }
+
+    fn check_bill_once(&mut self, gross: i64, outcome: &Outcome) {
+        let symptom = match (self.model.bills.count_of(gross), outcome) {
+            (2.., _) => Symptom::ExecutedTwice,
+            (0, Outcome::Done) => Symptom::AcknowledgedInVain,
+            (1, Outcome::Refused(_)) => Symptom::EffectDenied,
+            _ => return,
+        };
+        self.report_bills(symptom, &format!("the bill of {gross} cents: {outcome:?}"));
+    }
+
+    pub(super) async fn propose_bill(&mut self, step: &Step) -> Result<Outcome> {
+        if let Some(outcome) = self.prepare_order(step).await? {
+            return Ok(outcome);
+        }
+
+        let units = step.arguments.count.unwrap_or(GROSS_UNITS);
+        let gross = self.model.bills.next_gross(units);
+        let awaited = step.parties_of_bill();
+        let parties = Vec::from_iter(awaited.iter().map(Company::to_string)).join(",");
+        let line = format!(
+            "agreement propose --with {parties} put {BILLS} {}",
+            bills::input(gross)
+        );
+        let output = self.ledger.run_as(step.company, &line).await?;
+        if let Some(id) = output.json()["id"].as_str() {
+            let id = id.to_owned();
+            self.model
+                .bills
+                .proposed
+                .push(ProposedBill { id, gross, awaited });
+        }
+
+        self.check_bills().await?;
+        Ok(Outcome::from(&output))
+    }
+
+    pub(super) async fn accept_bill(&mut self, step: &Step) -> Result<Outcome> {
+        let proposed = &mut self.model.bills.proposed;
+        let Some(index) = proposed
+            .iter()
+            .position(|bill| bill.awaited.contains(&step.company))
+        else {
+            return Ok(Outcome::Skipped);
+        };
+        let mut bill = proposed.remove(index);
+        bill.awaited.remove(&step.company);
+
+        let line = format!("agreement accept {}", bill.id);
+        let outcome = Outcome::from(&self.ledger.run_as(step.company, &line).await?);
+        self.check_bills().await?;
+        if bill.awaited.is_empty() || outcome != Outcome::Done {
+            self.check_bill_once(bill.gross, &outcome);
+        } else {
+            self.model.bills.proposed.insert(index, bill);
+        }
+        Ok(outcome)
+    }
+
+    pub(super) async fn change_fee(&mut self, step: &Step) -> Result<Outcome> {
+        if let Some(outcome) = self.prepare_order(step).await? {
+            return Ok(outcome);
+        }
+
+        let line = if step.kind == Kind::Fee {
+            let fee = json!({"order": "1", "amount": step.arguments.count.unwrap_or(GROSS_UNITS)});
+            format!("submit put {} {fee}", self.model.bills.next_fee_key())
+        } else if let Some((key, _)) = self.model.bills.stored_under(FEES).last() {
+            format!("submit del {key}")
+        } else {
+            return Ok(Outcome::Skipped);
+        };
+        let output = self.ledger.run_as(step.company, &line).await?;
+        self.check_bills().await?;
+        Ok(Outcome::from(&output))
+    }
+
+    pub(super) async fn close_bill(&mut self) -> Result<Outcome> {
+        let mut step = Step::new(Company::Alice, Kind::Close);
+        step.arguments.flags.insert(Flag::Everybody);
+
+        let mut outcome = Outcome::Skipped;
+        for prefix in [FEES, BILLS] {
+            let first = self.model.bills.stored_under(prefix).next();
+            let Some(key) = first.map(|(key, _)| key.clone()) else {
+                continue;
+            };
+            outcome = self.close_prefix(&step, &key).await?;
+            self.check_bills().await?;
+            if outcome != Outcome::Done {
+                break;
+            }
+        }
+        Ok(outcome)
     }
 
     pub(super) async fn pay_bill(&mut self, step: &Step) -> Result<Outcome> {
@@ -84,21 +181,32 @@ impl World {
 
         self.observer.make_block().await?;
         let mut stored = BTreeMap::new();
-        let mut listing = self.observer.stored.list(BILLS).await?;
-        while let Some(entry) = listing.next().await? {
-            let key = String::from_utf8_lossy(&entry.key).into_owned();
-            stored.insert(key, object_of(&entry).unwrap_or_default());
+        let mut is_unserved = false;
+        for prefix in [BILLS, FEES] {
+            let mut listing = self.observer.stored.list(prefix).await?;
+            while let Some(entry) = listing.next().await? {
+                let key = String::from_utf8_lossy(&entry.key).into_owned();
+                if entry.content != Content::Closed {
+                    stored.insert(key, object_of(&entry).unwrap_or_default());
+                    continue;
+                }
+
+                // Totals keep the closed records, even while no member serves their book.
+                is_unserved = true;
+                let closed = self.model.bills.stored_under(&key);
+                stored.extend(closed.map(|(key, record)| (key.clone(), record.clone())));
+            }
         }
-        let mut faults = self.model.bills.observe(&stored);
+        let mut faults = self.model.bills.observe(stored);
 
         if self.has_order().await? {
             // A vote can remove a private cost without its bill, and a new key may lack its secret.
             let disturbances = [Fact::DataRemoved, Fact::IdentityReplaced];
             let has_happened = |fact| self.model.has_happened(ORDER, fact);
-            let may_be_unreadable = disturbances.into_iter().any(has_happened);
+            let may_be_unreadable = is_unserved || disturbances.into_iter().any(has_happened);
 
             let totals = self.observer.readers[&Company::Bob].totals(ORDER).await?;
-            if totals.len() != 2 + usize::from(self.model.rulebook.has_counts) {
+            if totals.len() != 3 + usize::from(self.model.rulebook.has_counts) {
                 faults.push(format!("the order has the totals {totals:?}"));
             }
             for (name, figure) in totals {

@@ -120,7 +120,10 @@ impl World {
             return Ok(Outcome::Skipped);
         };
         self.model.note_under(&prefix, Fact::Closing);
+        self.close_prefix(step, &prefix).await
+    }
 
+    pub(super) async fn close_prefix(&mut self, step: &Step, prefix: &str) -> Result<Outcome> {
         // The companies agree, then copy the records, and then do both for the private fields.
         let rounds = if step.has(Flag::Everybody) { 3 } else { 1 };
         let mut outcome = Outcome::Skipped;

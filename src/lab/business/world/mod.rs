@@ -223,6 +223,10 @@ impl World {
             Kind::Audit => self.audit().await?,
             Kind::Bill => self.bill(step).await?,
             Kind::PayBill => self.pay_bill(step).await?,
+            Kind::ProposeBill => self.propose_bill(step).await?,
+            Kind::AcceptBill => self.accept_bill(step).await?,
+            Kind::Fee | Kind::DeleteFee => self.change_fee(step).await?,
+            Kind::CloseBill => self.close_bill().await?,
         };
 
         if self.settings.is_verbose {
