@@ -5,6 +5,7 @@
 
 mod access;
 mod cases;
+mod formulas;
 mod operations;
 mod rules;
 mod shapes;
@@ -83,6 +84,7 @@ impl Rulebook {
 
         for space in &self.spaces {
             access::check(self, space, &mut report);
+            formulas::check(self, space, &mut report);
             rules::check(self, space, &mut report);
             cases::run(self, space, &mut report);
         }

@@ -26,16 +26,6 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     reads.retain(|read| !is_total_key(&read.prefix));
     let terms = outline(set, &space.prefix);
 
-    for formula in &space.formulas {
-        if let Some(input) = &formula.discloses {
-            let field = &formula.field;
-            let warning = format!("{field} is computed from {input}, but has further readers");
-            report
-                .warnings
-                .push(Finding::new(space, space.line, &warning));
-        }
-    }
-
     for (index, ((rule, signers), term)) in set.signers().zip(&terms).enumerate() {
         let reads = Vec::from_iter(reads.iter().filter(|read| read.rule == index));
         let mut advice = read_warnings(book, space, rule, &reads);

@@ -21,6 +21,8 @@ pub(crate) struct Formula {
     pub(crate) inputs: BTreeSet<Input>,
     /// Whether it is computed from fields of its record that never change.
     has_kept_inputs: bool,
+    /// Whether all that it reads in other records never changes.
+    has_lasting_lookups: bool,
     /// An input that one of its readers cannot read, if the rulebook states such a reader.
     pub(crate) discloses: Option<String>,
 }
@@ -43,6 +45,25 @@ impl Space {
                 source: self.prefix.clone(),
                 measure: Measure::Highest,
             })
+    }
+
+    /// Returns the fields whose values no other writer can choose, if a write states those that are
+    /// `is_stated`. This includes the fields that are computed only from such fields.
+    pub fn settled_fields(&self, is_stated: impl Fn(&str) -> bool) -> BTreeSet<&str> {
+        let mut settled = BTreeSet::from_iter(self.fields.iter().map(|field| field.name.as_str()));
+        settled.retain(|name| self.keeps(name) || is_stated(name));
+
+        for formula in &self.formulas {
+            let is_computed = self.field(&formula.field).is_some_and(Field::is_computed);
+            let own_inputs = formula.own_inputs();
+            if is_computed
+                && formula.has_lasting_lookups
+                && own_inputs.iter().all(|name| settled.contains(name))
+            {
+                settled.insert(formula.field.as_str());
+            }
+        }
+        settled
     }
 
     /// Returns whether the field `name` keeps its first value for as long as its record exists.
@@ -102,6 +123,7 @@ impl<'a> Names<'a> {
             value: None,
             inputs: BTreeSet::new(),
             has_kept_inputs: false,
+            has_lasting_lookups: false,
             discloses: None,
         };
         let expanded = match derivation {
@@ -121,6 +143,10 @@ impl<'a> Names<'a> {
             );
         }
 
+        formula.has_lasting_lookups = expanded.inputs.iter().all(|input| {
+            let other = self.space(&input.space);
+            input.via.is_empty() || other.keeps(&input.name) && !other.is_deletable
+        });
         formula.value = Some(value);
         formula.inputs = expanded.inputs;
         Ok(formula)

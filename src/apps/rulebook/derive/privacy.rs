@@ -121,8 +121,8 @@ fn infer_field(
         let common = intersect(&mut allowed, readers);
         if common.is_empty() && !field.states_readers {
             return Err(format!(
-                "{} would leak {path}, because no reader of this record is sure to be able to read \
-                 all its inputs. Take the readers from a reference whose parties are fixed, as in \
+                "{} would leak {path}, because its inputs have no reader in \
+                 common. Take the readers from a reference whose parties are fixed, as in \
                  readers = [\"order.payer\"], or state the readers or public = true on purpose",
                 field.name
             ));
@@ -195,8 +195,8 @@ fn readers_of_total(
         // Otherwise one record for other readers would keep everybody from checking a limit.
         if intersect(&mut allowed, own).is_empty() {
             return Err(format!(
-                "nobody is sure to be able to read {name} in all these records: give it readers \
-                 such as \"{}.payer\", which follow the reference to a field that never changes",
+                "nobody could work out this total, because {name} can have different readers in \
+                 each record. Give it readers such as \"{}.payer\", where payer is a fixed field",
                 total.reference
             ));
         }

@@ -114,6 +114,41 @@ fn further_readers_must_be_stated_and_get_a_warning() {
 }
 
 #[test]
+fn a_missing_round_and_a_dropped_reader_get_a_warning() {
+    for (formula, warning) in [
+        ("net * rate", Some("round(..., 2)")),
+        ("net + (net - 1) * 0.2", Some("round(..., 2)")),
+        ("round(net * rate, 3)", Some("round(..., 2)")),
+        ("rows.map(r, r.kilos * net).sum()", Some("round(..., 2)")),
+        ("rows.map(r, round(r.kilos * net, 2)).sum()", None),
+        ("net + round(net * rate / 100, 2) - rate * rate", None),
+        ("net * rate > 1 ? net * 2.0 : net * rate * 10", None),
+        ("order.price", Some("only b can read x")),
+    ] {
+        let book = parse(&with_orders(&format!(
+            "fields.net = {{ type = 'decimal', places = 2 }}
+            fields.rate = {{ type = 'decimal', places = 1 }}
+            fields.rows.lines.kilos = {{ type = 'decimal', places = 3 }}
+            fields.x = {{ type = 'decimal', places = 2, computed = '{formula}' }}"
+        )));
+        let warnings = book.check().warnings;
+        assert_eq!(warnings.len(), usize::from(warning.is_some()), "{formula}");
+        if let Some(part) = warning {
+            assert!(warnings[0].message.contains(part), "{warnings:?}");
+        }
+    }
+}
+
+#[test]
+fn a_stated_reference_settles_only_the_copies_of_fixed_fields() {
+    let book = parse(&with_orders("writers = ['order.payer', 'order.holder']"));
+    let space = book.space("s");
+    assert!(space.settled_fields(|_| false).is_empty());
+    let settled = space.settled_fields(|name| name == "order");
+    assert_eq!(Vec::from_iter(settled), ["order", "payer"]);
+}
+
+#[test]
 fn a_definition_that_cannot_work_or_would_leak_is_refused() {
     let computed = |formula| format!("fields.x = {{ type = 'integer', computed = '{formula}' }}");
     let private_total = |source: &str| {

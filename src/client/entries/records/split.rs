@@ -519,11 +519,10 @@ impl Write<'_> {
             return Ok(());
         }
 
+        let is_stated = |name: &str| has_field(&set.fields, name) || has_field(&set.expected, name);
+        let settled = self.space.settled_fields(is_stated);
         for name in &group.reader_fields {
-            if !self.space.keeps(name)
-                && !has_field(&set.fields, name)
-                && !has_field(&set.expected, name)
-            {
+            if !settled.contains(name.as_str()) {
                 let fields = group.fields.join(", ");
                 let message = format!(
                     "this write must set {name} or name its expected value, because {name} decides \
