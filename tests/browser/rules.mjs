@@ -106,7 +106,7 @@ const BROKEN = `
   get("s/3").n != 0
   (next).n == 500
   new.rows[2] != 0
-  timestamp("2027-02-30") != null
+  timestamp("2027-02-" + "30") != null
   addDays("9999-12-31", 1) != ""
   signed("b")`;
 const TEN = "[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]";

@@ -11,6 +11,7 @@ use consortium_health::{Limits, Reading, Task};
 use tokio::time::{Instant, sleep};
 
 use crate::desk::Desk;
+use crate::private_totals::nearly_full;
 use crate::review::{doubts, replaced_identities, unknown_name, unreadable};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,6 +33,10 @@ const LAG: Failure = (
 );
 const WRITES: Failure = ("writes", "the desk's writes do not reach the ledger");
 const KEY: Failure = ("key", "the desk's key has lost its name, so it cannot sign");
+const TOTALS: Failure = (
+    "totals",
+    "a private total is close to its limit of 256 records",
+);
 const MEMORY: Failure = (
     "memory",
     "a space is too large for the desk, so its lists lack rows",
@@ -59,7 +64,7 @@ const PARTNER: Failure = (
     "some private fields cannot be written until the desk's operator accepts the new key of",
 );
 const CLOCK: Failure = ("clock", "the desk's clock differs from the ledger's");
-const CHECKS: [Failure; 12] = [
+const CHECKS: &[Failure] = &[
     LEDGER,
     LAG,
     WRITES,
@@ -69,6 +74,7 @@ const CHECKS: [Failure; 12] = [
     SETTINGS,
     READER,
     PARTNER,
+    TOTALS,
     CLOCK,
     PROVIDER,
     CERTIFICATE,
@@ -83,6 +89,7 @@ pub(crate) struct Readings {
     lag_transactions: u64,
     has_name: bool,
     is_reader: bool,
+    has_full_total: bool,
     /// The companies whose new identity keys have not been accepted.
     unknown_partners: Vec<String>,
     pub(crate) is_provider_down: bool,
@@ -103,6 +110,7 @@ impl Health {
             lag_transactions: 0,
             has_name: true,
             is_reader: true,
+            has_full_total: false,
             unknown_partners: Vec::new(),
             is_provider_down: false,
             certificate_renewal: None,
@@ -178,6 +186,12 @@ impl Health {
                 self.readings().unknown_partners = replaced.keys().cloned().collect();
                 findings.extend(replaced.into_values());
             }
+            if let Some(rulebook) = &book.rulebook {
+                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+                let mut full = nearly_full(rulebook, &desk.mirror.read().tables, now);
+                self.readings().has_full_total = !full.is_empty();
+                findings.append(&mut full);
+            }
 
             // A failure has been logged, and shows in the check of the disk.
             desk.remember_two_people(&book).await.ok();
@@ -214,6 +228,7 @@ impl Health {
             (SETTINGS, unknown_name(&desk.config, &book).is_some()),
             (READER, !readings.is_reader),
             (PARTNER, !readings.unknown_partners.is_empty()),
+            (TOTALS, readings.has_full_total),
             (CLOCK, desk.store.is_clock_wrong()),
             (PROVIDER, readings.is_provider_down),
             (

@@ -32,6 +32,7 @@ mod import;
 mod json;
 mod listing;
 mod mirror;
+mod private_totals;
 mod problem;
 mod records;
 mod review;

@@ -3,6 +3,7 @@
 mod changes;
 mod commands;
 mod companies;
+mod counting;
 mod derived;
 mod following;
 mod guards;

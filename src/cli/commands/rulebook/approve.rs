@@ -7,6 +7,7 @@ use consortium_procedures::home::Home;
 use consortium_procedures::rulebook::{
     self, Approval, Depth, Outcome, Plan, Records, missing_in_words, possible_readers,
 };
+use consortium_rulebook::Edition;
 use serde_json::json;
 
 use crate::application::records::{OpenRulebook, Who};
@@ -100,7 +101,7 @@ async fn sign(
     }
 
     let home = Home::from_environment(None);
-    let approval = Approval::new(records, &home, identity, plan, id)?;
+    let approval = Approval::new(records, &home, identity.clone(), plan, id)?;
     if plan.already_in_effect().is_none() && !confirm("Approve this rulebook?") {
         let next = "repeat the command and answer y to approve it";
         return Err(Failure::refused(
@@ -118,6 +119,11 @@ async fn sign(
 
     let mut ignore = |event: Infallible| match event {};
     let outcome = consortium_procedures::run(approval, &mut ignore).await?;
+
+    if matches!(outcome, Outcome::InEffect { .. }) && plan.book.edition() >= Edition::Second {
+        let note = "note: the rulebook is in effect, and the members are counting its totals";
+        Box::pin(rulebook::finish_counting(targets, identity, || say(note))).await?;
+    }
     print_outcome(common, &outcome, Some(plan))
 }
 

@@ -475,6 +475,7 @@ impl Opening {
     ) -> Result<Other, Error> {
         if let Some(total) = pending.book.private_total(key) {
             let group = self.group_of(&total, None).await?;
+            group.require_room(&total, &pending.changes)?;
             return Ok(Other {
                 before: group.add_up(&total, &BTreeMap::new()),
                 after: group.add_up(&total, &pending.changes),

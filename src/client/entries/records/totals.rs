@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use consortium_application::records::Moment;
 use consortium_application::records::unstable::{ZERO_TOTAL, incomplete_key_of};
-use consortium_rulebook::{PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal};
+use consortium_rulebook::{Mismatch, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal};
 use futures_util::future::BoxFuture;
 
 use super::object::Object;
@@ -25,7 +25,13 @@ use crate::lock;
 const TOO_MANY: &str = "a private total of more than 256 records";
 
 /// The records under the prefix of one private total, or what keeps a reader from listing them.
-type Records = Result<BTreeMap<Bytes, Seen>, &'static str>;
+type Records = Result<BTreeMap<Bytes, Seen>, Unlisted>;
+
+#[derive(Clone, Copy)]
+enum Unlisted {
+    Closed,
+    TooMany,
+}
 
 /// The records of a private total at one moment.
 pub(super) struct Group {
@@ -42,12 +48,38 @@ type Place = (Bytes, Option<u64>);
 pub(super) struct Groups(Mutex<BTreeMap<Place, Arc<Group>>>);
 
 impl Group {
-    /// Returns the value of `total` after `changes`, which may include records of other groups.
-    pub(super) fn add_up(&self, total: &PrivateTotal<'_>, changes: &BTreeMap<Bytes, Seen>) -> Seen {
-        let stored = match &self.records {
-            Ok(records) => records,
-            Err(loss) => return Seen::Lost(loss),
-        };
+    /// Fails if the group has too many records after `changes`, so that nobody could check them.
+    pub(super) fn require_room(
+        &self,
+        total: &PrivateTotal<'_>,
+        changes: &BTreeMap<Bytes, Seen>,
+    ) -> Result<(), Error> {
+        if !matches!(self.after(total, changes), Err(Unlisted::TooMany)) {
+            return Ok(());
+        }
+
+        let SpaceTotal {
+            name,
+            source,
+            reference,
+            ..
+        } = total.declared;
+        let message = format!(
+            "one {reference} can have at most {PRIVATE_TOTAL_RECORDS_MAX} records in {source}, \
+             because each reader decrypts them all for the private total {name}. Continue with a \
+             new {reference}"
+        );
+        let key = changes.keys().find(|key| key.starts_with(&total.prefix));
+        let mismatch = Mismatch::new(Some(reference.clone()), message);
+        Err(Error::record(key.unwrap_or(&total.prefix), mismatch))
+    }
+
+    fn after<'a>(
+        &'a self,
+        total: &PrivateTotal<'_>,
+        changes: &'a BTreeMap<Bytes, Seen>,
+    ) -> Result<BTreeMap<&'a Bytes, &'a Seen>, Unlisted> {
+        let stored = self.records.as_ref().map_err(|reason| *reason)?;
         let mut records = BTreeMap::from_iter(stored);
         records.extend(
             changes
@@ -55,8 +87,18 @@ impl Group {
                 .filter(|(key, _)| key.starts_with(&total.prefix)),
         );
         if records.len() > PRIVATE_TOTAL_RECORDS_MAX {
-            return Seen::Lost(TOO_MANY);
+            return Err(Unlisted::TooMany);
         }
+        Ok(records)
+    }
+
+    /// Returns the value of `total` after `changes`, which may include records of other groups.
+    pub(super) fn add_up(&self, total: &PrivateTotal<'_>, changes: &BTreeMap<Bytes, Seen>) -> Seen {
+        let records = match self.after(total, changes) {
+            Ok(records) => records,
+            Err(Unlisted::Closed) => return Seen::Lost(CLOSED),
+            Err(Unlisted::TooMany) => return Seen::Lost(TOO_MANY),
+        };
 
         let declared = total.declared;
         let counter = declared.counter();
@@ -113,7 +155,7 @@ impl Opening {
         }
 
         let records = match self.list_records(total.prefix.clone(), time_us).await {
-            Err(error) if error.claims_closed() => Err(CLOSED),
+            Err(error) if error.claims_closed() => Err(Unlisted::Closed),
             listed => listed?,
         };
         Ok(Group {
@@ -139,7 +181,7 @@ impl Opening {
             let mut records = BTreeMap::new();
             while let Some(entry) = listing.next().await? {
                 if records.len() == PRIVATE_TOTAL_RECORDS_MAX {
-                    return Ok(Err(TOO_MANY));
+                    return Ok(Err(Unlisted::TooMany));
                 }
                 records.insert(entry.key.clone(), Seen::of(&entry));
             }

@@ -146,6 +146,16 @@ fn run(parts: &Parts, state: &State, query: &Query) -> Result<(Answer, Bytes), R
     Ok((answer, proof))
 }
 
+/// Returns the first page of `query` in the newest certified state, for the member's own use.
+pub(super) fn newest_answer(parts: &Parts, query: &Query) -> Option<Answer> {
+    if !parts.application.offers(Service::Queries) {
+        return None;
+    }
+    let state = choose(parts, None).ok()?;
+    let (answer, _) = run(parts, &state, query).ok()?;
+    Some(answer)
+}
+
 fn failed(why: impl ToString) -> Refusal {
     let reason = why.to_string();
     Refusal::Failed { reason }

@@ -1,6 +1,10 @@
-//! Warns a member of proposed rulebooks that wait for its answer, and if its own will soon expire.
+//! Warns of rulebooks that wait for its answer, will soon expire, or have unfinished totals.
+
+use consortium_application::records::unstable::INCOMPLETE_TOTALS;
+use consortium_application::records::{Query, Range};
 
 use super::closed::own_name;
+use super::records::newest_answer;
 use crate::handle::Parts;
 
 const DAY_US: u64 = 86_400 * 1_000_000;
@@ -41,4 +45,17 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
         );
     }
     warnings
+}
+
+pub(super) fn incomplete_totals(parts: &Parts) -> Vec<String> {
+    let query = Query::List(Range::of(INCOMPLETE_TOTALS), None).limited(1);
+    if newest_answer(parts, &query).is_none_or(|answer| answer.entries.is_empty()) {
+        return Vec::new();
+    }
+
+    let warning = "the members are still counting a total that the rulebook has changed, and \
+                   refuse the writes that read it. Counting advances with each block. To finish it \
+                   now, repeat this for the rulebook in effect: consortium rulebook propose FILE \
+                   --dir MEMBER_DIR";
+    vec![warning.to_owned()]
 }

@@ -8,6 +8,7 @@
 
 mod agreements;
 mod approval;
+mod counting;
 mod derived;
 mod documents;
 mod edition;
@@ -27,6 +28,7 @@ use consortium_client::confidential::ConfidentialError;
 use consortium_rulebook::{Rulebook, Space};
 
 pub use self::approval::{Approval, Outcome, grant, reject};
+pub use self::counting::finish_counting;
 pub use self::export::{Exported, export};
 pub use self::governing::Governing;
 pub use self::plan::{Depth, Plan};

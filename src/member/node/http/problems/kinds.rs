@@ -119,6 +119,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::warning("closed_books", Recorded),
     Kind::warning("blocked_space", LedgerState(blocked_spaces::warnings)),
     Kind::warning("rulebook", LedgerState(rulebook_warnings::warnings)),
+    Kind::warning("totals", LedgerState(rulebook_warnings::incomplete_totals)),
     Kind::warning("closing", LedgerState(waiting_closings)),
     Kind::warning("book_copies", LedgerState(closed::short_books)),
     Kind::warning("quota", LedgerState(|parts| usage::usage(parts).warnings))
