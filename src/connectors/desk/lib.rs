@@ -36,6 +36,7 @@ mod json;
 mod listing;
 mod mail;
 mod mirror;
+mod private_totals;
 mod problem;
 mod records;
 mod review;

@@ -6,6 +6,7 @@
 mod access;
 mod actions;
 mod cases;
+mod formulas;
 mod operations;
 mod rules;
 mod shapes;
@@ -96,6 +97,7 @@ impl Rulebook {
 
         for space in &self.spaces {
             access::check(self, space, &mut report);
+            formulas::check(self, space, &mut report);
             rules::check(self, space, &mut report);
             actions::check(self, space, &mut report);
             cases::run(self, space, &mut report);

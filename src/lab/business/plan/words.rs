@@ -157,6 +157,15 @@ words! {
         Bill = "bill",
         /// With `via=desk`, this is an action of the rulebook.
         PayBill = "pay-bill",
+        /// Proposes a bill to the other party. `with` adds a company that cannot read its cost.
+        ProposeBill = "propose-bill",
+        /// Accepts the oldest proposed bill that waits for the company.
+        AcceptBill = "accept-bill",
+        /// Writes a fee of `count`, which a public total adds up. Unlike a bill, it can be deleted.
+        Fee = "fee",
+        DeleteFee = "delete-fee",
+        /// All companies close the first bill and the first fee.
+        CloseBill = "close-bill",
     }
 }
 

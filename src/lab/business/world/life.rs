@@ -120,10 +120,13 @@ impl World {
             return Ok(Outcome::Skipped);
         };
         self.model.note_under(&prefix, Fact::Closing);
+        self.close_prefix(step, &prefix).await
+    }
 
+    pub(super) async fn close_prefix(&mut self, step: &Step, prefix: &str) -> Result<Outcome> {
         let is_complete = step.kind == Kind::Close && step.has(Flag::Everybody);
         if is_complete && self.model.rulebook.is_second_edition {
-            return self.close_with_jobs(step, &prefix).await;
+            return self.close_with_jobs(step, prefix).await;
         }
 
         // The companies agree, then copy the records, and then do both for the private fields.
