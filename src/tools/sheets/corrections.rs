@@ -3,7 +3,7 @@
 use crate::declared::find_field;
 use crate::error::{Error, Problem};
 use crate::header::{COLUMNS_MAX, Header};
-use crate::layout::{ColumnLayout, Layout};
+use crate::layout::{ColumnLayout, Layout, invalid};
 use crate::options::{Options, Totals};
 use crate::row::{field_name, tidy};
 
@@ -14,13 +14,24 @@ pub(crate) fn apply(header: &Header, options: &Options) -> Result<Layout, Error>
     if options.totals != Totals::Stop {
         layout.keep_totals = options.totals == Totals::Keep;
     }
+
+    let separator = header.separator.map(char::from);
     if layout.columns.is_empty() {
+        layout.separator = separator;
         layout
             .columns
             .extend(header.cells.iter().map(|heading| ColumnLayout {
                 heading: tidy(heading).into(),
                 ..ColumnLayout::default()
             }));
+    }
+    if let (Some(expected), Some(found)) = (layout.separator, separator)
+        && expected != found
+    {
+        return Err(invalid(format!(
+            "its separator is {expected:?}, but the file has {found:?} between its cells, and so \
+             may write numbers and dates differently"
+        )));
     }
     header.check_headings(&layout.columns)?;
     correct_columns(&mut layout, header, options)?;

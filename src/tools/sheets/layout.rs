@@ -25,6 +25,8 @@ pub struct Layout {
     pub sheet: Option<String>,
     /// The encoding, unless the file has a byte order mark.
     pub encoding: Option<Encoding>,
+    /// The sign between the cells of the CSV file from which the columns were proposed.
+    pub(crate) separator: Option<char>,
     /// The line that has the headings. Everything above it is skipped.
     pub header_row: Option<u64>,
     pub(crate) locale: Option<Locale>,

@@ -14,6 +14,7 @@ use serde_with::{DeserializeFromStr, SerializeDisplay};
 
 use crate::Options;
 use crate::error::{Error, Problem, shown};
+use crate::layout::invalid;
 
 /// The byte order mark. It also starts later rows if several files were joined.
 pub(crate) const MARK: char = '\u{feff}';
@@ -80,6 +81,15 @@ impl Decoding {
             _ => unmarked(input, options, notes)?,
         };
 
+        // A saved layout has the encoding of an earlier file, which would garble UTF-8 unnoticed.
+        let is_saved = !options.layout.columns.is_empty();
+        if is_saved && encoding != UTF_8 && matches!(read_as_utf8(input)?, (false, None)) {
+            let name = encoding.name();
+            return Err(invalid(format!(
+                "its encoding is {name}, but the file is UTF-8"
+            )));
+        }
+
         let mut decoding = Self::of(encoding);
         let mut bytes = Vec::new();
         input.rewind()?;
@@ -96,25 +106,31 @@ impl Decoding {
     }
 }
 
+/// Returns whether `input` is only ASCII as far as it is valid UTF-8, and the error that ends that.
+fn read_as_utf8(input: &mut (impl Read + Seek)) -> io::Result<(bool, Option<Error>)> {
+    input.rewind()?;
+    let mut text = Text::new(input, Decoding::PLAIN);
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut is_ascii = true;
+    loop {
+        text.begin_row();
+        match text.read(&mut chunk) {
+            Ok(0) => return Ok((is_ascii, None)),
+            Ok(length) => is_ascii &= chunk[..length].is_ascii(),
+            Err(error) => return Ok((is_ascii, Some(error.into()))),
+        }
+    }
+}
+
 /// Returns the encoding of a file without a byte order mark.
 fn unmarked(
     input: &mut (impl Read + Seek),
     options: &Options,
     notes: &mut Vec<String>,
 ) -> Result<&'static encoding_rs::Encoding, Error> {
-    input.rewind()?;
-    let mut text = Text::new(&mut *input, Decoding::PLAIN);
-    let mut chunk = vec![0; CHUNK_BYTES];
-    let mut is_ascii = true;
-    let mut error = loop {
-        text.begin_row();
-        match text.read(&mut chunk) {
-            Ok(0) => return Ok(UTF_8),
-            Ok(length) => is_ascii &= chunk[..length].is_ascii(),
-            Err(error) => break Error::from(error),
-        }
+    let (is_ascii, Some(mut error)) = read_as_utf8(input)? else {
+        return Ok(UTF_8);
     };
-
     let Problem::Undecodable { likely, .. } = &mut *error.problem else {
         return Err(error);
     };

@@ -117,6 +117,12 @@ impl Detector {
         let is_key_odd = !self.has_key_without_digit && !self.has_digit_in_key(row);
         let has_label = || row.cells().any(contains_label);
 
+        // Lines and numbered rows have no key, so their first cell has to name them.
+        let is_keyless = self.key_indices.is_empty();
+        let first_cell = row.cells().find(|cell| !cell.trim().is_empty());
+        if is_keyless && first_cell.is_some_and(is_label) {
+            return true;
+        }
         if lacks_key && row.cells().any(is_label) {
             return true;
         }
@@ -157,7 +163,7 @@ impl Detector {
         lacks_key
             || keys().any(contains_label)
             || (is_key_odd && (is_last || has_label()))
-            || (has_new_gap && has_label())
+            || ((has_new_gap || is_keyless) && has_label())
             || (is_last && row.cells().any(is_label))
     }
 

@@ -178,10 +178,15 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         Some(book) if args.key_column.is_empty() => import::similar_prefix(book, &args.prefix),
         Some(_) | None => None,
     };
-    let preview = Preview::of(file, reading_options(args, layout, rulebook));
+    let options = reading_options(args, layout, rulebook);
+    let stated_header_row = options.layout.header_row;
+    let preview = Preview::of(file, options);
     let preview = preview.map_err(|error| unreadable(&args.path, &error))?;
     if let Some(path) = &args.save_layout {
-        fs::write(path, preview.layout().to_toml()).map_err(|error| Failure::file(path, &error))?;
+        // The headings find the header, even if the next file has another number of title rows.
+        let mut layout = preview.layout().clone();
+        layout.header_row = stated_header_row;
+        fs::write(path, layout.to_toml()).map_err(|error| Failure::file(path, &error))?;
         say(format!("note: the layout is saved in {}", path.display()));
     }
 

@@ -69,7 +69,10 @@ fn rows_become_the_lines_of_one_record_only_if_all_are_valid() {
         ("m;2.125", "2 decimal places*cell B4"),
         ("m;€2", "another currency*cell B4*\"EUR\""),
         ("m;2,5", "not a number*cell B4"),
-        ("Total;2;x", "line 4*no name"),
+        ("Total;2;x", "line 4*totals"),
+        ("m;2;x", "line 4*no name"),
+        ("Subtotal;£1,250", "line 4*totals"),
+        ("m;50\nTOTAL DUE;1300", "line 5*totals"),
         (&"m;1\n".repeat(60_000), "longer than 1 MiB"),
     ] {
         let lines = read(&file(row), "bills/", BILL);
@@ -134,4 +137,12 @@ fn a_saved_layout_decides_only_what_its_first_file_has_shown() {
     ] {
         assert_fails(&next(rows), pattern);
     }
+
+    assert_fails(&read("key,a,b,c,d\n1,1.250,,,", "", &layout), "separator");
+    let legacy = format!("encoding = 'windows-1250'\n{layout}");
+    assert_fails(&read("key;a;b;c;d\nü;;;;", "", &legacy), "is UTF-8");
+    assert_eq!(
+        read("key;a;b;c;d\nu;;;;", "", &legacy),
+        [r#"u {"key":"u"}"#]
+    );
 }
