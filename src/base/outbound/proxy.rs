@@ -18,6 +18,8 @@ pub enum Proxying {
 pub(crate) struct Proxies {
     http: Matcher,
     https: Matcher,
+    /// The entries of `NO_PROXY` as patterns, because the library knows no wildcards and no ports.
+    exempt: Vec<String>,
 }
 
 impl Proxies {
@@ -27,7 +29,11 @@ impl Proxies {
 
     pub(crate) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let value = |name: &str| {
-            let found = variable(name).or_else(|| variable(&name.to_lowercase()));
+            let spellings = [variable(name), variable(&name.to_lowercase())];
+            let found = spellings
+                .into_iter()
+                .flatten()
+                .find(|text| !text.trim().is_empty());
             found.unwrap_or_default().trim().to_owned()
         };
         let matcher = |name: &str, exempt: String| {
@@ -42,30 +48,47 @@ impl Proxies {
             if !address.is_empty() && !is_proxy_address(&address) {
                 return Err(format!(
                     "{name} must have the form http://HOST:PORT or \
-                     http://USER:PASSWORD@HOST:PORT, with a percent-encoded password"
+                     http://USER:PASSWORD@HOST:PORT, with the user and the password percent-encoded"
                 ));
             }
             Ok(Matcher::builder().all(address).no(exempt).build())
         };
 
-        // The library applies the wildcard only to names.
-        let mut exempt = value("NO_PROXY");
-        if exempt == "*" {
-            exempt.push_str(",0.0.0.0/0,::/0");
-        }
+        let list = value("NO_PROXY").to_lowercase().replace([' ', ';'], ",");
         Ok(Self {
-            http: matcher("HTTP_PROXY", format!("{exempt},localhost,127.0.0.1,::1"))?,
-            https: matcher("HTTPS_PROXY", exempt)?,
+            exempt: list.split(',').map(str::to_owned).collect(),
+            http: matcher("HTTP_PROXY", format!("{list},localhost,127.0.0.1,::1"))?,
+            https: matcher("HTTPS_PROXY", list)?,
         })
     }
 
     pub(crate) fn choose(&self, to: &Uri, proxying: Proxying) -> Option<Intercept> {
-        match proxying {
-            Proxying::Https | Proxying::All if is_https(to) => self.https.intercept(to),
-            Proxying::All => self.http.intercept(to),
-            Proxying::Never | Proxying::Https => None,
+        let (proxy, default_port) = match proxying {
+            Proxying::Https | Proxying::All if is_https(to) => (self.https.intercept(to)?, 443),
+            Proxying::All => (self.http.intercept(to)?, 80),
+            Proxying::Never | Proxying::Https => return None,
+        };
+
+        let host = to.host()?.to_lowercase();
+        let with_port = format!("{host}:{}", to.port_u16().unwrap_or(default_port));
+        let mut exempt = self.exempt.iter();
+        if exempt.any(|pattern| fits(&host, pattern) || fits(&with_port, pattern)) {
+            return None;
         }
+        Some(proxy)
     }
+}
+
+/// Returns whether `text` equals `pattern`, in which `*` stands for any characters.
+fn fits(text: &str, pattern: &str) -> bool {
+    let Some((start, later)) = pattern.split_once('*') else {
+        return text == pattern;
+    };
+    let Some(rest) = text.strip_prefix(start) else {
+        return false;
+    };
+    let mut endings = (0..=rest.len()).filter_map(|skipped| rest.get(skipped..));
+    endings.any(|ending| fits(ending, later))
 }
 
 pub(crate) fn is_https(address: &Uri) -> bool {
@@ -146,6 +169,12 @@ mod tests {
             ("ALL_PROXY=p", Never, "https://a", None),
             ("ALL_PROXY=p", All, "http://localhost:1", None),
             ("ALL_PROXY=p;no_proxy=b, a", All, "http://x.a", None),
+            ("HTTPS_PROXY=;https_proxy=p", All, "https://a", Some("p")),
+            ("ALL_PROXY=p;NO_PROXY=b *.A", All, "https://x.a", None),
+            ("ALL_PROXY=p;NO_PROXY=*.a", All, "https://x.ab", Some("p")),
+            ("ALL_PROXY=p;NO_PROXY=192.*", All, "https://192.0.2.1", None),
+            ("ALL_PROXY=p;NO_PROXY=a:443", All, "https://a", None),
+            ("ALL_PROXY=p;NO_PROXY=a:443", All, "https://a:1", Some("p")),
             ("ALL_PROXY=p;NO_PROXY=*", All, "https://192.0.2.1", None),
         ] {
             let proxy = read(variables)
