@@ -89,15 +89,22 @@ impl Mailer<'_> {
         let mut outcome = Ok(());
         let mut ids = BTreeSet::new();
         let mut refused = 0;
+        let mut is_any_accepted = false;
         for (_, subscription) in self.desk.files.all::<Subscription>(SUBSCRIPTIONS)? {
             ids.insert(subscription.history_id());
             match self.notify(&subscription).await {
-                Ok(is_refused) => refused += u64::from(is_refused),
+                Ok(history) => {
+                    refused += u64::from(history.refusal.is_some());
+                    is_any_accepted |= history.is_last_accepted();
+                }
                 Err(problem) if self.reached_at.is_none() => return Err(problem),
                 Err(problem) => outcome = Err(problem),
             }
         }
         self.health.readings().mail_refused = refused;
+        if refused > 0 && !is_any_accepted {
+            outcome = Err(Code::Unavailable.because("the mail server refuses every recipient"));
+        }
 
         for (id, _) in self.desk.store.all::<IgnoredAny>(Shelf::Mail)? {
             if !ids.contains(&id) {
@@ -113,8 +120,8 @@ impl Mailer<'_> {
         connection.map_err(|reason| Code::Unavailable.because(reason))
     }
 
-    /// Sends the message that is due, and returns whether the person's last one was refused.
-    async fn notify(&mut self, subscription: &Subscription) -> Result<bool, Problem> {
+    /// Sends the message that is due, and returns what the person has been told.
+    async fn notify(&mut self, subscription: &Subscription) -> Result<History, Problem> {
         let desk = self.desk;
         let Subscription {
             identity,
@@ -122,7 +129,7 @@ impl Mailer<'_> {
             choice,
         } = subscription;
         let Some(caller) = desk.files.person(identity, *sign_outs, &desk.config)? else {
-            return Ok(false);
+            return Ok(History::default());
         };
         // A message that cannot be recorded would be sent in every round.
         if desk.store.has_failed() {
@@ -169,7 +176,7 @@ impl Mailer<'_> {
                 .put(Shelf::Mail, &id, &history, HISTORY_LIFETIME)
                 .await?;
         }
-        Ok(history.refusal.is_some())
+        Ok(history)
     }
 }
 

@@ -82,6 +82,10 @@ impl History {
         Some(untold(horizon_s + interval_s))
     }
 
+    pub(super) fn is_last_accepted(&self) -> bool {
+        self.attempted_s > 0 && self.refusal.is_none()
+    }
+
     pub(super) fn record(&mut self, outcome: Result<Notices, String>, now_s: u64) {
         self.attempted_s = now_s;
         self.refusal = None;
