@@ -331,6 +331,9 @@ test("a certificate of the building project meets its rules, or is in breach", a
     await run("submit --as mason put certificates/", certificate);
   }
 
+  await run("submit --as mason set certificates/E1/1 status=paid");
+  await run("disclose certificates/E1/1 --as sparks --with-inputs --proof paid.proof");
+
   // A client without its checks certifies more than the order, and retains a penny too much.
   await run('submit --as sparks put applications/ {"order":"E1","gross":11000}');
   const earlier = JSON.parse(text((await cheat.get("certificates/E1/2")).value));
@@ -353,6 +356,7 @@ test("a certificate of the building project meets its rules, or is in breach", a
   await choose("genesis", GENESIS);
   await assertProof("alone.proof", /were not checked/);
   await assertProof("met.proof", /meets the private rules.*net_due\s+1185\.56/s);
+  await assertProof("paid.proof", /increase - retention, or keep its earlier value/);
   await assertProof("broken.proof", /is in breach.*retention must equal.*no more is certified/);
   await assertAccessible(browser, "verifier with a breach");
   await browser.picture("verifier-breach");

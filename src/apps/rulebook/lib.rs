@@ -29,6 +29,7 @@ mod read;
 mod space;
 #[cfg(test)]
 mod tests;
+pub mod unstable;
 
 pub use self::action::{Action, Availability, Deadline, Expression};
 pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};

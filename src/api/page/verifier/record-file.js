@@ -105,6 +105,12 @@ export function verifyRecordFile(verifier, file, tools) {
   );
 
   const rules = checkRules(evidence.read(rulebook), space, evidence.writeOf(record, previous));
+  for (const rule of rules) {
+    // A computed field keeps its value while its own inputs stay, even under a new formula.
+    if (rule.isFormula && rule.isMet && version.version > 1) {
+      rule.message += ", or keep its earlier value (also verify the version that computed it)";
+    }
+  }
   for (const { names } of record.parts.filter(({ fields }) => !fields)) {
     const message = `the part with ${names.join(", ")} must be a JSON object`;
     rules.unshift({ message, isMet: false });

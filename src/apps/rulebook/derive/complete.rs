@@ -255,7 +255,10 @@ impl Record<'_> {
             // Those who can read the inputs will check the value that the writer has stated.
             Err(Missing::Field) if self.new.filled(name).is_some() => return Ok(None),
             Err(Missing::Field) => {
-                let message = format!("this key cannot read all that {name} is computed from");
+                let message = format!(
+                    "{name} is computed from a value that this key may not read, or that is \
+                     erased or in a closed book which no member serves"
+                );
                 return Err(invalid(Some(field), message));
             }
         };

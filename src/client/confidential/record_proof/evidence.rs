@@ -18,6 +18,7 @@ use consortium_application::records::{
     Entry, Moment, PARTS_FIELD, Query, RULEBOOK, Version, digest_in, raw_fields, references_in,
     without_epoch,
 };
+use consortium_rulebook::unstable::statement_of;
 use consortium_rulebook::{PrivateRule, PrivateWrite, Rulebook, Space, Verdict, View};
 
 use super::{CheckedRule, ProvedRecord, ShownPart, ShownRecord};
@@ -173,7 +174,11 @@ impl Evidence {
         }
         for rule in &space.private_rules {
             let is_met = self.check(book, rule, &mut write, version, &mut context, lacks);
-            let message = rule.message.clone();
+            let message = if is_met == Some(true) {
+                statement_of(rule, space, version.number)
+            } else {
+                rule.message.clone()
+            };
             rules.push(CheckedRule { message, is_met });
         }
 

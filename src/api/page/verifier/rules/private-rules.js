@@ -15,8 +15,8 @@ import { call, parse, plainPath } from "./syntax.js";
 /** @import { Write } from "./evaluate.js" */
 /** @import { Field, Rulebook, Space } from "./rulebook.js" */
 /** @import { Node } from "./syntax.js" */
-/** @typedef {{message: string, node: Node}} Rule */
-/** @typedef {{message: string, isMet: boolean | null}} CheckedRule */
+/** @typedef {{message: string, node: Node, isFormula?: boolean}} Rule */
+/** @typedef {{message: string, isMet: boolean | null, isFormula?: boolean}} CheckedRule */
 
 const MESSAGE_BYTES_MAX = 200;
 /** What each type must be, and the condition on its value `@`. @type {Record<string, string[]>} */
@@ -42,6 +42,7 @@ const TYPES = {
 
 /** @param {Rulebook} book @param {Space} space @param {Write} write @returns {CheckedRule[]} */
 export function checkRules(book, space, write) {
+  /** @type {Rule[]} */
   const rules = [
     ...space.fields.filter(isPrivate).flatMap((field) => fieldRules(field, book.members)),
     ...space.fields.flatMap((field) => formulaRule(field, space) ?? []),
@@ -53,8 +54,9 @@ export function checkRules(book, space, write) {
 
   return rules
     .filter(({ node }) => mayBePrivate(node, space, book.spaces))
-    .map(({ message, node }) => ({
+    .map(({ message, node, isFormula }) => ({
       message,
+      isFormula,
       isMet: book.isUnderstood ? decide(node, write, book.zone) : null,
     }));
 }
@@ -121,7 +123,7 @@ function formulaRule(field, /** @type {Space} */ space) {
 
   const source = settings.computed.trim().replace(/[ \t\n]+/g, " ");
   const message = messageOf(`${name} must equal`, source, "what the rulebook computes");
-  return { message, node: around(formula.node, `new == null || ${test}`) };
+  return { message, node: around(formula.node, `new == null || ${test}`), isFormula: true };
 }
 
 /** Repeats the rules about the totals of `target` that `space` feeds. @param {Space} target */
