@@ -113,6 +113,15 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
     );
     clerk.write(&[change]).await.unwrap();
 
+    // Only private totals and their limits read the variations.
+    let preview = "space close variations/ --dry-run --as mason -o json";
+    let effect = world.run("mason", preview).replace([' ', '\n'], "");
+    let (_, reading) = effect.split_once("\"reading_spaces\"").unwrap();
+    assert!(
+        reading.contains("certificates/") && reading.contains("orders/"),
+        "{effect}"
+    );
+
     set_status(world, "mason", 1, "closed");
     let early = world.command("mason", CLOSE).output().unwrap();
     assert_error(&err(&early), "not_finished: defects/2026/2");

@@ -2,7 +2,7 @@
 //! its own owner and access rules.
 //!
 //! The ledger enforces who may do what (see `application::records`). A change that needs the
-//! members' approval is submitted as a ballot instead. See `docs/use/records.md`.
+//! members' approval is submitted as a ballot instead. See `docs/use/spaces.md`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -3,6 +3,7 @@
 //! The ledger accepts such rules, because it cannot know what is intended, and because the spaces
 //! that they read can change later.
 
+use consortium_application::records::unstable::is_total_key;
 use consortium_confidential::PRIVATE;
 use consortium_procedures::effects::is_part_lookup;
 use consortium_rules::warnings::{self, Protection};
@@ -64,8 +65,9 @@ pub(crate) fn of_hidden_values(rules: &RuleSet) {
 /// Returns the warning about a `read` of one of `rules`. `space` is the space that contains all the
 /// keys that it can reach, if there is one.
 pub(crate) fn of_read(rules: &RuleSet, read: &Read, space: Option<Access<'_>>) -> Option<String> {
-    // The generated rules for private fields look up keys that only their writer can create.
-    if is_part_lookup(rules, read) {
+    // The generated rules for private fields look up keys that only their writer can create, and
+    // nobody can write a total.
+    if is_part_lookup(rules, read) || is_total_key(&read.prefix) {
         return None;
     }
 

@@ -64,6 +64,14 @@ pub(super) fn shortens(change: &SpaceChange, keep: Keep) -> bool {
     is_lower(change.keep_versions, keep.versions) || is_lower(change.keep_seconds, keep.seconds)
 }
 
+/// Returns the rulebook in effect, if there is one that this release can read.
+pub(super) async fn rulebook(scan: &Scan<'_>) -> Result<Option<Rulebook>, Reason> {
+    let page = scan.first(Query::Get(RULEBOOK.into(), None)).await?;
+    let entry = page.and_then(|mut page| page.answer.entries.pop());
+    let text = entry.and_then(|entry| entry.version?.value);
+    Ok(text.and_then(|text| Rulebook::parse(&String::from_utf8_lossy(&text)).ok()))
+}
+
 impl Catalog {
     pub(super) async fn read(&mut self, scan: &Scan<'_>, scope: &Bytes) -> Result<(), Reason> {
         let range = Range::of(scope.clone());
@@ -107,14 +115,9 @@ impl Catalog {
     }
 
     async fn read_rulebook(&mut self, scan: &Scan<'_>) -> Result<(), Reason> {
-        let page = scan.first(Query::Get(RULEBOOK.into(), None)).await?;
-        let entry = page.and_then(|mut page| page.answer.entries.pop());
-        let Some(text) = entry.and_then(|entry| entry.version?.value) else {
-            return Ok(());
-        };
         // If the text is from a later release, every space counts as removed, which is the worse
         // case.
-        let Ok(book) = Rulebook::parse(&String::from_utf8_lossy(&text)) else {
+        let Some(book) = rulebook(scan).await? else {
             return Ok(());
         };
 

@@ -8,9 +8,11 @@ use consortium_application::records::{
 };
 use consortium_crypto::Digest;
 use consortium_rulebook::is_generated_for_private_fields;
+use consortium_rulebook::unstable::private_inputs;
 use consortium_rules::{Read, RuleSet};
 use futures_util::{StreamExt, stream};
 
+use super::catalog::rulebook;
 use super::findings::account_of;
 use super::prefixes::Prefixes;
 use super::{AffectedAgreement, Reason, Subject, check_room};
@@ -46,6 +48,17 @@ pub(super) async fn rules(
             }
         }
         next = scan.next(&page).await?;
+    }
+
+    // The ledger does not have the rules and totals that only readers can work out.
+    let Some(book) = rulebook(scan).await? else {
+        return Ok(());
+    };
+    for space in book.spaces() {
+        let inputs = private_inputs(&book, space);
+        if !removed.contains(&space.prefix) && inputs.iter().any(|input| changed.overlaps(input)) {
+            found.insert(space.prefix.clone());
+        }
     }
     Ok(())
 }

@@ -107,6 +107,9 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
     }
 
     let options = options_of(common, args, prefix)?;
+    if options.is_test_ledger && options.members.len() > 1 {
+        say("note: this directory has every member's keys, so the command answers for all");
+    }
     let (records, outcome) = run(common, &targets, options.clone(), &args.signing, None).await?;
 
     // A failure in one of the further closings must neither stop nor hide the others.
