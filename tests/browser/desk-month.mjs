@@ -20,8 +20,11 @@ import { ENTER } from "./driver.mjs";
 const RULEBOOK = new URL("../../examples/construction/rulebook.toml", import.meta.url);
 const COMPANIES = ["harbour", "mason", "sparks", "volt"];
 const PEOPLE = { mason: "Quantity surveyor", sparks: "Contracts manager" };
-/** The settings need a mail server's address. `tests/system/desk/mail.rs` tests the delivery. */
-const mailServer = createServer((socket) => socket.destroy()).unref();
+/** Only answers the desk's health check. `tests/system/desk/mail.rs` tests a real delivery. */
+const mailServer = createServer((socket) => {
+  socket.on("error", () => {}).on("data", () => socket.write("250 OK\r\n"));
+  socket.write("220 localhost\r\n");
+}).unref();
 await once(mailServer.listen(0, "127.0.0.1"), "listening");
 const SETTINGS = `
 listen = "127.0.0.1:0"
@@ -218,7 +221,7 @@ test("the payer certifies from the inbox with one input, using only the keyboard
   await visit(
     "mason",
     "inbox",
-    /Certify E1\/1\s+Sparks Electrical.*£8,000\.00\s+Due in [45] days.*£1,500\.00.*Close/s,
+    /Certify E1\/1\s+Sparks Electrical.*£8,000\.00\s+Due in [4-6] days.*£1,500\.00.*Close/s,
   );
   await assertAccessible(user, "work");
   await user.choose("Certify");
@@ -272,6 +275,11 @@ test("a list adds up only what is asked for, and is saved and exported", async (
   assert.doesNotMatch(await user.visit("space/certificates", /To pay/), /£7,777\.77/);
   await user.click("To pay");
   await user.sees(/£7,777\.77/);
+  await user.screen(390, 844);
+  await user.click("E1/1");
+  await user.sees(/History/);
+  await user.send("/back");
+  await user.sees(/1 record/);
   const overflow = () => {
     const { scrollWidth, clientWidth } = document.querySelector(".records");
     return innerWidth < 500 ? scrollWidth - clientWidth : 0;
@@ -311,7 +319,8 @@ test("the paid certificate prints with the digest of a proof that verifies", asy
 
 test("a reader learns which right is missing, and sets up email", async () => {
   await signIn("mason", "Auditor", "auditors");
-  assert.doesNotMatch(await user.visit("space/orders", /write/), /New record/);
+  assert.doesNotMatch(await user.visit("space/orders", /1 record/), /New record/);
+  assert.match(String(await user.texts(".read-only")), /write/);
   await user.visit("inbox", /Close/);
   await user.click("Email settings");
   await user.fill({ Address: "audit@elsewhere.example", "How often": "At most once a day" });

@@ -30,6 +30,9 @@ export async function startDesk(ledger, company, name, settings) {
     } catch {
       return false;
     }
+  }).catch((error) => {
+    desk.kill();
+    throw error;
   });
   return desk;
 }

@@ -3,7 +3,7 @@
 // The tests continue one story. The maker imports packs and hands them over to the wholesaler
 // north, with a price and a document that its competitor south must not see.
 //
-// Set `PICTURES` to a directory to get screenshots. The manual shows `laptop-agreement.png`.
+// Set `PICTURES` to a directory to get screenshots.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";

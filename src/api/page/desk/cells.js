@@ -158,7 +158,9 @@ export function signer({ name, person, person_name: personName }) {
     "span",
     { title },
     company(member),
-    actor && !PSEUDONYM.test(actor) && soft(" · ", clipped(actor)),
+    actor &&
+      !PSEUDONYM.test(actor) &&
+      el("span", { class: "soft actor" }, soft(" · "), clipped(actor)),
   );
 }
 
