@@ -365,6 +365,8 @@ test("numbers and dates are read and shown exactly in each locale", async () => 
     ["fr-FR", "1\u202f250,5", "EUR", "1 250,5 €"],
     ["en-IN", "12,34,567.5", "INR", "₹12,34,567.5"],
     ["en-GB", "03/04/2027", "date", "3 Apr 2027"],
+    ["en-GB", "3 Oct 2026", "date", "3 Oct 2026"],
+    ["en-GB", "31 Feb 2026", "date", null],
     ["en-US", "3/4/2027", "date", "Mar 4, 2027"],
     ["de-DE", "2027-05-03", "date", "3. Mai 2027"],
     ["de-DE", "30.02.2027", "date", null],
@@ -382,4 +384,15 @@ test("numbers and dates are read and shown exactly in each locale", async () => 
     await user.devtools("Emulation.setLocaleOverride", { locale });
     assert.equal(await user.run(show, locale, typed, unit), shown, `${typed} in ${locale}`);
   }
+});
+
+test("a paste keeps the quotes that belong to the text", async () => {
+  const rows = [
+    ['"Heroes"', "1"],
+    ['"Weird', "2"],
+    ["Plain", ""],
+    ['Mix 12"', "4"],
+  ];
+  const parse = async (text) => (await import("/page/desk/lines.js")).pastedRows(text);
+  assert.deepEqual(await user.run(parse, rows.map((cells) => cells.join("\t")).join("\n")), rows);
 });

@@ -25,7 +25,7 @@ export function totalsOf(space, row) {
   const tiles = row.totals.map(({ name, value }) => {
     const total = space.totals.find((declared) => declared.name === name);
     const shown =
-      value === undefined ? soft("Private, or still being counted") : figure(value, total);
+      value === undefined ? soft("Private, closed or still being counted") : figure(value, total);
     return tile(labelOf(total ?? name), shown);
   });
 

@@ -18,8 +18,11 @@ const PASTED_CHARACTERS_MAX = 1 << 20;
 /** The room that a control needs, by its type. @type {Record<string, number>} */
 const CHARACTERS = { date: 15, time: 25, document: 20, member: 16, choice: 7, text: 7 };
 const NUMBER_CHARACTERS = 11;
-/** A cell and what ends it. A spreadsheet quotes a cell if it has a tab or a line break. */
-const CELL = /(?:"((?:[^"]|"")*)"|([^\t\n]*))([\t\n])/gy;
+/**
+ * A cell and what ends it. A spreadsheet adds quotes if a cell has a line break, so all other
+ * quotes are the person's text. A tab always ends a cell, or a stray quote could swallow rows.
+ */
+const CELL = /(?:"((?:[^"\t\n]|"")*\n(?:[^"\t]|"")*)"|([^\t\n]*))([\t\n])/gy;
 
 /** Returns the rows of cells that a spreadsheet has put on the clipboard. @param {string} text */
 export function pastedRows(text) {
@@ -156,6 +159,11 @@ export class LinesInput {
 
     if (rows.length > PASTED_LINES_MAX) {
       throw new RangeError(`You can paste at most ${count(PASTED_LINES_MAX, "line")} at once.`);
+    }
+    if (rows.some((cells) => cells.length !== rows[0].length)) {
+      throw new RangeError(
+        "The rows differ in length. Check for a tab or a stray quote in a cell.",
+      );
     }
     if (rows.some((cells) => cells.slice(labels.length).some(Boolean))) {
       throw new RangeError(`There are too many columns. Copy only these: ${labels.join(", ")}.`);

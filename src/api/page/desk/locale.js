@@ -107,8 +107,16 @@ export function dayInWords(/** @type {string} */ written) {
   return isDay ? visible(DAYS.format(date)) : undefined;
 }
 
-/** Reads a date in digits, in the person's order unless it begins with the year. */
+/** Reads a date as the page shows it, or as digits in the person's or in ISO order. */
 export function readDay(/** @type {string} */ typed) {
+  const [fullYear] = /\d{4}/.exec(typed) ?? [];
+  for (const day of typed.match(/\b\d\d?\b/g)?.slice(0, 2) ?? []) {
+    for (let month = 1; month <= 12; month++) {
+      const candidate = `${fullYear}-${String(month).padStart(2, "0")}-${day.padStart(2, "0")}`;
+      if (dayInWords(candidate) === visible(typed)) return candidate;
+    }
+  }
+
   const parts = typed.split(/[-./] ?/).map((part) => part.padStart(2, "0"));
   const isMonthFirst = dateFormat({ month: "numeric" }).formatToParts()[0].type === "month";
   if (parts.length !== 3) return undefined;
