@@ -110,6 +110,8 @@ function sections(inbox) {
     );
   const mine = items.filter((item) => item.may_act);
   const others = items.filter((item) => !item.may_act);
+  // The obstacle to a task is only a right that this person lacks.
+  const isBlocked = (/** @type {InboxItem} */ item) => item.obstacle && !item.action;
   const isDone =
     inbox.is_complete && mine.length + closings.length + tasks.length + problems.length === 0;
   const needsKey = "These need your company's identity key, which the desk does not have.";
@@ -119,8 +121,8 @@ function sections(inbox) {
     section("Waiting for you", mine.map(draw)),
     section("Closings", closings.map(closingItem)),
     section("For administrators", tasks.map(taskItem), needsKey),
-    section("Waiting for a colleague", others.filter((item) => !item.obstacle).map(draw)),
-    section("Blocked", others.filter((item) => item.obstacle).map(draw)),
+    section("Waiting for a colleague", others.filter((item) => !isBlocked(item)).map(draw)),
+    section("Blocked", others.filter(isBlocked).map(draw)),
     section("Waiting for partners", sent.map(sentItem)),
     leftOut > 0 && remark(`This list leaves out ${count(leftOut, "less urgent item")}.`),
     !inbox.is_complete && remark("The desk is still looking for tasks…"),
