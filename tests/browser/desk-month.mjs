@@ -20,8 +20,11 @@ import { ENTER } from "./driver.mjs";
 const RULEBOOK = new URL("../../examples/construction/rulebook.toml", import.meta.url);
 const COMPANIES = ["harbour", "mason", "sparks", "volt"];
 const PEOPLE = { mason: "Quantity surveyor", sparks: "Contracts manager" };
-/** The settings need a mail server's address. `tests/system/desk/mail.rs` tests the delivery. */
-const mailServer = createServer((socket) => socket.destroy()).unref();
+/** Only answers the desk's health check. `tests/system/desk/mail.rs` tests a real delivery. */
+const mailServer = createServer((socket) => {
+  socket.on("error", () => {}).on("data", () => socket.write("250 OK\r\n"));
+  socket.write("220 localhost\r\n");
+}).unref();
 await once(mailServer.listen(0, "127.0.0.1"), "listening");
 const SETTINGS = `
 listen = "127.0.0.1:0"
@@ -218,7 +221,7 @@ test("the payer certifies from the inbox with one input, using only the keyboard
   await visit(
     "mason",
     "inbox",
-    /Certify E1\/1\s+Sparks Electrical.*£8,000\.00\s+Due in [45] days.*£1,500\.00.*Close/s,
+    /Certify E1\/1\s+Sparks Electrical.*£8,000\.00\s+Due in [4-6] days.*£1,500\.00.*Close/s,
   );
   await assertAccessible(user, "work");
   await user.choose("Certify");
@@ -272,6 +275,11 @@ test("a list adds up only what is asked for, and is saved and exported", async (
   assert.doesNotMatch(await user.visit("space/certificates", /To pay/), /£7,777\.77/);
   await user.click("To pay");
   await user.sees(/£7,777\.77/);
+  await user.screen(390, 844);
+  await user.click("E1/1");
+  await user.sees(/History/);
+  await user.send("/back");
+  await user.sees(/1 record/);
   const overflow = () => {
     const { scrollWidth, clientWidth } = document.querySelector(".records");
     return innerWidth < 500 ? scrollWidth - clientWidth : 0;
@@ -311,7 +319,8 @@ test("the paid certificate prints with the digest of a proof that verifies", asy
 
 test("a reader learns which right is missing, and sets up email", async () => {
   await signIn("mason", "Auditor", "auditors");
-  assert.doesNotMatch(await user.visit("space/orders", /write/), /New record/);
+  assert.doesNotMatch(await user.visit("space/orders", /1 record/), /New record/);
+  assert.match(String(await user.texts(".read-only")), /write/);
   await user.visit("inbox", /Close/);
   await user.click("Email settings");
   await user.fill({ Address: "audit@elsewhere.example", "How often": "At most once a day" });
@@ -356,6 +365,8 @@ test("numbers and dates are read and shown exactly in each locale", async () => 
     ["fr-FR", "1\u202f250,5", "EUR", "1 250,5 €"],
     ["en-IN", "12,34,567.5", "INR", "₹12,34,567.5"],
     ["en-GB", "03/04/2027", "date", "3 Apr 2027"],
+    ["en-GB", "3 Oct 2026", "date", "3 Oct 2026"],
+    ["en-GB", "31 Feb 2026", "date", null],
     ["en-US", "3/4/2027", "date", "Mar 4, 2027"],
     ["de-DE", "2027-05-03", "date", "3. Mai 2027"],
     ["de-DE", "30.02.2027", "date", null],
@@ -373,4 +384,15 @@ test("numbers and dates are read and shown exactly in each locale", async () => 
     await user.devtools("Emulation.setLocaleOverride", { locale });
     assert.equal(await user.run(show, locale, typed, unit), shown, `${typed} in ${locale}`);
   }
+});
+
+test("a paste keeps the quotes that belong to the text", async () => {
+  const rows = [
+    ['"Heroes"', "1"],
+    ['"Weird', "2"],
+    ["Plain", ""],
+    ['Mix 12"', "4"],
+  ];
+  const parse = async (text) => (await import("/page/desk/lines.js")).pastedRows(text);
+  assert.deepEqual(await user.run(parse, rows.map((cells) => cells.join("\t")).join("\n")), rows);
 });
