@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consortium_blocks::time;
-use consortium_crypto::{Digest, sha256};
+use consortium_crypto::Digest;
 use consortium_rulebook::{Action, Field, Kind, Space};
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::access::view::View;
 use crate::actions::scan::Task;
-use crate::actions::{constants, show_deadline};
+use crate::actions::{constants, show_deadline, task_id};
 use crate::api::{Amount, Inbox, InboxItem, ItemKind};
 use crate::desk::Desk;
 use crate::json::Json;
@@ -153,10 +153,6 @@ fn link_proposals(items: &mut [InboxItem], proposals: &BTreeMap<Digest, Digest>)
             draft.due_s = task.due_s;
         }
     }
-}
-
-fn task_id(action: &Action, key: &[u8]) -> Digest {
-    sha256(&[b"task\0", action.name.as_bytes(), b"\0", key])
 }
 
 /// Returns the ids of the tasks that writing `fields` to `key` would perform.

@@ -169,6 +169,8 @@ async fn a_large_certificate_waits_for_colleagues(payer: &Caller, payee: &Caller
         .await
         .unwrap();
     assert_eq!(draft["state"], "draft");
+    let again = act(payer, "applications.certify", &gross("E1/2", "9400")).await;
+    assert_eq!(problem(again), "changed");
 
     let items = payer.get(INBOX).await.unwrap()["items"].take();
     let of_kind = |kind: &str| {
@@ -269,6 +271,15 @@ async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
     let question = |number: usize| put("questions", &number.to_string(), 0, json!({"fee": 1}));
     erp.write(&[question(1000), question(1001)]).await.unwrap();
 
+    // The two answers would have different keys, so no rule keeps them apart.
+    erp.write(&[question(1002)]).await.unwrap();
+    let [one, other] = [2026, 2027].map(|year| json!({"key": "1002", "fields": {"year": year}}));
+    let (first, second) = tokio::join!(
+        act(&erp, "questions.answer", &one),
+        act(&erp, "questions.answer", &other)
+    );
+    assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
+
     // The desk's copy loses the answer, but the question must not become a task again.
     let answer = json!({"key": "1000", "fields": {"year": 2025}});
     act(&erp, "questions.answer", &answer).await.unwrap();
@@ -304,5 +315,5 @@ async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
     }
     world.run("bob", r#"submit --as bob put questions/late {"fee":1}"#);
     let inbox = erp.until(INBOX, "/items/200/key", "late".into()).await;
-    assert_eq!(inbox["items_left_out"], 4);
+    assert_eq!(inbox["items_left_out"], 5);
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use consortium_application::records::Who;
 use consortium_blocks::time;
-use consortium_crypto::sha256;
+use consortium_crypto::{Digest, sha256};
 use consortium_rulebook::{Action, Availability, Deadline, Space};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -141,6 +141,17 @@ impl Desk {
             return Err(book.locate(changed_meanwhile(), &key));
         }
 
+        // A new record has no version that would stop a second agreement for the same task. This
+        // comes first, because the agreement could execute between the two checks.
+        if prepared.action.is_task && prepared.action.reference.is_some() {
+            let (_, pending) = Box::pin(self.list_agreements(caller, &book)).await?;
+            if pending.contains_key(&task_id(prepared.action, &key)) {
+                let message = "this task already has a draft or an agreement that waits for a \
+                               signature, so withdraw that first";
+                return Err(book.locate(Code::Changed.because(message), &key));
+            }
+        }
+
         let row = Row::of(entry, prepared.space);
         if self.availability(prepared.action, &row, &book).await? == Availability::Unavailable {
             let message = format!(
@@ -159,10 +170,10 @@ impl Desk {
         ticket: Ticket,
         call: &Call,
     ) -> Result<Outcome, Problem> {
-        // A concurrent repetition must not choose another way than the first attempt.
-        let _turn = self
-            .lock(sha256(&[b"action\0", ticket.id.as_bytes()]))
-            .await;
+        // The actions on one record take turns, so that two people cannot do the same task, and a
+        // repetition cannot choose another way than its first attempt.
+        let record = format!("action\0{}\0{}", call.space, call.request.key);
+        let _turn = self.lock(sha256(&[record.as_bytes()])).await;
         if let Some(outcome) = self.saved_outcome(ticket).await? {
             return Ok(outcome);
         }
@@ -277,6 +288,10 @@ fn prepare<'b>(call: &Call, caller: &Caller, book: &'b Book) -> Result<Prepared<
         action,
         changes: [change],
     })
+}
+
+pub(crate) fn task_id(action: &Action, key: &[u8]) -> Digest {
+    sha256(&[b"task\0", action.name.as_bytes(), b"\0", key])
 }
 
 /// Returns the values that `action` always writes.
