@@ -398,7 +398,10 @@ pub(super) async fn try_action(
         name,
         request,
     };
-    app.desk.try_action(&caller, &call).await.map(Json)
+    let tried = app
+        .desk
+        .on_thread(async move |desk| desk.try_action(&caller, &call).await);
+    tried.await.map(Json)
 }
 
 pub(super) async fn perform(
