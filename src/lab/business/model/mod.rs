@@ -14,7 +14,7 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::oracles::{Place, View};
-use self::rulebook::{Audience, Protection};
+use self::rulebook::Protection;
 pub(crate) use self::rulebook::{Parties, Rulebook};
 pub(crate) use self::writes::{Operation, Write};
 use crate::findings::{Fact, Facts, Finding, Symptom};
@@ -210,10 +210,9 @@ impl Model {
             proposed?
         };
 
-        let mut permitted = BTreeSet::from([write.company]);
-        if !matches!(protection.audience, Audience::Parties(_)) {
-            permitted.extend(protection.readers(Parties::default()));
-        }
+        // A reader that the rulebook itself names may read the field, whoever the parties are.
+        let mut permitted = protection.readers(Parties::default());
+        permitted.insert(write.company);
         self.values.push(Value {
             key: write.key.clone(),
             field,
