@@ -55,6 +55,7 @@ pub struct Expression {
 
 /// The state of an [`Action`] for one record and one company.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Availability {
     /// It is not offered, or the company cannot read what decides that.
     Unavailable,

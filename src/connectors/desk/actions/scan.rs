@@ -217,7 +217,7 @@ impl Desk {
         let deadline = loop {
             let key = match action.availability(&self.company, &facts.known) {
                 Ok(Availability::Open(deadline)) => break deadline,
-                Ok(Availability::Unavailable) => return None,
+                Ok(_) => return None,
                 Err(key) => key,
             };
 
