@@ -94,6 +94,9 @@ fn the_largest_result_is_stored_proved_and_read_after_a_restart() {
     let place = Place::new();
     let dev = Dev::start(&place, &["--names", "maker"]);
 
+    // On a busy machine, an unoptimised build needs more than the default time for such a result.
+    let done = |place: &Place, line: &str| done(place, &format!("--timeout 300 {line}"));
+
     // With the fields of the update, the 32 records have 2 MiB.
     let record = json!({"n": 0, "a": "x".repeat((64 << 10) - 23)});
     fs::write(place.path("record"), record.to_string()).expect("written");

@@ -34,7 +34,7 @@ const EXCEPTIONS: &[Exception] = &[
         unless: &[],
         reason: Reason::Limit(
             "use/private-fields.md",
-            "The companies that a write or a proposal names can decrypt it even if it is \
+            "The companies that a write or an agreement names can decrypt it even if it is \
              rejected, because it stays in its block.",
         ),
     },
@@ -205,8 +205,9 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[&[DataRemoved]],
         unless: &[],
         reason: Reason::Limit(
-            "use/documents.md",
-            "removes a member's uploads, even if their records stay.",
+            "operate/quotas.md",
+            "A record that stays loses the documents and private fields that the account has \
+             stored",
         ),
     },
     Exception {

@@ -21,8 +21,8 @@ use super::{NAME, PROGRAM, root};
 #[path = "../../support/postgres.rs"]
 mod postgres;
 
-/// Seconds until a page that hangs is ended; each takes a few.
-const PAGE_SECONDS_MAX: &str = "100";
+/// The time after which a page counts as hanging. Beside other tests, the longest take two minutes.
+const PAGE_SECONDS_MAX: &str = "400";
 
 /// How the script of a page begins. What stays is a group of processes each, which ends with it.
 const START: &str = "\

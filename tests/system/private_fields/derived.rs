@@ -165,7 +165,7 @@ async fn a_wrong_figure_is_named_and_a_stranger_learns_nothing(alice: &Company, 
     assert_eq!(totals(carol, "orders/A").await, [None, Some("2".into())]);
     assert_refused(
         carol.entries.write("claims/", claim("A", 1)).await,
-        "cannot read",
+        "may not read",
     );
     assert_refused(
         alice.entries.write("claims/", claim("Z", 1)).await,
