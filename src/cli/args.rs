@@ -95,10 +95,10 @@ pub(crate) enum Command {
     /// Submit a transaction and wait for its result.
     #[command(after_help = SUBMIT_HELP)]
     Submit(SubmitArgs),
-    /// Write one entry for each row of a workbook, CSV or JSON Lines file.
+    /// Write one record for each row of a workbook, CSV or JSON Lines file.
     #[command(after_help = import::HELP)]
     Import(import::ImportArgs),
-    /// Record and fetch documents, whose bytes are kept outside the ledger.
+    /// Store, fetch and erase documents.
     #[command(subcommand, after_help = file::HELP)]
     File(file::FileCommand),
     /// Print the value of a key.
@@ -283,7 +283,7 @@ Use this only if `status` reports that the view is dead (its committee cannot co
 than f members are permanently lost.
 It starts a new chain that refers to the last block of the old one and inherits its state.
 
-Example, in which each founder keeps its identity key, so that it can still read its secrets:
+Example, in which each founder keeps its identity key, so that it can still read its private data:
   mkdir -m 700 new-0 && cp ledger/member-0/identity.key new-0/
   consortium key generate --dir new-0 > new-0.json
   consortium restore --dir ledger/member-0 --founder new-0.json new-1.json --out genesis.json
@@ -302,8 +302,8 @@ Credentials come from the environment (docs/operate/archive.md lists all variabl
 
 Examples:
   consortium archive s3://bucket/ledger --dir ledger/member-0 --follow
-  consortium archive /mnt/backup/ledger --dir ledger/member-0
-  consortium verify --genesis genesis.json --archive /mnt/backup/ledger";
+  consortium archive /mnt/archive/ledger --dir ledger/member-0
+  consortium verify --genesis genesis.json --archive /mnt/archive/ledger";
 
 const MEMBER_HELP: &str = "\
 If --dir is a member's directory, that member signs. In a `dev` directory, its members vote in turn.

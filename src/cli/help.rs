@@ -28,7 +28,7 @@ const TASKS: [(&[&str], &str); 10] = [
     ),
     (
         &["verify", "disclose", "forget"],
-        "Check a proof, prove a secret value, or erase one",
+        "Check a proof, prove a private value, or erase one",
     ),
     (
         &["rulebook", "space", "client"],
@@ -48,7 +48,7 @@ const TASKS: [(&[&str], &str); 10] = [
     ),
     (
         &["status", "archive"],
-        "Check the members, or back up the ledger",
+        "Check the members, or archive the ledger",
     ),
     (
         &["member", "ballot"],
@@ -105,8 +105,8 @@ const GROUPS: [(&str, &[&str]); 11] = [
             "quota",
         ],
     ),
-    ("Keeping values confidential", &["reading-key", "disclose"]),
-    ("Sharing PostgreSQL tables", &["share", "apply", "row"]),
+    ("Keeping values private", &["reading-key", "disclose"]),
+    ("Working with PostgreSQL", &["share", "apply", "row"]),
     (
         "Running a member",
         &[
@@ -125,7 +125,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
         &["member", "ballot", "faults", "tags", "event", "keyring"],
     ),
     (
-        "Backup and recovery",
+        "Archives and recovery",
         &["checkpoint", "archive", "rejoin", "restore"],
     ),
     ("Testing and measuring", &["bench", "simulate", "lab"]),

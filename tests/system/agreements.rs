@@ -79,7 +79,7 @@ fn three_parties(place: &Place) {
         place,
         &format!("accept {id} --as alice"),
         1,
-        "denied: your consent",
+        "denied: already accepted it",
     );
 
     let first = done(place, &format!("accept {id} --as bob"));

@@ -400,7 +400,7 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
 
     // Both agree, and the owner cancels before there is a copy.
     says("alice", "space close packs/2026/", 0, "waiting for bob");
-    says("bob", "space close packs/2026/", 0, "1 entry (1 by bob)");
+    says("bob", "space close packs/2026/", 0, "1 record (1 by bob)");
     says("bob", &write("packs/2026/2"), 1, "closed");
     run("alice", "space close packs/2026/ --cancel");
     run("bob", &write("packs/2026/2"));
@@ -418,7 +418,7 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     );
     let tried = run("alice", &format!("{} --dry-run", approve(&vote)));
     assert_eq!(tried["effect"], vote["effect"]);
-    says("alice", &approve(&vote), 0, "2 entries (2 by bob)");
+    says("alice", &approve(&vote), 0, "2 records (2 by bob)");
     says("alice", "space close packs/2026/ --cancel", 1, "needs_vote");
     run("", "space close packs/2026/ --cancel --vote");
     run("bob", &write("packs/2026/3"));

@@ -396,7 +396,7 @@ fn advice_fits_an_archive(place: &Place) {
 fn the_help_warns_that_removing_a_forgettable_space_erases_it() {
     let help = Place::new().done(&words("space remove --help"));
     let help = words(&help).join(" ");
-    assert!(help.contains("always loses its entries"), "{help}");
+    assert!(help.contains("always loses its records"), "{help}");
 }
 
 fn no_file_has_a_secret(place: &Place) {

@@ -237,8 +237,8 @@ fn a_plan_names_the_entries_and_agreements_that_stop_fitting(place: &Place) {
 
     let plan = run(place, "rulebook plan second", 0);
     let expected = [
-        "The entry stock/nails does not fit: rule \"small\" is not met.",
-        "1 of 2 entries would stop fitting.",
+        "The record stock/nails does not fit: rule \"small\" is not met.",
+        "1 of 2 records would stop fitting.",
         &format!("The agreement {too_many} of bob would fail: for stock/bolts, rule \"small\""),
         "Permanent: bob can read all past and future values",
     ];
@@ -290,7 +290,7 @@ fn an_added_reader_gets_the_secrets_from_the_owner(place: &Place) {
     );
     run(place, "get _private/alice/deals/1 --as bob", 1);
 
-    says(place, "member pending alice", 0, &["give bob the secrets"]);
+    says(place, "member pending alice", 0, &["give bob access"]);
     says(
         place,
         "rulebook approve second --as alice",
@@ -340,9 +340,13 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
     let _dev = Dev::run(resume);
     for (line, exit, expected) in [
         ("submit put later 1", 0, "done"),
-        ("rulebook reject first --as bob", 1, "no open proposal"),
+        ("rulebook reject first --as bob", 1, "no proposed rulebook"),
         ("rulebook reject first --as alice", 0, "is withdrawn"),
-        ("rulebook reject first --as alice", 1, "no open proposal"),
+        (
+            "rulebook reject first --as alice",
+            1,
+            "no proposed rulebook",
+        ),
     ] {
         let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
         let mut command = place.program(&words);

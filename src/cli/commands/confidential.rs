@@ -23,7 +23,7 @@ use crate::client::confidential::{PRIVATE, is_private};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfidentialCommand {
-    /// Prove a confidential value, or a record's private fields, to an outsider.
+    /// Prove private fields, or a value in a confidential space, to an outsider.
     #[command(
         after_help = "Example:  consortium disclose _private/alice/deals/17 --proof p --as bob"
     )]
@@ -64,7 +64,7 @@ pub(crate) enum ReadingKeyCommand {
     /// Announce the signer's reading key, so that it can become a reader. Repeating this is safe.
     #[command(after_help = "Example:  consortium reading-key announce --as bob")]
     Announce(Signing),
-    /// Announce a new reading key, which each space uses from its next epoch.
+    /// Announce a new reading key, which each space uses once its encryption is renewed.
     #[command(after_help = "Example:  consortium reading-key replace --as bob")]
     Replace(Signing),
 }
@@ -121,7 +121,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             packaged::write_secret_file(proof, file.to_json())?;
 
             say(format!(
-                "note: anyone who has {} can read this version of {}, and the unencrypted entries \
+                "note: anyone who has {} can read this version of {}, and the unencrypted records \
                  that the ledger stores next to it",
                 proof.display(),
                 terminal::bytes(&key),

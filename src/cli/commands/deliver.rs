@@ -65,7 +65,7 @@ pub(crate) struct DeliverArgs {
     /// Deliver only the events of keys that start with this prefix.
     #[arg(long)]
     prefix: Option<String>,
-    /// Deliver only the proposals from or for MEMBER or MEMBER/CLIENT, and answers to proposals.
+    /// Deliver only agreements from or for MEMBER or MEMBER/CLIENT, and answers to any agreement.
     #[arg(long, value_name = "WHO", value_parser = values::party)]
     party: Option<Who>,
     /// Deliver the changed rows of shared tables, with their old and new values.

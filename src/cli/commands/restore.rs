@@ -186,8 +186,8 @@ fn print_next_steps(
         ),
     };
     say(format!(
-        "note: no vote confirms a restored ledger, so before starting it, each founder must check \
-         that their genesis file has the chain id shown above. {lost}"
+        "note: no ballot confirms a restored ledger, so before starting it, each founder must \
+         check that their genesis file has the chain id shown above. {lost}"
     ));
 
     if restored.losses.iter().any(Loss::depends_on_founders) {

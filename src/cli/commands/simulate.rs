@@ -60,7 +60,7 @@ pub(crate) struct SimulateArgs {
     /// Start a new view after this many blocks (at least 8, or 0 for never)
     #[arg(long, default_value_t = 0, value_name = "N")]
     rotation_blocks: u32,
-    /// Attempt this many membership changes, such as joins and exclusions; by default the seed
+    /// Attempt this many membership changes, such as joins and removals; by default the seed
     /// decides
     #[arg(long, value_name = "N")]
     membership: Option<u32>,

@@ -137,7 +137,7 @@ impl From<Error> for Failure {
                 "ask the proposer for the right file",
             ),
             Error::Lookalike | Error::Misplaced { .. } => {
-                Self::refused(ErrorName::InvalidDocument, what, "ask for a new proposal")
+                Self::refused(ErrorName::InvalidDocument, what, "ask for a new agreement")
             }
             Error::Stream(source) => source.into(),
             Error::TooLarge => Self::usage(

@@ -166,7 +166,7 @@ fn account_findings(effect: &Effect) -> Vec<String> {
     let mut lines = Vec::new();
     if !effect.spaces.is_empty() {
         lines.push(format!(
-            "It removes the spaces {}. Other writers' entries stay without protection, \
+            "It removes the spaces {}. Other writers' records stay without protection, \
              except in forgettable spaces.",
             prefixes(&effect.spaces)
         ));
@@ -181,7 +181,7 @@ fn account_findings(effect: &Effect) -> Vec<String> {
     if !effect.kept_spaces.is_empty() {
         lines.push(format!(
             "The spaces {} stay, because the rulebook declares them as forgettable or with \
-             private fields. A forgettable space still loses its entries, but the values in its \
+             private fields. A forgettable space still loses its records, but the values in its \
              closed books are not erased.",
             prefixes(&effect.kept_spaces)
         ));
@@ -218,12 +218,12 @@ fn account_findings(effect: &Effect) -> Vec<String> {
     lines
 }
 
-/// Returns a phrase such as `3 entries (2 by alice, 1 by bob)`.
+/// Returns a phrase such as `3 records (2 by alice, 1 by bob)`.
 fn counted(effect: &Effect, tally: &Tally) -> String {
     let amount = if matches!(effect.subject, Subject::Values(_)) {
         number(tally.total(), "value", "values")
     } else {
-        number(tally.total(), "entry", "entries")
+        number(tally.total(), "record", "records")
     };
     let bound = if effect.has_all_entries() {
         ""
@@ -244,7 +244,7 @@ fn by_writer(tally: &Tally) -> String {
     some_of(counts.into_iter().map(|(writer, count)| match writer {
         Writer::Member(name) => format!("{count} by {}", terminal::word(name.as_bytes())),
         Writer::Unnamed => format!("{count} by unnamed keys"),
-        Writer::Vote => format!("{count} by a vote"),
+        Writer::Vote => format!("{count} by ballot"),
     }))
 }
 
@@ -374,7 +374,7 @@ mod tests {
 
         let expected = [
             "effect: this removes the space \"a\\n  - Nothing is lost\", and leaves at least 7 \
-             entries (5 by unnamed keys, 2 by bob) without protection",
+             records (5 by unnamed keys, 2 by bob) without protection",
             "  - The rules of a/, b/, c/, d/, e/, f/, g/, h/, i/, j/ and 2 more may read these \
              keys. They may then reach other conclusions.",
             "  - There may be more, because not all entries were examined: your credentials may \

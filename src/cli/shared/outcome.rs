@@ -31,11 +31,11 @@ const REWORDED: [(&str, &str); 13] = [
     (" is no writer", " is not a writer"),
     (
         "loosening takes the members' vote",
-        "relaxing the rules of a space requires a vote of the members",
+        "relaxing the rules of a space requires a ballot",
     ),
     (
         "nobody could have its values erased",
-        "the space has entries, and nobody could erase their values if the space were removed",
+        "the space has records, and nobody could erase their values if the space were removed",
     ),
     (
         "the key is in no forgettable space",

@@ -68,7 +68,7 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
     let mut notes = Vec::new();
     if !fields.is_empty() {
         notes.push(format!(
-            "note: anyone who has {} can read {} in version {} of {}, and the unencrypted entries \
+            "note: anyone who has {} can read {} in version {} of {}, and the unencrypted records \
              that the ledger stores next to it",
             path.display(),
             fields.join(", "),

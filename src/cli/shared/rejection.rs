@@ -104,9 +104,9 @@ fn explain(rejection: &Rejection) -> Failure {
              change"
             .into(),
         Code::Occupied => next![
-            "choose a prefix that has no entries and overlaps none of the spaces in ",
+            "choose a prefix that has no records and overlaps none of the spaces in ",
             spaces(),
-            ". From format 3, the option --evict removes the entries of keys without a name. \
+            ". From format 3, the option --evict removes the records of keys without a name. \
              Before that, a forgettable space can be removed only if nothing was written to it",
         ],
         Code::BadRules => next![

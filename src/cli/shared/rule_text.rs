@@ -23,7 +23,7 @@ pub(crate) fn as_file(set: &RuleVersion) -> String {
     let prefix = terminal::bytes(&set.prefix);
     let signer = match &stamp.signer {
         Some(name) => terminal::bytes(name.as_bytes()),
-        None if stamp.client.as_bytes() == &[0; 32] => "a vote".into(),
+        None if stamp.client.as_bytes() == &[0; 32] => "a ballot".into(),
         None => format!("the key {}", stamp.client),
     };
     let number = set.number;
@@ -33,7 +33,7 @@ pub(crate) fn as_file(set: &RuleVersion) -> String {
     let file = match set.compile() {
         Some(rules) if rules.rules().is_empty() => "# There are none.".into(),
         Some(rules) if set.joint_owners.is_some() => {
-            "# The owners can weaken them together, without a vote.\n".to_owned()
+            "# The owners can weaken them together, without a ballot.\n".to_owned()
                 + &visible_file(&rules)
         }
         Some(rules) => visible_file(&rules),

@@ -20,7 +20,7 @@ pub(crate) fn lifetime(text: &str) -> Result<u32, String> {
     let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
     let seconds = u32::try_from(age.as_secs()).ok();
     let seconds = seconds.filter(|seconds| (1..=PROPOSAL_SECONDS_MAX).contains(seconds));
-    seconds.ok_or_else(|| "a proposal must last from 1 second to 90 days".to_owned())
+    seconds.ok_or_else(|| "the time to answer must be from 1 second to 90 days".to_owned())
 }
 
 /// Converts a key, prefix or value from the command line to bytes.

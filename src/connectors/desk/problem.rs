@@ -141,9 +141,8 @@ impl From<Error> for Problem {
     )]
     fn from(error: Error) -> Self {
         if error.claims_closed() {
-            return Code::Closed.because(
-                "the books are closed for this record, so only the company's archive has it",
-            );
+            return Code::Closed
+                .because("this record is closed, so only the company's archive has it");
         }
 
         match error {

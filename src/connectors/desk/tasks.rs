@@ -49,7 +49,7 @@ fn task(matter: Matter) -> Option<Task> {
             let command = format!("consortium ballot approve {}", ballot.id);
             (
                 TaskKind::Ballot,
-                format!("Vote: {}", ballot.description),
+                format!("Ballot: {}", ballot.description),
                 command,
             )
         }
@@ -69,12 +69,12 @@ fn task(matter: Matter) -> Option<Task> {
             (TaskKind::Rulebook, "Approve a new rulebook".into(), command)
         }
         Matter::UngrantedReaders { prefix, .. } => {
-            let title = format!("Give the new readers the secrets of {}", text_of(&prefix));
+            let title = format!("Give the new readers access to {}", text_of(&prefix));
             (TaskKind::Rulebook, title, OVERVIEW.into())
         }
         Matter::ClosingRequest(request) => {
             details.push(until(request.expires_us));
-            let title = format!("Agree to close {}", text_of(&request.prefix));
+            let title = format!("Consent to closing {}", text_of(&request.prefix));
             (TaskKind::Closing, title, closing_command(&request.prefix))
         }
         Matter::Closing(closing) | Matter::Companions(closing) => {

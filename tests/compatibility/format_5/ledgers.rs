@@ -66,7 +66,7 @@ fn a_ledger_of_format_5_resumes_with_its_rulebook_private_fields_and_closings() 
     // The proposal has expired, and the dropped key is now old enough to erase.
     let open = expected["open_rulebook"].as_str().expect("an id");
     let approve = format!("rulebook approve {open} --as alice");
-    fails(&place, &approve, "no open proposal");
+    fails(&place, &approve, "no proposed rulebook");
     run(&place, "forget visits/1 --as alice");
     run(&place, "space close frozen/ --cancel --as alice");
     run(&place, "submit --as alice set frozen/1 n:=1");

@@ -267,7 +267,7 @@ fn an_edited_export_does_not_revert_later_changes() {
     ledger.done("submit put c/2 newer");
     ledger.done("submit del c/3");
     let conflicts =
-        "row_conflict: line 3, key \"c/2\": the entry has a newer*line 4, key \"c/3\"*nothing was";
+        "row_conflict: line 3, key \"c/2\": the record has a newer*line 4, key \"c/3\"*nothing was";
     ledger.fails("import export.csv --existing replace", 1, conflicts);
     assert_eq!(ledger.versions("c/"), [1, 2]);
 

@@ -154,7 +154,7 @@ fn an_update_changes_only_the_columns_of_its_file() {
     );
     let line = "import update.csv --prefix invoices/ --existing replace --dry-run";
     let said = err(&ledger.place.run(&Ledger::words(line)));
-    assert!(said.contains("\"contact\" from 1 entry"), "{said}");
+    assert!(said.contains("\"contact\" from 1 record"), "{said}");
     assert!(said.contains("--existing update"), "{said}");
 
     // An erased field stays erased, while the others can still change.

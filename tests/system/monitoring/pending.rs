@@ -50,7 +50,7 @@ fn closings_and_requests_of_joint_owners_wait_until_their_command_is_run() {
     for (entry, prefix) in pending.iter().zip(["packs/2026/", "packs/2025/"]) {
         let command = format!("`consortium space close {prefix}`");
         assert!(entry["next_step"].to_string().contains(&command), "{entry}");
-        assert!(entry["effect"].to_string().contains("1 entry"), "{entry}");
+        assert!(entry["effect"].to_string().contains("1 record"), "{entry}");
     }
     until_pending(place, "alice", &[]);
 

@@ -72,7 +72,7 @@ fn a_change_says_what_it_reveals(shell: &Shell) {
     let expected = [
         "cannot be made private for the past",
         "The ledger no longer enforces the rule \"a new invoice is due\"",
-        "The entry invoices/1 does not fit",
+        "The record invoices/1 does not fit",
     ];
     assert_contains(&plan(shell, &hidden, 0), &expected);
 

@@ -205,7 +205,7 @@ def mistype(life: Life) -> None:
     if life.format() < AGREED_CLOSINGS_FORMAT:
         archive = books.archives_of(owner)[0]
         outcome = owner.operate("space", "close", prefix, "--archive", archive)
-        outcome.failed_with(f"entries of {partner.name}")
+        outcome.failed_with(f"of {partner.name} for ever")
     else:
         books.close_at(owner, prefix)
         life.await_level()

@@ -48,7 +48,7 @@ const PROPOSE_HELP: &str = "\
 OPERATION is put KEY VALUE, set KEY NAME=TEXT..., del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or
 a 'transact' or 'update' in JSON. The command prints the agreement's id.
 
-It first tries the terms as if all parties had accepted. If they would fail, a proposal with a
+It first tries the terms as if all parties had accepted. If they would fail, an agreement with a
 title, a file or fields to set is not sent, and any other one gets a warning.
 
 Examples:
@@ -57,7 +57,7 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgreementCommand {
-    /// Propose, accept, reject or show a transaction that needs several parties' consent.
+    /// Propose, accept, reject or show a transaction that several parties must accept.
     #[command(subcommand, after_help = "Example:  consortium agreement list bob")]
     Agreement(Action),
     /// The earlier name of `agreement propose`.
@@ -86,7 +86,7 @@ pub(crate) struct ProposeArgs {
     /// Propose without first trying whether the terms would pass now.
     #[arg(long)]
     no_trial: bool,
-    /// Idempotency id: the same key, id and proposal make at most one agreement.
+    /// Idempotency id: the same key, id and terms make at most one agreement.
     #[arg(long, value_name = "TEXT")]
     id: Option<String>,
     /// Read keys and values as hexadecimal.
@@ -135,7 +135,7 @@ pub(crate) enum Action {
     /// Accept an agreement. The last acceptance executes its transaction.
     #[command(after_help = "Example:  consortium agreement accept ID --as bob")]
     Accept(AcceptArgs),
-    /// Reject an open agreement, or withdraw your own proposal.
+    /// Reject an open agreement, or withdraw one that you proposed.
     #[command(after_help = "Example:  consortium agreement reject ID --as bob")]
     Reject(AnswerArgs),
     /// List the open agreements that a member or client has proposed or is a party to.
@@ -145,7 +145,7 @@ pub(crate) enum Action {
         #[arg(value_name = "WHO", value_parser = party)]
         who: Who,
     },
-    /// Show an agreement. With --as or --key, decrypt its confidential values.
+    /// Show an agreement. With --as or --key, decrypt its private values.
     #[command(after_help = "Example:  consortium agreement show ID --proof agreed.proof")]
     Show {
         /// The agreement's whole id.
@@ -349,14 +349,10 @@ fn refusal_to_accept(writer: &Writer, agreement: &Agreement, error: Error) -> Fa
             on_member("client readers --add NAME"),
             ". Otherwise end the agreement with ",
             reject,
-            " and ask for a new proposal",
+            " and ask for a new one",
         ]
     } else {
-        next![
-            "end the agreement with ",
-            reject,
-            " and ask for a new proposal"
-        ]
+        next!["end the agreement with ", reject, " and ask for a new one"]
     };
     failure
 }
@@ -365,7 +361,7 @@ fn refusal_to_accept(writer: &Writer, agreement: &Agreement, error: Error) -> Fa
 async fn note_obstacle(reader: &Reader, agreement: &Agreement) {
     if let Ok(Some(why)) = prospects::obstacle(&reader.targets, agreement).await {
         say(format!(
-            "note: this agreement cannot execute, because {why}. Ask for a new proposal. If the \
+            "note: this agreement cannot execute, because {why}. Ask for a new one. If the \
              ledger was restored, first have each company run `consortium client restore`"
         ));
     }

@@ -8,7 +8,7 @@ use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::client::{Client, failed_key_of};
 
-const NEXT: &str = "correct the proposal. If it will pass later, or only when a certain client \
+const NEXT: &str = "correct the agreement. If it will pass later, or only when a certain client \
                     accepts it, add --no-trial";
 
 /// The verdict of the members on a proposal.

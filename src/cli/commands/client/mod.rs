@@ -74,7 +74,7 @@ pub(crate) enum ClientCommand {
     /// List or change the keys that read private fields for the member in --dir.
     #[command(after_help = "Example:  consortium client readers --add billing --dir alice")]
     Readers(ReadersArgs),
-    /// Give a client a new key, and keep its name, scopes, limit and confidential spaces.
+    /// Give a client a new key, and keep its name, scopes, limit and access to private data.
     #[command(after_help = "Example:  consortium client replace billing --dir ledger/alice")]
     Replace {
         /// The client's name.
@@ -86,7 +86,7 @@ pub(crate) enum ClientCommand {
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Accept a partner's new key in the confidential spaces that you own or write to.
+    /// Accept a partner's new key for your private fields and confidential spaces.
     #[command(after_help = "Example:  consortium client accept bob/shop KEY --dir ledger/alice")]
     Accept(AcceptArgs),
     /// Revoke a client's name. Its key loses the rights that came with the name.

@@ -37,7 +37,7 @@ pub(crate) struct RightsArgs {
     #[arg(long, value_name = "SCOPES", value_parser = scopes::parse, env = MAY_VARIABLE)]
     #[arg(hide = true)]
     may: Option<May>,
-    /// Have the ledger reject all its writes, proposals and acceptances. Needs format 4.
+    /// Have the ledger reject all its writes, agreements and acceptances. Needs format 4.
     #[arg(long, hide = true, conflicts_with_all = ["writes_under", "writes_anywhere"])]
     read_only: bool,
     /// Have the ledger reject its changes outside these prefixes. Needs format 4.

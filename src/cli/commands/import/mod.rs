@@ -98,7 +98,7 @@ pub(crate) struct ImportArgs {
     /// Propose the records to these parties as one agreement.
     #[arg(long, value_name = "WHO", value_delimiter = ',', value_parser = party)]
     with: Vec<Who>,
-    /// Only show each entry and whether the ledger would accept it.
+    /// Only show each record and whether the ledger would accept it.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -159,7 +159,7 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         return Err(Failure::usage(
             ErrorName::WrongApplication,
             what,
-            "write the entries with 'submit -'",
+            "write the records with 'submit -'",
         ));
     }
     let client = targets.client(args.signing.secret(common)?).await?;

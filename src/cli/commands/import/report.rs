@@ -127,7 +127,7 @@ impl<'a> Report<'a> {
                     };
 
                     let name = terminal::quoted(&name);
-                    let noun = if entries == 1 { "entry" } else { "entries" };
+                    let noun = if entries == 1 { "record" } else { "records" };
                     say(format!(
                         "warning: the import removes the field {name} from {entries} {noun}, \
                          because {reason}. {advice}"
@@ -378,7 +378,7 @@ fn explain_verdict(verdict: Verdict, existing: Existing) -> (&'static str, Optio
         Verdict::Keep => ("keep", None),
         Verdict::NotSent => ("not sent", None),
         Verdict::Outdated => {
-            let what = "the entry has a newer version than the one in the export";
+            let what = "the record has a newer version than the one in the export";
             let next = "remove the row from the file, or export again and repeat your edit";
             (
                 "conflict",

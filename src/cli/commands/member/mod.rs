@@ -79,7 +79,7 @@ pub(crate) enum MemberCommand {
     /// The earlier name of `ballot reject`.
     #[command(hide = true)]
     Reject(ballots::VoteArgs),
-    /// Propose to exclude a member.
+    /// Propose to remove a member.
     #[command(after_help = "Example:  consortium member remove bob --dir ledger")]
     Remove {
         /// The member's name, or its id or the first digits of it.
@@ -140,12 +140,12 @@ pub(crate) enum MemberCommand {
     /// Propose to allow or forbid a client key, on a ledger that restricts who may submit.
     #[command(subcommand)]
     Client(AccessCommand),
-    /// Propose new rules for views. Rules that are not given keep their values.
+    /// Propose new settings for views. Settings that are not given keep their values.
     #[command(
         after_help = "Example:  consortium member parameters --rotation-blocks 600 --dir ledger"
     )]
     Parameters(ParametersArgs),
-    /// Exclude members at once, based on evidence of misbehaviour in the current view.
+    /// Remove members at once, based on evidence of misbehaviour in the current view.
     #[command(
         after_help = "Example:  consortium faults -o json > evidence.json\n          \
         consortium member convict --evidence evidence.json --dir ledger/member-0"
@@ -183,7 +183,7 @@ pub(crate) struct InvitedName {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Propose to allow a key to submit. Admitting `members` also closes an open ledger.
+    /// Propose to let a key submit. Admitting `members` also restricts an open ledger.
     #[command(after_help = "Example:  consortium member client admit KEY --dir ledger")]
     Admit {
         /// The client's public key, or `members` for every client that a member names.

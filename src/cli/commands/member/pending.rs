@@ -246,7 +246,7 @@ impl Decision {
                 }),
                 proposer: closing.closed_by.signer,
                 description: format!(
-                    "drop the frozen entries under {} once they are copied",
+                    "drop the frozen records under {} once they are copied",
                     advice::word(&closing.prefix)
                 ),
                 next_step: agree_to_closing(&closing.prefix),
@@ -269,7 +269,7 @@ impl Decision {
             } => Self {
                 kind: "readers",
                 description: format!(
-                    "give {} the secrets of {}, as the rulebook says",
+                    "give {} access to {}, as the rulebook says",
                     Vec::from_iter(readers.iter().map(ToString::to_string)).join(","),
                     advice::word(&prefix)
                 ),
@@ -328,7 +328,7 @@ impl Decision {
 
 fn agree_to_closing(prefix: &[u8]) -> String {
     format!(
-        "agree with `consortium space close {}`",
+        "consent with `consortium space close {}`",
         advice::word(prefix)
     )
 }

@@ -36,7 +36,7 @@ pub(crate) struct ForgetArgs {
     /// Find the record's private fields and documents in this archive, if they are closed.
     #[arg(long, value_name = "URL", env = "CONSORTIUM_READ_ARCHIVE")]
     archive: Option<String>,
-    /// Put the erasure to a vote of the members, which the space's rules cannot forbid.
+    /// Put the erasure to a ballot, which the space's rules cannot forbid.
     #[arg(long)]
     vote: bool,
     /// With --vote, only show what would be erased.

@@ -37,7 +37,7 @@ pub(crate) enum RecordsCommand {
         /// Start at this key.
         #[arg(long, value_name = "KEY")]
         from: Option<String>,
-        /// List the entries as of this block height or time (UTC unless it has an offset).
+        /// List the records as of this block height or time (UTC unless it has an offset).
         #[arg(long, value_name = "HEIGHT|TIME")]
         at: Option<Moment>,
         /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
@@ -96,7 +96,7 @@ pub(crate) enum RecordsCommand {
     /// Erase all values of a forgettable key (owner only), or its erasable fields.
     #[command(after_help = "Example:  consortium forget people/17 --as alice")]
     Forget(ForgetArgs),
-    /// Show each member's use of the shared resources, or vote on shares and removals.
+    /// Show each member's use of the shared resources, or propose shares and removals.
     #[command(alias = "usage", after_help = quota::HELP)]
     Quota {
         #[command(subcommand)]

@@ -27,7 +27,7 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Put a change of an account's shares to a vote of the members.
+    /// Put a change of an account's shares to a ballot.
     #[command(after_help = "Example:  consortium quota share alice --stored-bytes 20GiB")]
     Share {
         #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) enum QuotaCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// Put the removal of all spaces and entries of an account to a vote of the members.
+    /// Put the removal of all spaces and records of an account to a ballot.
     #[command(after_help = "Example:  consortium quota remove-data mallory")]
     #[command(alias = "remove")]
     RemoveData {

@@ -203,7 +203,7 @@ fn note_next(query: &Query, next: Option<&Next>, how: &Reading) {
             "note: there are more versions; continue with --from {number}"
         )),
         Some(Next::Key(key)) => say(format!(
-            "note: there are more entries; continue with {}",
+            "note: there are more records; continue with {}",
             from(key, how.hex)
         )),
         None => {}

@@ -51,21 +51,21 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SpaceCommand {
-    /// Create a space on a prefix that has no entries. The signer becomes its owner.
+    /// Create a space on a prefix that has no records. The signer becomes its owner.
     #[command(
         after_help = "Example:  consortium space create invoices/ --writers alice,bob --once"
     )]
     Create {
         /// The space contains every key that starts with this prefix.
         prefix: String,
-        /// Who may write and delete entries, separated by commas.
+        /// Who may write and delete records, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',', required = true)]
         #[arg(value_parser = lists::item::<Who>)]
         writers: Vec<Who>,
         /// Keep values out of the blocks, so that the owner can erase them with `forget`.
         #[arg(long, conflicts_with = "grow")]
         forgettable: bool,
-        /// First remove the entries that keys without a name wrote under the prefix, with their
+        /// First remove the records that keys without a name wrote under the prefix, with their
         /// history.
         #[arg(long)]
         evict: bool,
@@ -108,13 +108,13 @@ pub(crate) enum SpaceCommand {
         #[arg(long, value_name = "WHO", value_delimiter = ',')]
         #[arg(value_parser = lists::item::<Who>)]
         remove_writers: Vec<Who>,
-        /// Allow entries to be changed and deleted again, undoing --once or --grow.
+        /// Allow records to be changed and deleted again, undoing --once or --grow.
         #[arg(long, conflicts_with_all = ["once", "grow"])]
         changeable: bool,
-        /// Put the change to a vote of the members.
+        /// Put the change to a ballot.
         #[arg(long)]
         vote: bool,
-        /// Only report the entries that --rules would freeze, or whose history --vote would cut.
+        /// Only report the records that --rules would freeze, or whose history --vote would cut.
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -122,15 +122,15 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         terms: Terms,
     },
-    /// Remove a space that has never had an entry. With --vote, remove any space.
+    /// Remove a space that has never had a record. With --vote, remove any space.
     #[command(after_help = "Example:  consortium space remove drafts/")]
     Remove {
         /// The prefix of the space.
         prefix: String,
-        /// Put the removal to a vote of the members. A forgettable space always loses its entries.
+        /// Put the removal to a ballot. A forgettable space always loses its records.
         #[arg(long)]
         vote: bool,
-        /// Also remove the entries of the space, with their history.
+        /// Also remove the records of the space, with their history.
         #[arg(long, requires = "vote")]
         entries: bool,
         /// With --vote, only show what would be removed.
@@ -142,7 +142,7 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// Freeze a prefix permanently, and move its entries from the members to archives.
+    /// Freeze a prefix permanently, and move its records from the members to archives.
     #[command(after_help = close::HELP)]
     Close(CloseArgs),
     #[command(flatten)]
@@ -155,10 +155,10 @@ pub(crate) struct Terms {
     /// File with the rules that every write must meet (see `consortium rules --help`).
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
-    /// Write-once: an entry can never be changed or deleted.
+    /// Write-once: a record can never be changed or deleted.
     #[arg(long, conflicts_with = "grow")]
     once: bool,
-    /// Append-only: a new value must start with the previous one, and entries cannot be deleted.
+    /// Append-only: a new value must start with the previous one, and records cannot be deleted.
     #[arg(long)]
     grow: bool,
     /// Keep only the newest N versions of each key, or all with 0.
@@ -496,14 +496,14 @@ async fn prepare_rules(
     let frozen = report.frozen;
     let document = json!({"tried": tried, "frozen": frozen, "complete": report.gap.is_none()});
     Output::new(common).document(&document, |_| {
-        format!("{frozen} of {tried} entries would be frozen")
+        format!("{frozen} of {tried} records would be frozen")
     })?;
 
     if frozen > 0 {
-        let next = "correct those entries first, or let the rules allow for them";
+        let next = "correct those records first, or let the rules allow for them";
         return Err(Failure::refused(
             ErrorName::WouldFreeze,
-            "the rules would freeze entries",
+            "the rules would freeze records",
             next,
         ));
     }
@@ -569,7 +569,7 @@ fn warn_of_removal(operation: &Operation, spaces: &[Space]) {
         ", and later writes there will be plain and permanent"
     };
     say(format!(
-        "warning: removing the forgettable space '{}' erases every entry in it{later_writes}",
+        "warning: removing the forgettable space '{}' erases every record in it{later_writes}",
         terminal::bytes(prefix)
     ));
 }
@@ -644,7 +644,7 @@ async fn execute(
             && refusal.code == Code::NeedsVote as u16
         {
             failure.next = next![
-                "keep every current rule unchanged in the file, or start the vote with ",
+                "keep every current rule unchanged in the file, or open a ballot with ",
                 space_rules::vote_command(prefix, path),
             ];
         }
@@ -660,8 +660,8 @@ async fn execute(
     if is_claim && after.iter().all(|space| space.prefix != prefix) {
         return Err(Failure::refused(
             ErrorName::Occupied,
-            "no space was created, because a member has an entry or a space under the prefix",
-            next!["see who wrote the entries with ", on_ledger("list")],
+            "no space was created, because a member has a record or a space under the prefix",
+            next!["see who wrote the records with ", on_ledger("list")],
         ));
     }
 

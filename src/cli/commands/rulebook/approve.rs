@@ -198,9 +198,9 @@ pub(super) async fn reject(
     let document = json!({"state": state, "id": open.id});
     Output::new(common).document(&document, |_| {
         if is_own {
-            "The proposal is withdrawn."
+            "The proposed rulebook is withdrawn."
         } else {
-            "Your rejection is recorded. You can still approve the proposal until it expires."
+            "Your rejection is recorded. You can still approve the rulebook until it expires."
         }
         .to_owned()
     })

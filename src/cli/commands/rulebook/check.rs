@@ -61,8 +61,8 @@ pub(super) fn run(common: &Common, path: &Path) -> Result<(), Failure> {
 pub(super) fn note_edition(book: &Rulebook) {
     if book.edition() == Edition::First {
         say(
-            "note: without `edition = 2`, a mistyped key can publish a secret, and an erased value \
-             can return",
+            "note: without `edition = 2`, a mistyped key can publish a private value, and an \
+             erased value can return",
         );
     }
 }

@@ -31,10 +31,10 @@ pub(crate) enum RulebookCommand {
         /// The rulebook, which docs/reference/rulebook.md describes.
         file: PathBuf,
     },
-    /// Show what a file or a proposal would change, and whose approval it needs.
+    /// Show what a file or a proposed rulebook would change, and whose approval it needs.
     #[command(after_help = "Example:  consortium rulebook plan rulebook.toml")]
     Plan {
-        /// A rulebook, or the start of a proposal's id.
+        /// A rulebook file, or the start of a proposed rulebook's id.
         #[arg(value_name = "FILE|ID")]
         which: PathBuf,
     },
@@ -46,28 +46,28 @@ pub(crate) enum RulebookCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// Approve a proposal. The last approval puts it into effect.
+    /// Approve a proposed rulebook. The last approval puts it into effect.
     #[command(after_help = "Example:  consortium rulebook approve rulebook.toml --as buyer")]
     Approve {
-        /// Your copy of the proposed rulebook, or the start of the proposal's id.
+        /// Your copy of the proposed rulebook, or the start of its id.
         #[arg(value_name = "FILE|ID")]
         which: PathBuf,
         #[command(flatten)]
         signing: Signing,
     },
-    /// Reject a proposal, take back your approval, or withdraw your own proposal.
+    /// Reject a proposed rulebook, take back your approval, or withdraw one that you proposed.
     #[command(after_help = "Example:  consortium rulebook reject 5f0c91d27be4 --as buyer")]
     Reject {
-        /// Your copy of the proposed rulebook, or the start of the proposal's id.
+        /// Your copy of the proposed rulebook, or the start of its id.
         #[arg(value_name = "FILE|ID")]
         which: PathBuf,
         #[command(flatten)]
         signing: Signing,
     },
-    /// List the versions, the proposals and any drift, or print one text.
+    /// List the versions, the proposed rulebooks and any drift, or print one text.
     #[command(after_help = "Example:  consortium rulebook show 2 >rulebook.toml")]
     Show {
-        /// Print the text of this version, or of the proposal whose id starts like this.
+        /// Print the text of this version, or of the proposed rulebook whose id starts like this.
         #[arg(value_name = "VERSION|ID")]
         which: Option<String>,
     },

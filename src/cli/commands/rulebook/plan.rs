@@ -56,7 +56,7 @@ impl Named {
         let each =
             |proposed: &Proposed| format!("{} of {}", proposed.open.id, proposed.open.proposer);
         let all = Vec::from_iter(found.iter().map(each)).join(", ");
-        let what = format!("several proposals match: {all}");
+        let what = format!("several proposed rulebooks match: {all}");
         Err(Failure::usage(
             ErrorName::Ambiguous,
             what,
@@ -70,12 +70,12 @@ impl Named {
 
     pub(super) fn not_found(&self) -> Failure {
         let what = match self {
-            Self::File(_) => "no open proposal has exactly the text of this file".to_owned(),
-            Self::Id(start) => format!("no open proposal has the id {start}"),
+            Self::File(_) => "no proposed rulebook has exactly the text of this file".to_owned(),
+            Self::Id(start) => format!("no proposed rulebook has the id {start}"),
         };
         let next = next![
-            "it may have taken effect, expired or been replaced. List the proposals and versions \
-             with ",
+            "it may have taken effect, expired or been replaced. List the versions and the \
+             proposed rulebooks with ",
             on_ledger("rulebook show")
         ];
         Failure::refused(ErrorName::NoProposal, what, next)
@@ -122,7 +122,7 @@ pub(super) async fn of_proposal(
     depth: Depth,
 ) -> Result<Plan, Failure> {
     let plan = Plan::of_proposal(records, proposed, depth).await?;
-    let name = format!("proposal {}", short(proposed.open.id));
+    let name = format!("proposed rulebook {}", short(proposed.open.id));
     check::warn(Path::new(&name), &plan.check());
     Ok(plan)
 }

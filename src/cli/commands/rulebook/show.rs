@@ -38,7 +38,7 @@ pub(super) async fn overview(common: &Common, records: &Records<'_>) -> Result<(
         say(
             "next: to undo the drift, propose the text in effect again. To keep it, propose the \
              output of `consortium rulebook export`. A removed space can be created again only \
-             after the entries under its prefix have been deleted",
+             after the records under its prefix have been deleted",
         );
     }
     Ok(())
@@ -77,7 +77,7 @@ fn overview_text(versions: &[Adopted], proposals: &[Proposed], drift: &[Section]
             ]
         };
         let heads = [
-            "proposal",
+            "proposed rulebook",
             "from",
             "expires",
             "approved_by",

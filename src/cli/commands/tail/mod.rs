@@ -69,7 +69,7 @@ pub(crate) struct TailArgs {
     /// Show only transactions signed by MEMBER (including its clients), MEMBER/CLIENT or a key.
     #[arg(long, value_name = "WHO")]
     signer: Option<Whose>,
-    /// Show only the proposals from or for MEMBER or MEMBER/CLIENT, and all answers to proposals.
+    /// Show only agreements from or for MEMBER or MEMBER/CLIENT, and answers to any agreement.
     #[arg(long, value_name = "WHO", value_parser = values::party)]
     party: Option<Who>,
     /// Print events in this format instead of the one that --output selects.

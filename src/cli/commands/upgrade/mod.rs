@@ -24,13 +24,13 @@ const INSTALL_FIRST: &str = "install the new release on that member and start it
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Show the rules in effect, and whose consent to an upgrade is missing.
+    /// Show the format and revision in effect, and whose consent to an upgrade is missing.
     #[command(after_help = "Example:  consortium upgrade status --dir ledger")]
     Status,
     /// Let the running member in --dir consent to an upgrade. This cannot be withdrawn.
     ///
     /// The ledger switches as soon as all members have consented. From now on, programs that lack
-    /// the new rules refuse to start on this member's data.
+    /// the new format or revision refuse to start on this member's data.
     #[command(after_help = "Example:  consortium upgrade consent --dir ledger/alice")]
     Consent {
         /// The ledger format to consent to [default: the newest that this program supports].

@@ -8,7 +8,7 @@ use crate::cli::shell::output::{or_dash, pairs, table};
 pub(super) fn why_not(report: &Report) -> String {
     let Some(next) = report.next else {
         return format!(
-            "the ledger uses {}, and no member has newer rules",
+            "the ledger uses {}, and no member supports anything newer",
             report.rules
         );
     };
@@ -41,7 +41,7 @@ pub(super) fn advice(report: &Report) -> Vec<String> {
     }
     if report.missing().any(Entry::is_departing) {
         notes.push(
-            "note: a member that is leaving or excluded counts until the view ends. \
+            "note: a member that is leaving or was removed counts until the view ends. \
              `consortium key rotate --dir MEMBER_DIR` ends it"
                 .into(),
         );
@@ -51,7 +51,7 @@ pub(super) fn advice(report: &Report) -> Vec<String> {
         "note: all members have consented, so the ledger is about to switch".into()
     } else if report.enough {
         "next: wait for the missing members, or switch without them with `consortium upgrade \
-         now --dir MEMBER_DIR`. A member that lacks the new rules then pauses"
+         now --dir MEMBER_DIR`. A member that lacks the new format or revision then pauses"
             .into()
     } else {
         "next: each missing operator installs the release, restarts the member, and runs \

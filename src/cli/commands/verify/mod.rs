@@ -37,7 +37,7 @@ const OTHER_PREDECESSOR: &str = "check the --predecessor options, or try another
 
 /// Advice for a successor that an earlier release has restored on a machine with a slow clock.
 const DATED_EARLY: &str = "run `consortium block 1`. If that block is not later than the earlier \
-    ledger either, reads at a height can miss inherited entries. In that case correct the clocks, \
+    ledger either, reads at a height can miss inherited records. In that case correct the clocks, \
     write a block, and restore this ledger again";
 
 pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {

@@ -217,7 +217,7 @@ pub(crate) async fn result_of(
             "sign with --as MEMBER, or with --key NAME for a named client".into()
         }
         Ok(Operation::Accept(id, _)) if is_about_signer => next![
-            "if you are the proposer, your proposal already counts as your consent. Otherwise \
+            "if you proposed the agreement, you have already accepted it. Otherwise \
              sign with --as MEMBER or --key NAME as one of the parties in ",
             show(id),
         ],
@@ -226,15 +226,15 @@ pub(crate) async fn result_of(
             show(id),
         ],
         Ok(Operation::Accept(..)) if result.code == Code::StaleEpoch as u16 => {
-            "ask for a new proposal. If the space is blocked, its owner must first run `consortium \
-             client accept` or `consortium space repair`. If the ledger was restored, first have \
-             each company run `consortium client restore`, and accept again"
+            "ask for a new agreement. If the space is blocked, its owner must first run \
+             `consortium client accept` or `consortium space repair`. If the ledger was restored, \
+             first have each company run `consortium client restore`, and accept again"
                 .into()
         }
         Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![
             "the agreement is still open. Accept it again once the cause is fixed, or end it with ",
             on_ledger(format!("agreement reject {id}")),
-            " and ask for a new proposal",
+            " and ask for a new agreement",
         ],
         Ok(Operation::Accept(id, _) | Operation::Reject(id)) => {
             next!["see its state with ", show(id)]

@@ -73,7 +73,13 @@ pub(crate) fn requests_table(requests: &[ClosingRequest]) -> String {
         ]
     });
 
-    let heads = ["prefix to close", "by", "expires", "agreed", "waiting_for"];
+    let heads = [
+        "prefix to close",
+        "by",
+        "expires",
+        "consented",
+        "waiting_for",
+    ];
     table(&heads, &Vec::from_iter(rows))
 }
 
@@ -110,7 +116,14 @@ pub(crate) fn closings_table(closings: &[Closing]) -> String {
     }
 
     table(
-        &["closed prefix", "phase", "since", "size", "agreed", "copy"],
+        &[
+            "closed prefix",
+            "phase",
+            "since",
+            "size",
+            "consented",
+            "copy",
+        ],
         &rows,
     )
 }

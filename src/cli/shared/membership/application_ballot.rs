@@ -106,7 +106,7 @@ fn review(effect: Result<Option<Effect>, impl Display>) -> Result<Option<Effect>
         Ok(None) => return Ok(None),
         Ok(Some(effect)) => effects::show(effect),
         Err(error) => say(format!(
-            "warning: it is unknown what this vote removes: {error}"
+            "warning: it is unknown what this ballot removes: {error}"
         )),
     }
 
@@ -126,7 +126,7 @@ pub(crate) fn print_effect(common: &Common, effect: Option<&Effect>) -> Result<(
     let document = json!({"effect": effect.map(effects::to_json)});
     Output::new(common).document(&document, |_| match effect {
         Some(effect) => effects::describe(effect),
-        None => "effect: this removes and freezes no entries".into(),
+        None => "effect: this removes and freezes no records".into(),
     })
 }
 

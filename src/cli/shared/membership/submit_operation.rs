@@ -156,7 +156,7 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             "give a weight from 0 to 256. A member with weight 0 never joins the committee".into()
         }
         Refusal::BadRules => next![
-            "the current rules are under 'parameters' in ",
+            "the current settings are under 'parameters' in ",
             on_ledger("member list -o json"),
         ],
         Refusal::ClientsOpen => next![
@@ -165,7 +165,7 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             on_member("member client admit members"),
         ],
         Refusal::BadEvidence => "evidence of misbehaviour expires when the view (epoch) in which \
-            it arose ends. To exclude the member anyway, propose `consortium member remove ID`"
+            it arose ends. To remove the member anyway, propose `consortium member remove ID`"
             .into(),
         Refusal::AlreadyListed => next![
             "an invitation also fails in this way if any member has ever had the name in --name. \

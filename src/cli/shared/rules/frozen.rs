@@ -36,8 +36,8 @@ pub(crate) async fn warn(
     let Report { tried, frozen, .. } = report;
     if frozen > 0 {
         say(format!(
-            "warning: these rules would freeze {frozen} of {tried} entries, which they reject even \
-             if nothing changes. Such an entry can only be replaced by a value that meets them"
+            "warning: these rules would freeze {frozen} of {tried} records, which they reject even \
+             if nothing changes. Such a record can only be replaced by a value that meets them"
         ));
     }
 
@@ -47,7 +47,7 @@ pub(crate) async fn warn(
             Gap::TooManyLookups | Gap::Undecided | Gap::Request(_) => gap.to_string(),
         };
         say(format!(
-            "note: the rules were tried on only {tried} of the existing entries: {why}"
+            "note: the rules were tried on only {tried} of the existing records: {why}"
         ));
     }
     report

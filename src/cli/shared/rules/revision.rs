@@ -104,7 +104,7 @@ pub(crate) async fn warn_of_fractions(targets: &Targets, operation: &[u8]) {
     if let Some(message) = rule_that_fails(targets, key, value).await {
         warn(&format!(
             "the value of {shown} has a number that is not written as a 64-bit integer, such as \
-             500.0. Rule \"{message}\" fails on it, so the entry may never change again. Write \
+             500.0. Rule \"{message}\" fails on it, so the record may never change again. Write \
              whole numbers without a point, or have the rules set again on a ledger of format 4"
         ));
     }

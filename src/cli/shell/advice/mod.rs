@@ -155,8 +155,8 @@ fn for_node(error: &NodeError) -> NextStep {
                 .into()
         }
         NodeError::System { source, .. } if source.kind() == io::ErrorKind::Unsupported => {
-            "install a release that supports these rules, then start the member again. Its data \
-             is not damaged"
+            "install a release that supports the ledger's format and revision, then start the \
+             member again. Its data is not damaged"
                 .into()
         }
         NodeError::System { .. } => {

@@ -120,7 +120,7 @@ impl Desk {
                 .filter_map(|case| case.draft);
             let own = open.filter(|other| other.author.subject == author.identity.subject);
             if own.count() >= DRAFTS_MAX {
-                let message = format!("{DRAFTS_MAX} of your proposals already wait for approval");
+                let message = format!("{DRAFTS_MAX} of your drafts already wait for approval");
                 return Err(Code::Busy.because(message).into());
             }
 

@@ -211,7 +211,7 @@ impl Desk {
             }
             Some(_) => {
                 return Err(Code::Closed.because(
-                    "the proposal may already have been sent. Approve it again to find out, and \
+                    "the draft may already have been sent. Approve it again to find out, and \
                      then withdraw it",
                 ));
             }

@@ -120,7 +120,7 @@ fn records() -> Vec<Route> {
                 "Download a record's proof for `consortium verify`",
             )
             .explained(
-                "The file contains the plain value. A proof also shows the entries that the \
+                "The file contains the plain value. A proof also shows the records that the \
                  ledger stores next to the key, so a caller who may not read `*` gets a proof of \
                  only the public value, or none if that is missing, confidential or forgettable. \
                  A proof that could reveal a hidden field is refused.",
@@ -155,7 +155,7 @@ fn writes() -> Vec<Route> {
             handlers::upload,
         )
         .named("uploadDocument", "Encrypt and store a file of up to 64 MiB")
-        .explained("Put the result into a field of a write or proposal.")
+        .explained("Put the result into a field of a write or an agreement.")
         .parameters(&[SPACE, FILE_NAME, FUTURE_KEY])
         .body::<Attachment>(),
         Route::new(
@@ -244,8 +244,8 @@ fn agreements() -> Vec<Route> {
         Route::new(Method::POST, "/v1/proposals", handlers::propose)
             .named("propose", "Propose changes to partners")
             .explained(
-                "A proposal carries the company's signature. If the caller may not approve it, or \
-                 one of its spaces needs two approvers, it becomes a draft that waits for a \
+                "Proposing an agreement signs it for the company. If the caller may not approve \
+                 it, or one of its spaces needs two approvers, it becomes a draft that waits for a \
                  colleague.",
             )
             .parameters(&[IDEMPOTENCY_KEY])

@@ -54,7 +54,7 @@ pub enum Error<E> {
     OpenRecords { records: Bytes },
     #[error(transparent)]
     Unfinished(Unfinished),
-    #[error("the members have begun to drop the entries")]
+    #[error("the members have begun to drop the records")]
     TooLate,
     /// A cancellation has named a prefix that only overlaps the `other` one.
     #[error("no closing has exactly this prefix")]

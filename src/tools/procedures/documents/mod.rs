@@ -106,7 +106,7 @@ pub enum Error {
     #[error("the key has no value")]
     Absent,
     /// The entry is forgotten, or has a value that the reader cannot open.
-    #[error("the entry is {}", .0.content)]
+    #[error("the record is {}", .0.content)]
     Unreadable(Box<entries::Entry>),
     #[error("the value is not a document")]
     NotDocument,
@@ -157,7 +157,7 @@ pub enum Error {
     NoVisibleDocument,
     #[error("the record has no document now, and these fields were erased: {}", fields.join(", "))]
     ErasedFields { fields: Vec<String> },
-    #[error("the field {field} is private, so a proof of it would disclose a secret")]
+    #[error("the field {field} is private, so a proof of it would disclose its value")]
     PrivateProof { field: String },
     #[error("cannot attach a file to the field {field}: {reason}")]
     CannotAttach { field: String, reason: &'static str },

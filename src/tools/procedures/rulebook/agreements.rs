@@ -227,7 +227,7 @@ impl<'a> Trials<'a> {
             (Mode::Once, Some(_)) => false,
         };
         if !is_kept {
-            return Ok(Some("the entry can no longer change in that way".into()));
+            return Ok(Some("the record can no longer change in that way".into()));
         }
 
         let none = RuleSet::default();

@@ -64,7 +64,7 @@ pub(super) fn lost_amounts(source: &Space, book: &Rulebook, previous: &Rulebook)
             };
             if let Some(field) = total.inputs.iter().find(is_lacking) {
                 let text = format!(
-                    "The total {} would leave out the existing entries, because they lack {field}. \
+                    "The total {} would leave out the existing records, because they lack {field}. \
                      First add that field and give it its values, and then use it in a total.",
                     total.name
                 );

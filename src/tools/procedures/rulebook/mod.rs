@@ -43,9 +43,12 @@ use crate::rejection::Rejection;
 pub enum Error {
     #[error("the rulebook is invalid: {0}")]
     Invalid(#[from] consortium_rulebook::Error),
-    #[error("the text of the proposal does not match the spaces that it would set")]
+    #[error("the text of the proposed rulebook does not match the spaces that it would set")]
     Mismatch,
-    #[error("the proposal is outdated, because the rulebook, a space or the members have changed")]
+    #[error(
+        "the proposed rulebook is outdated, because the one in effect, a space or the members have \
+         changed"
+    )]
     Outdated,
     #[error("the rulebook cannot take effect: {reason}")]
     Impossible { reason: String },

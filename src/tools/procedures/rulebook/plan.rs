@@ -277,7 +277,7 @@ async fn obstacles(
 
     if current.is_some_and(|current| declared.replaces(current)) && !transition.is_unused {
         reasons.push(format!(
-            "The space {prefix} has had entries, so `forgettable` and `hide_keys` cannot change. \
+            "The space {prefix} has had records, so `forgettable` and `hide_keys` cannot change. \
              Declare a new space instead."
         ));
     } else if declared.needs_secrets(current) && declared.key_holder(current).is_none() {
@@ -304,7 +304,7 @@ fn occupied(owner: &Who, entry: &Entry) -> String {
         .as_ref()
         .and_then(|version| version.signer.as_ref());
 
-    let problem = "A new space needs a prefix without entries";
+    let problem = "A new space needs a prefix without records";
     match signer {
         Some(signer) => format!(
             "{problem}, but {signer} has written {key}. Choose another prefix. Under {company}/, \
@@ -325,7 +325,8 @@ fn possible_vote(records: &Records<'_>, transition: &SpaceTransition) -> Option<
 
     let is_decisive = if_used.needs_vote(&voters) && !transition.needs_vote(&voters);
     let may_have_expired = transition.is_unused && current.settings.keep != Keep::default();
-    let text = "It has no entries. If it has had some that expired, this change also needs a vote.";
+    let text =
+        "It has no records. If it has had some that expired, this change also needs a ballot.";
     (is_decisive && may_have_expired).then(|| Sentence::new(Topic::Warning, text))
 }
 
@@ -366,7 +367,7 @@ async fn misfits(
     let on_frozen = |key: &Bytes, why| {
         named += 1;
         if named <= NAMED_ENTRIES_MAX {
-            add(format!("The entry {} does not fit: {why}.", shown(key)));
+            add(format!("The record {} does not fit: {why}.", shown(key)));
         }
     };
 
@@ -378,12 +379,12 @@ async fn misfits(
     let frozen::Report { tried, frozen, .. } = report;
     if frozen > 0 {
         add(format!(
-            "{frozen} of {tried} entries would stop fitting. They stay, but can change only to a \
+            "{frozen} of {tried} records would stop fitting. They stay, but can change only to a \
              value that fits."
         ));
     }
     if let Some(gap) = report.gap {
-        add(format!("Only {tried} entries were tried: {gap}."));
+        add(format!("Only {tried} records were tried: {gap}."));
     }
     sentences
 }

@@ -87,8 +87,8 @@ pub(super) fn of_space(
     }
     section.extend(split_readers(space, earlier));
     if has_new_rules && !space.private_rules.is_empty() {
-        let text = "Its existing entries were not tried against the types and rules that only \
-                    readers check. An entry that fails a new rule cannot change until it meets \
+        let text = "Its existing records were not tried against the types and rules that only \
+                    readers check. A record that fails a new rule cannot change until it meets \
                     that rule, so limit the rule to new records and changed fields, as in \
                     `(old != null && new.amount == old.amount) || new.amount <= 120`.";
         section.add(Topic::Warning, text);

@@ -120,12 +120,12 @@ pub(super) fn of_space(
 
     if has_drifted && transition.is_change() {
         let text =
-            "It has drifted from the rulebook in effect, through `space` commands or a vote.";
+            "It has drifted from the rulebook in effect, through `space` commands or a ballot.";
         section
             .sentences
             .insert(0, Sentence::new(Topic::Drift, text));
     } else if has_drifted {
-        let text = "The rulebook adopts what `space` commands or a vote have already changed.";
+        let text = "The rulebook adopts what `space` commands or a ballot have already changed.";
         section.add(Topic::Drift, text);
     }
     section
@@ -203,7 +203,7 @@ pub(super) fn of_untried_values(
     let before = declared_at(previous, &space.prefix);
     if !space.is_enforced() {
         let has_changed = before.is_none() || have_unenforced_fields_changed(space, before);
-        let text = "Its entries were not tried, so some of them may not fit the new fields.";
+        let text = "Its records were not tried, so some of them may not fit the new fields.";
         return has_changed.then(|| Sentence::new(Topic::Warning, text));
     }
 
@@ -318,11 +318,11 @@ fn new_space(heading: String, space: &Space) -> Section {
     }
     if !space.rule_set.rules().is_empty() || settings.mode != Mode::Change {
         let who = if space.owner.is_joint() && settings.mode == Mode::Change {
-            "all its owners or a vote"
+            "all its owners or a ballot"
         } else {
-            "a vote"
+            "a ballot"
         };
-        let text = format!("After its first entry, only {who} can relax these terms.");
+        let text = format!("After its first record, only {who} can relax these terms.");
         section.add(Topic::Permanent, text);
     }
     section
@@ -376,7 +376,7 @@ fn add_changes(
     let is_stricter =
         !stricter.includes(&space.rule_set) || declared.settings.mode > current.settings.mode;
     if is_stricter && !transition.is_unused {
-        let text = "Taking back a stricter term needs a vote, unless joint owners have set it.";
+        let text = "Taking back a stricter term needs a ballot, unless joint owners have set it.";
         section.add(Topic::Permanent, text);
     }
 }
@@ -472,7 +472,7 @@ fn add_retention(section: &mut Section, transition: &SpaceTransition, current: &
     let mut same_mode = transition.declared.clone();
     same_mode.settings.mode = current.settings.mode;
     if same_mode.loosens(current) && !transition.is_unused {
-        let text = "The members drop the older versions of its entries for good.";
+        let text = "The members drop the older versions of its records for good.";
         section.add(Topic::Permanent, text);
     }
 }
@@ -607,7 +607,7 @@ pub(super) fn of_dropped_spaces(book: &Rulebook, previous: Option<&Rulebook>) ->
 
         let prefix = shown(&space.prefix);
         let mut section = Section::new(format!("Leave out the space {} ({prefix})", space.name));
-        let text = "It stays on the ledger as it is, with its entries, writers and rules. \
+        let text = "It stays on the ledger as it is, with its records, writers and rules. \
                     `consortium space remove` removes a space.";
         section.add(Topic::Change, text);
         if space.has_private_fields() {
@@ -629,8 +629,8 @@ pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String
     let text = format!("It needs the approval of {}.", missing_in_words(&missing));
     if consent.needs_vote {
         return text
-            + " That includes a vote, because it relaxes terms, overrules an owner or \
-               changes the edition.";
+            + " That includes as many members as a ballot needs, because it relaxes terms, \
+               overrules an owner or changes the edition.";
     }
 
     let mut with_vote = consent.clone();
@@ -700,9 +700,9 @@ fn field_in_words(field: &Field) -> String {
 
 fn mode_in_words(mode: Mode) -> &'static str {
     match mode {
-        Mode::Change => "Its entries can be changed and deleted.",
-        Mode::Grow => "Its entries can only grow, and cannot be deleted.",
-        Mode::Once => "Its entries are written once, and can never be changed or deleted.",
+        Mode::Change => "Its records can be changed and deleted.",
+        Mode::Grow => "Its records can only grow, and cannot be deleted.",
+        Mode::Once => "Its records are written once, and can never be changed or deleted.",
     }
 }
 
@@ -715,9 +715,9 @@ fn keep_in_words(keep: Keep) -> String {
         format!("{} seconds", keep.seconds)
     };
     match (keep.versions, keep.seconds) {
-        (0, 0) => "It keeps all versions of its entries.".to_owned(),
+        (0, 0) => "It keeps all versions of its records.".to_owned(),
         (0, _) => format!("It keeps a replaced version for {time}."),
-        (count, 0) => format!("It keeps the newest {count} versions of each entry."),
+        (count, 0) => format!("It keeps the newest {count} versions of each record."),
         (count, _) => format!("It keeps the newest {count} versions, each for at most {time}."),
     }
 }

@@ -122,7 +122,7 @@ fn a_plan_says_which_values_it_has_not_tried() {
 
 #[test]
 fn a_plan_states_every_difference() {
-    let stricter = "Taking back a stricter term needs a vote, unless joint owners have set it.";
+    let stricter = "Taking back a stricter term needs a ballot, unless joint owners have set it.";
     let fields = "owner = 'x'\nfields = { n = { type = 'text', fixed = true } }";
     let cases: [(&str, &str, &[&str]); 12] = [
         ("owner = 'x'", "owner = 'x' # a comment", &[]),
@@ -168,9 +168,9 @@ fn a_plan_states_every_difference() {
             "owner = 'x'",
             "owner = 'x'\nmode = 'once'\nkeep_for = '90 days'",
             &[
-                "Its entries are written once, and can never be changed or deleted.",
+                "Its records are written once, and can never be changed or deleted.",
                 "It keeps a replaced version for 90 days.",
-                "The members drop the older versions of its entries for good.",
+                "The members drop the older versions of its records for good.",
                 stricter,
             ],
         ),

@@ -52,7 +52,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 subject::of(&prefix),
                 subject::of(&other)
             ),
-            "name that prefix to agree to the request, or add --cancel to it to end the request",
+            "name that prefix to consent to the request, or add --cancel to it to end the request",
         ),
         Error::NotOwner { owner } => Failure::refused(
             ErrorName::Denied,
@@ -89,7 +89,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             ),
             next![
                 format!(
-                    "a vote cannot be withdrawn, so ask those who have not voted ({}) to run ",
+                    "a ballot cannot be withdrawn, so ask those who have not voted ({}) to run ",
                     terminal::line(&ballot.waiting_for.join(", "))
                 ),
                 for_partner(format!("ballot reject {}", ballot.id))
@@ -148,7 +148,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
         Error::TooLate => Failure::refused(
             ErrorName::CannotCancel,
             "the closing can no longer be cancelled, because the members have begun to drop its \
-             entries",
+             records",
             "write to other keys, and read these with --archive URL",
         ),
         Error::OtherPrefix { other } => Failure::refused(
@@ -175,13 +175,13 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 terminal::bytes(keeper.as_bytes())
             ),
             format!(
-                "give an archive that you control, or agree without a copy with --no-copy. If you \
-                 have copied their objects to your own archive, delete {object} there"
+                "give an archive that you control, or consent without a copy with --no-copy. If \
+                 you have copied their objects to your own archive, delete {object} there"
             ),
         ),
         Error::NotServed { keepers, is_noted } => {
             let mut what = "the copy was not made yet, because the members have dropped the \
-                entries, and none of those contacted serves the book"
+                records, and none of those contacted serves the book"
                 .to_owned();
             if !keepers.is_empty() {
                 what = format!("{what}; {}", terminal::line(&describe_keepers(&keepers)));
@@ -230,11 +230,11 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
 pub(super) fn of_hazard(hazard: &Hazard) -> String {
     match hazard {
         Hazard::OtherWriters(members) => format!(
-            "the closing freezes the entries of {} for ever without their consent",
+            "the closing freezes the records of {} for ever without their consent",
             terminal::line(&members.join(", "))
         ),
-        Hazard::UnknownWriters => "the closing may freeze other members' entries for ever without \
-            their consent, since not all entries could be examined"
+        Hazard::UnknownWriters => "the closing may freeze other members' records for ever without \
+            their consent, since not all records could be examined"
             .into(),
         Hazard::ErasureRule => "a rule about erasure reads `written`, which becomes the time of \
             the closing, so that the owner may erase values that the rule protects now"

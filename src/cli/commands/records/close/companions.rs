@@ -47,7 +47,7 @@ fn note_of(companion: &Companion, is_automatic: bool) -> Option<String> {
              then each other member"
         ),
         Turn::AfterVote => format!(
-            "note: {owner} has left the ledger, so only a vote can close its {what}. See \
+            "note: {owner} has left the ledger, so only a ballot can close its {what}. See \
              docs/reference/closing.md#documents-and-private-fields"
         ),
         Turn::OnRequest if is_documents => format!(

@@ -53,7 +53,7 @@ pub(crate) struct CloseArgs {
     /// Copy to this directory, s3://…, gs://… or az://… [default: leave it to the `archive` job].
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
-    /// Agree without making a copy, and withdraw the copy that this member has confirmed.
+    /// Consent without making a copy, and withdraw the copy that this member has confirmed.
     #[arg(long)]
     no_copy: bool,
     /// Accept a copy that lacks forgettable values which no member has.
@@ -62,10 +62,10 @@ pub(crate) struct CloseArgs {
     /// Also close the records' documents, which is the default from format 6.
     #[arg(long, conflicts_with = "vote")]
     with_documents: bool,
-    /// Put the closing to a vote of the members, instead of signing as the owner.
+    /// Put the closing to a ballot, instead of signing as the owner.
     #[arg(long)]
     vote: bool,
-    /// Cancel the closing before its entries are dropped, or decline the request for it.
+    /// Cancel the closing before its records are dropped, or decline the request for it.
     #[arg(long, conflicts_with_all = ["no_copy", "dry_run"])]
     cancel: bool,
     /// Proceed even if the ledger's format is too old to close this prefix safely.
@@ -246,7 +246,7 @@ async fn run<'a>(
             let next = "to decline a request or to end a closing that has begun, add --cancel";
             return Err(Failure::refused(
                 ErrorName::NotConfirmed,
-                "nothing was agreed to",
+                "no consent was given",
                 next,
             ));
         }
@@ -333,7 +333,10 @@ impl Printer<'_> {
                 let agreed = agreed.map(|agreed| terminal::bytes(agreed.member.as_bytes()));
                 let agreed = Vec::from_iter(agreed).join(",");
                 let phase = closing.phase.name();
-                format!("{}\n{prefix}: {phase}, agreed: {agreed}", text.trim_end())
+                format!(
+                    "{}\n{prefix}: {phase}, consented: {agreed}",
+                    text.trim_end()
+                )
             } else {
                 format!("{}\n\n{other_text}", text.trim_end())
             };
@@ -411,7 +414,7 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
     fn before_step(&mut self, _: &Step) -> ControlFlow<()> {
         self.meter = None;
 
-        let question = format!("Agree to close {}?", subject::of(&self.prefix));
+        let question = format!("Consent to closing {}?", subject::of(&self.prefix));
         let is_declined = mem::take(&mut self.must_ask) && !effects::confirm(&question);
         if is_declined || matches!(self.vote, Some(Err(_))) {
             return ControlFlow::Break(());
@@ -508,7 +511,7 @@ fn note_missing_members(closing: &Closing, is_automatic: bool) {
     if let Some(ready_us) = closing.ready_us {
         let time = time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000));
         say(format!(
-            "note: enough members have agreed, so the wait ends at {time} at the latest"
+            "note: enough members have consented, so the wait ends at {time} at the latest"
         ));
     }
 }
