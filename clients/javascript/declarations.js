@@ -1,5 +1,5 @@
 // @ts-check
-// Refuses a value that a rulebook of edition 2 does not declare (docs/reference/rulebook.md).
+// Refuses a value that a rulebook of edition 2 does not declare (docs/reference/records.md).
 //
 // A client keeps the declarations for a second. That cannot publish a secret, because they list
 // only what was public a moment ago, and members repeat the check with their own.

@@ -1,4 +1,4 @@
-//! The declarations and erasures of a rulebook with edition 2 (`docs/reference/rulebook.md`).
+//! The declarations and erasures of a rulebook with edition 2 (`docs/reference/records.md`).
 
 use std::fs;
 
