@@ -1,6 +1,6 @@
 //! Generates the rules that enforce a space's fields and key template.
 //!
-//! Every byte of their messages and expressions is frozen, as `docs/reference/rulebook.md`
+//! Every byte of their messages and expressions is frozen, as `docs/reference/records.md`
 //! specifies them. That is why the messages do not use the display form of a [`Kind`], which may
 //! improve. The expressions are chosen to take few steps, because one agreement can change
 //! thousands of records. For example, other fields are found by counting instead of by a loop.

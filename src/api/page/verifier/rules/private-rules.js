@@ -1,7 +1,7 @@
 // @ts-check
 // Lists the rules of a space that only its readers check, and decides them for one write.
 //
-// The generated rules are frozen, and docs/reference/rulebook.md specifies them.
+// The generated rules are frozen, and docs/reference/records.md specifies them.
 //
 // Invariants:
 // - No private rule is missing. If in doubt, a rule that the ledger enforces is listed too.
