@@ -326,7 +326,9 @@ impl Problem {
                 "format the column as text in the spreadsheet, and enter its digits again".into()
             }
             Self::Totals => {
-                "add --totals skip to leave it out, or --totals keep to import it".into()
+                "add --totals skip to leave it out, or --totals keep to import it. If it is not \
+                 clearly a total, only --skip-like LINE leaves it out"
+                    .into()
             }
             Self::Incomplete => {
                 "remove the row, or export it again with --fields as a reader of its space".into()

@@ -1,8 +1,9 @@
 //! Finds the separator and the header of a table, and checks that rows fit the header.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::amount::is_amount;
 use crate::declared;
 use crate::error::{Error, Problem, shown};
 use crate::export::{FIELD, is_export};
@@ -42,6 +43,8 @@ struct Candidate {
     key_line: Option<u64>,
     /// The line of a row that is the header if this one is a wide title.
     rival_line: Option<u64>,
+    /// A line above the header that has as many cells, and a number.
+    data_line: Option<u64>,
 }
 
 /// Returns whether `row` has the layout's headings, or else names the columns that identify a row.
@@ -94,6 +97,7 @@ impl Candidate {
         let mut best_rank = (false, 0);
         let mut key_line = None;
         let mut rival_line = None;
+        let mut first_data_lines = BTreeMap::new();
 
         // A sample can end within a row, so errors are left to the pass over the whole file.
         let stated_line = options.layout.header_row;
@@ -110,6 +114,10 @@ impl Candidate {
                 key_line = Some(row.line);
             }
             let width = row.cells().filter(|cell| !cell.trim().is_empty()).count();
+            let may_be_data = width > TITLE_CELLS_MAX || options.layout.lines.is_some();
+            if may_be_data && row.cells().any(|cell| is_amount(cell.trim())) {
+                first_data_lines.entry(width).or_insert(row.line);
+            }
 
             // A row of data can be wider than the header, and have the key column's name in a cell.
             let is_settled = best_rank > (true, TITLE_CELLS_MAX);
@@ -132,9 +140,14 @@ impl Candidate {
             }
         }
 
+        let header = best?;
+        let (_, width) = best_rank;
         Some(Self {
-            header: best?,
-            width: best_rank.1,
+            data_line: first_data_lines
+                .remove(&width)
+                .filter(|line| *line < header.line),
+            header,
+            width,
             key_line,
             rival_line,
         })
@@ -152,6 +165,15 @@ impl Candidate {
 
         if let Some(other_line) = self.rival_line {
             return Err(Problem::TwoHeaders { other_line }.at(header.line));
+        }
+        if let Some(line) = self.data_line
+            && self.key_line.is_some()
+        {
+            return Err(invalid(format!(
+                "line {line} looks like data, but is above the header on line {}. Move it, or \
+                 state the header row to skip it",
+                header.line
+            )));
         }
         let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
         if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {

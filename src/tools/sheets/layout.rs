@@ -39,8 +39,9 @@ pub struct Layout {
     pub(crate) key_columns: Vec<usize>,
     /// The patterns of the rows to leave out.
     pub(crate) skip: Vec<Vec<String>>,
+    /// Whether the other rows that look like totals are imported instead of refused.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) keep_totals: bool,
+    pub keep_totals: bool,
     /// The values of the fields that have no column, written like cells.
     pub constants: BTreeMap<String, String>,
     /// All columns from left to right. If there are none, they are proposed from the file.

@@ -15,7 +15,7 @@ use crate::row::{Row, Rows, tidy};
 use crate::skip::{Patterns, pattern_of};
 use crate::splitter::check_swallowed;
 use crate::survey::Survey;
-use crate::totals::Detector;
+use crate::totals::{Detector, Verdict};
 
 /// Bounds the memory for the lines and the patterns of totals.
 const TOTALS_MAX: usize = 1 << 20;
@@ -77,12 +77,15 @@ impl Findings {
             } else if is_wanted {
                 detector.end_section();
                 found.patterns.insert(pattern_of(&row, &all));
-            } else if !options.layout.keep_totals && detector.is_total(&row, !has_next) {
+            } else if !options.layout.keep_totals
+                && let verdict @ (Verdict::Doubtful | Verdict::Total) =
+                    detector.judge(&row, !has_next)
+            {
                 if found.total_lines.len() == TOTALS_MAX {
                     return Err(Problem::Totals.at(row.line));
                 }
                 found.total_lines.push(row.line);
-                if options.totals == Totals::Skip {
+                if options.totals == Totals::Skip && verdict == Verdict::Total {
                     found.patterns.insert(pattern_of(&row, &all));
                 }
             } else {

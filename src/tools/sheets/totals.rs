@@ -3,6 +3,9 @@
 //! A word such as "Total" is not enough, because it can be a company's name. A number that equals
 //! the sum of those above is not enough either, because 100 often follows 50 and 50. So a row must
 //! show several signs, one of which is that it looks different from the rows above.
+//!
+//! Lines and numbered rows have no key that could look different, and a missed total would double a
+//! bill. There, one sign is enough to stop the import, but skipping a row needs a word and the sum.
 
 use crate::amount::Amount;
 use crate::row::{Origin, Row};
@@ -39,7 +42,11 @@ impl Sum {
     }
 
     fn is(self, value: f64) -> bool {
-        self.count > 1 && value != 0.0 && (self.value - value).abs() <= TOLERANCE * value.abs()
+        self.count > 1 && self.equals(value)
+    }
+
+    fn equals(self, value: f64) -> bool {
+        value != 0.0 && (self.value - value).abs() <= TOLERANCE * value.abs()
     }
 }
 
@@ -54,6 +61,26 @@ struct Above {
     has_gap: bool,
     /// Whether ordinary rows use `SUBTOTAL`, for example to number the rows of a filtered list.
     has_subtotal: bool,
+}
+
+impl Above {
+    /// Returns whether `test` holds between one reading of a cell and a sum with the same reading.
+    fn has_sum(&self, values: &[Option<f64>; 2], test: fn(Sum, f64) -> bool) -> bool {
+        values.iter().enumerate().any(|(reading, value)| {
+            value.is_some_and(|value| {
+                test(self.all[reading], value) || test(self.since_subtotal[reading], value)
+            })
+        })
+    }
+}
+
+/// What a row seems to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Data,
+    /// Only the user can say whether it is a total.
+    Doubtful,
+    Total,
 }
 
 /// Follows the rows of a table.
@@ -78,12 +105,19 @@ impl Detector {
     }
 
     /// Returns whether `row` looks like a total of the rows that were given before.
-    pub(crate) fn is_total(&mut self, row: &Row, is_last: bool) -> bool {
+    pub(crate) fn judge(&mut self, row: &Row, is_last: bool) -> Verdict {
         let indices = 0..self.columns.len();
         let values = Vec::from_iter(indices.map(|index| self.values(row, index)));
-        if self.judge(row, &values, is_last) {
+        let verdict = if self.key_indices.is_empty() {
+            self.judge_without_key(row, &values, is_last)
+        } else if self.is_total(row, &values, is_last) {
+            Verdict::Total
+        } else {
+            Verdict::Data
+        };
+        if verdict != Verdict::Data {
             self.end_section();
-            return true;
+            return verdict;
         }
 
         self.row_count += 1;
@@ -101,7 +135,7 @@ impl Detector {
                 }
             }
         }
-        false
+        Verdict::Data
     }
 
     /// Starts the sums for the next subtotal.
@@ -111,18 +145,47 @@ impl Detector {
         }
     }
 
-    fn judge(&self, row: &Row, values: &[[Option<f64>; 2]], is_last: bool) -> bool {
+    fn judge_without_key(&self, row: &Row, values: &[[Option<f64>; 2]], is_last: bool) -> Verdict {
+        let columns = self.columns.iter().zip(values);
+        let figures = Vec::from_iter(columns.filter(|(_, values)| **values != [None; 2]));
+        let sums_count = |test| {
+            let sums = figures
+                .iter()
+                .filter(|(above, values)| above.has_sum(values, test));
+            sums.count()
+        };
+
+        // A line such as `Lump sum;1;item;500` has more cells than a total would.
+        let filled = Vec::from_iter(row.cells().filter(|cell| !cell.trim().is_empty()));
+        let is_sparse = filled.len() <= 2 || self.has_new_gap(row);
+        let is_named = filled.first().is_some_and(|cell| is_label(cell));
+        let has_label = filled
+            .iter()
+            .flat_map(|cell| cell.split('-'))
+            .any(contains_label);
+        let has_only_sums = !figures.is_empty() && sums_count(Sum::is) == figures.len();
+
+        if is_named || has_label && is_sparse {
+            let adds_up =
+                figures.is_empty() || sums_count(Sum::equals) > 0 || self.has_subtotal(row);
+            return if adds_up {
+                Verdict::Total
+            } else {
+                Verdict::Doubtful
+            };
+        }
+        if has_only_sums && is_last || has_label && sums_count(Sum::is) > 0 {
+            return Verdict::Doubtful;
+        }
+        Verdict::Data
+    }
+
+    fn is_total(&self, row: &Row, values: &[[Option<f64>; 2]], is_last: bool) -> bool {
         let keys = || self.key_indices.iter().map(|index| row.cell(*index).trim());
         let lacks_key = keys().any(str::is_empty);
         let is_key_odd = !self.has_key_without_digit && !self.has_digit_in_key(row);
         let has_label = || row.cells().any(contains_label);
 
-        // Lines and numbered rows have no key, so their first cell has to name them.
-        let is_keyless = self.key_indices.is_empty();
-        let first_cell = row.cells().find(|cell| !cell.trim().is_empty());
-        if is_keyless && first_cell.is_some_and(is_label) {
-            return true;
-        }
         if lacks_key && row.cells().any(is_label) {
             return true;
         }
@@ -148,23 +211,28 @@ impl Detector {
                 })
             })
         });
-        // The function can also give an average, or leave out the rows that a filter hides.
-        let mut columns = self.columns.iter().enumerate();
-        let has_subtotal = self.row_count > 0
-            && columns
-                .any(|(index, above)| !above.has_subtotal && row.origin(index) == Origin::Subtotal);
-        if !has_sum && !has_subtotal {
+        if !has_sum && !self.has_subtotal(row) {
             return false;
         }
 
-        let mut columns = self.columns.iter().enumerate();
-        let has_new_gap =
-            columns.any(|(index, above)| !above.has_gap && row.cell(index).trim().is_empty());
         lacks_key
             || keys().any(contains_label)
             || (is_key_odd && (is_last || has_label()))
-            || ((has_new_gap || is_keyless) && has_label())
+            || (self.has_new_gap(row) && has_label())
             || (is_last && row.cells().any(is_label))
+    }
+
+    /// `SUBTOTAL` need not equal a sum, because it can give an average or leave out hidden rows.
+    fn has_subtotal(&self, row: &Row) -> bool {
+        let mut columns = self.columns.iter().enumerate();
+        self.row_count > 0
+            && columns
+                .any(|(index, above)| !above.has_subtotal && row.origin(index) == Origin::Subtotal)
+    }
+
+    fn has_new_gap(&self, row: &Row) -> bool {
+        let mut columns = self.columns.iter().enumerate();
+        columns.any(|(index, above)| !above.has_gap && row.cell(index).trim().is_empty())
     }
 
     fn has_digit_in_key(&self, row: &Row) -> bool {

@@ -85,9 +85,9 @@ pub(crate) struct ImportArgs {
     /// The offset of the file's times, such as +01:00 [default: UTC].
     #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
     utc_offset: Option<UtcOffset>,
-    /// What to do with a row that looks like a total of other rows.
-    #[arg(long, value_enum, default_value_t)]
-    totals: Totals,
+    /// What to do with a row that looks like a total of other rows [default: stop].
+    #[arg(long, value_enum)]
+    totals: Option<Totals>,
     /// The encoding of the file, such as windows-1250 [default: detected].
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,
@@ -254,6 +254,9 @@ fn layout(args: &ImportArgs) -> Result<Layout, Failure> {
     layout.utc_offset = args.utc_offset.or(layout.utc_offset);
     layout.lines = args.lines.clone().or(layout.lines);
     layout.constants.extend(args.constant.iter().cloned());
+    if let Some(totals) = args.totals {
+        layout.keep_totals = totals == Totals::Keep;
+    }
     if let Some(locale) = args.locale {
         layout.set_locale(locale);
     }
@@ -279,7 +282,7 @@ fn reading_options(args: &ImportArgs, layout: Layout, rulebook: Option<Rulebook>
         renamed: args.rename.clone(),
         omitted: args.omit.clone(),
         allows_partial_rows: args.existing == Existing::Update,
-        totals: match args.totals {
+        totals: match args.totals.unwrap_or_default() {
             Totals::Stop => consortium_sheets::Totals::Stop,
             Totals::Skip => consortium_sheets::Totals::Skip,
             Totals::Keep => consortium_sheets::Totals::Keep,

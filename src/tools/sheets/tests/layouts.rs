@@ -5,7 +5,7 @@ use std::io::Cursor;
 use consortium_rulebook::Rulebook;
 
 use super::assert_fails;
-use crate::{Entry, Error, Layout, Options, Preview, Reader};
+use crate::{Entry, Error, Layout, Options, Preview, Reader, Totals};
 
 const RULEBOOK: &str = r#"
 [spaces.bills]
@@ -80,6 +80,48 @@ fn rows_become_the_lines_of_one_record_only_if_all_are_valid() {
         assert_fails(&lines, pattern);
     }
     assert_fails(&read("Per;Rate\nTotal;0", "bills/", BILL), "empty");
+}
+
+#[test]
+fn a_line_is_skipped_only_if_it_adds_up_and_kept_only_if_nothing_suggests_a_total() {
+    let rulebook = RULEBOOK.replace(r#"{ one_of = ["m", "nr"] }"#, r#""text""#);
+    for (rows, lines_count) in [
+        ("A;500\nTotal due;500", Some(1)),
+        ("A;1\nB;2\nSub-total;3\nC;4\nTotal west;4\nTotal;7", Some(3)),
+        ("A;5\nB;5\nC;10\nD;1", Some(4)),
+        ("A;10\nB;20\nTotal incl. VAT;36", None),
+        ("A;10\nB;20\nAmount due;30", None),
+        ("Total;30\nA;10\nB;20", None),
+        ("Deposit;300\nBalance;700\nTotal;1000", None),
+        ("A;10\nB;10\nWheel balance;20\nC;90\nTotal;130", None),
+    ] {
+        let mut options = options("bills/", Layout::parse(BILL).unwrap());
+        options.layout.skip.clear();
+        options.totals = Totals::Skip;
+        options.rulebook = Some(Rulebook::parse(&rulebook).unwrap());
+
+        let mut reader = Reader::open(Cursor::new(format!("Per;Rate\n{rows}")), options).unwrap();
+        let record = reader.next().unwrap().ok();
+        let count = record.map(|record| {
+            String::from_utf8_lossy(&record.value)
+                .matches("rate")
+                .count()
+        });
+        assert_eq!(count, lines_count, "{rows}");
+    }
+}
+
+#[test]
+fn data_above_the_header_is_skipped_only_on_request() {
+    let sorted = "a;1;2\nkey;x;y\nz;3;4";
+    assert_fails(&read(sorted, "", ""), "line 1 looks like data");
+    assert_eq!(
+        read(sorted, "", "header_row = 2"),
+        [r#"z {"key":"z","x":3,"y":4}"#]
+    );
+
+    let pages = "Per;Rate (GBP)\nm;1\nPer;Rate\nm;2";
+    assert_fails(&read(pages, "bills/", BILL), "line 2 looks like data");
 }
 
 #[test]
