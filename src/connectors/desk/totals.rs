@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use consortium_client::entries::Hidden;
 use consortium_rulebook::{Field, Space};
 
 use crate::access::view::View;
@@ -21,6 +22,13 @@ pub(crate) struct Totals {
 
 fn numeric_fields(space: &Space) -> impl Iterator<Item = &Field> {
     space.fields.iter().filter(|field| is_numeric(field))
+}
+
+/// Returns whether the company may read `field` in `row`, but the desk could not get its value.
+fn is_missing(row: &Row, field: &Field) -> bool {
+    row.hidden_fields.iter().any(|hidden| {
+        hidden.name == field.name && matches!(hidden.reason, Hidden::NoKey | Hidden::Unavailable)
+    })
 }
 
 impl Totals {
@@ -42,6 +50,7 @@ impl Totals {
                 Some(Json::Number(digits)) => {
                     *sum = sum.and_then(|sum| sum.checked_add(Decimal::parse(digits)?));
                 }
+                None if is_missing(row, field) => *sum = None,
                 None | Some(Json::Null) => {}
                 // An earlier rulebook may have given the field another type.
                 Some(_) => *sum = None,
@@ -57,7 +66,7 @@ impl Totals {
         }
     }
 
-    /// Returns the fields whose sums have too many digits, or would skip a value of another type.
+    /// Returns the fields whose sums have too many digits, or would skip a value.
     pub(crate) fn left_out(&self, view: &View<'_>) -> Vec<String> {
         let missing = self.visible(view).filter(|(_, sum)| sum.is_none());
         missing.map(|(name, _)| name).collect()

@@ -103,8 +103,8 @@ pub(crate) struct Records {
     pub(crate) closed_prefixes: Vec<String>,
     /// The exact sum of each numeric field. A sum that needs more than 38 digits is left out.
     pub(crate) totals: BTreeMap<String, String>,
-    /// The fields whose sums are left out, because they have too many digits or a value is not a
-    /// number.
+    /// The fields whose sums are left out, because they have too many digits, a value is not a
+    /// number, or the desk lacks a private value that its company may read.
     pub(crate) totals_left_out: Vec<String>,
     /// The 200 largest groups, if `group_by` is given.
     pub(crate) groups: Vec<Group>,

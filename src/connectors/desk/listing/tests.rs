@@ -14,6 +14,7 @@ use crate::json::Json;
 use crate::mirror::row::{Body, Row};
 use crate::mirror::section::Matches;
 use crate::spaces::Book;
+use crate::totals::Totals;
 
 const RULEBOOK: &str = r#"
 [spaces.bills]
@@ -80,6 +81,26 @@ fn a_filter_compares_only_with_a_value_of_its_fields_type() {
         let selection = select(filter, "", 0, 1);
         let conditions = Conditions::of(&selection, &book, view, &Table::default());
         assert_eq!(conditions.is_ok(), is_valid, "{filter}");
+    }
+}
+
+#[test]
+fn a_sum_is_left_out_if_it_would_lack_one_of_the_companys_own_values() {
+    let text = format!("{RULEBOOK}net = {{ type = 'integer', readers = ['alice'] }}");
+    let book = Book::new(Rulebook::parse(&text).unwrap(), text.into());
+    let view = &whole(&book);
+    let readable = Row::with_fields(Json::parse(br#"{"net":5}"#).unwrap());
+
+    for (reason, expected) in [
+        (Hidden::NotParty, Some("5")),
+        (Hidden::Forgotten, Some("5")),
+        (Hidden::NoKey, None),
+        (Hidden::Unavailable, None),
+    ] {
+        let mut other = Row::with_fields(Json::parse(b"{}").unwrap());
+        other.hidden_fields.push(HiddenField::new("net", reason));
+        let sums = Totals::of([&readable, &other], view.space()).show(view);
+        assert_eq!(sums.get("net").map(String::as_str), expected, "{reason}");
     }
 }
 
