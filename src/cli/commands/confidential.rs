@@ -41,7 +41,7 @@ pub(crate) enum ConfidentialCommand {
         #[arg(value_parser = lists::item::<String>)]
         fields: Vec<String>,
         /// Also disclose what the private rules read, so that `verify` can check them.
-        #[arg(long, conflicts_with = "fields")]
+        #[arg(long)]
         with_inputs: bool,
         /// Read KEY as hexadecimal.
         #[arg(long)]
@@ -89,7 +89,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             if !is_private(&key) && source.may_have_private_fields(&key).await {
                 let fields = Vec::from_iter(fields.iter().map(String::as_str));
                 let what = if *with_inputs {
-                    Disclose::WithInputs
+                    Disclose::WithInputs(&fields)
                 } else {
                     Disclose::Fields(&fields)
                 };

@@ -16,8 +16,8 @@ use crate::client::entries::Error;
 pub(crate) enum Disclose<'a> {
     /// These private fields, or all if the list is empty.
     Fields(&'a [&'a str]),
-    /// All private fields, and what the private rules read.
-    WithInputs,
+    /// The same, and what the private rules read.
+    WithInputs(&'a [&'a str]),
 }
 
 /// Writes the proof of a `version` of the record at `key` to `path`. Returns false, and writes
@@ -32,7 +32,9 @@ pub(crate) async fn write(
     let entries = &reader.entries;
     let proof = match what {
         Disclose::Fields(fields) => Box::pin(entries.prove_record(key, version, fields)).await,
-        Disclose::WithInputs => Box::pin(entries.prove_record_with_inputs(key, version)).await,
+        Disclose::WithInputs(fields) => {
+            Box::pin(entries.prove_record_with_inputs(key, version, fields)).await
+        }
     };
     let proof = match proof {
         Ok(Some(proof)) => proof,
@@ -77,7 +79,8 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
         ));
     }
 
-    if let Disclose::Fields(asked @ [_, ..]) = what {
+    let (Disclose::Fields(asked) | Disclose::WithInputs(asked)) = what;
+    if !asked.is_empty() {
         fields.retain(|field| !asked.contains(field));
         if !fields.is_empty() {
             notes.push(format!(
@@ -93,7 +96,7 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
     }
     let purpose = match what {
         Disclose::Fields(_) => "to prove that",
-        Disclose::WithInputs => "for the rules",
+        Disclose::WithInputs(_) => "for the rules",
     };
     for (other, part) in shown.further_parts() {
         notes.push(format!(
@@ -112,11 +115,11 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
     }
 
     let unchecked = shown.rules.iter().filter(|rule| rule.is_met.is_none());
-    if matches!(what, Disclose::WithInputs) {
+    if matches!(what, Disclose::WithInputs(_)) {
         for rule in unchecked {
             notes.push(format!(
-                "warning: \"{}\" cannot be checked from the file, because this key cannot read or \
-                 prove all that the rule uses",
+                "warning: \"{}\" cannot be checked from the file, because it uses something that \
+                 you have left out, or that this key cannot read or prove",
                 rule.message
             ));
         }

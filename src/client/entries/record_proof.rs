@@ -33,12 +33,12 @@ struct Collection {
     files: Vec<DisclosureFile>,
 }
 
-/// The contents to include in a proof file.
+/// The results of rules that a proof file must show.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope<'a> {
-    /// These fields, or all fields and any breach if the list is empty.
-    Fields(&'a [&'a str]),
-    /// All fields, and the result of every rule.
+enum Scope {
+    /// Any breach, unless the caller has chosen the fields.
+    Breaches,
+    /// The result of every rule.
     Rules,
 }
 
@@ -59,13 +59,13 @@ impl Entries {
         version: Option<u64>,
         fields: &[&str],
     ) -> Result<Option<RecordProof>, Error> {
-        self.prove_scope(key.as_ref(), version, Scope::Fields(fields))
+        self.prove_scope(key.as_ref(), version, fields, Scope::Breaches)
             .await
     }
 
-    /// Like [`Entries::prove_record`] for all fields, but the file also has what the private rules
-    /// read, so that a verifier can confirm that they are met. **That discloses private fields of
-    /// other records and of the previous version**, which [`ProvedRecord::further_parts`] lists.
+    /// Like [`Entries::prove_record`], but the file also has what the private rules read, so that a
+    /// verifier can confirm that they are met. **That discloses private fields of other records
+    /// and of the previous version**, which [`ProvedRecord::further_parts`] lists.
     ///
     /// # Errors
     ///
@@ -74,15 +74,18 @@ impl Entries {
         &self,
         key: impl AsRef<[u8]>,
         version: Option<u64>,
+        fields: &[&str],
     ) -> Result<Option<RecordProof>, Error> {
-        self.prove_scope(key.as_ref(), version, Scope::Rules).await
+        self.prove_scope(key.as_ref(), version, fields, Scope::Rules)
+            .await
     }
 
     async fn prove_scope(
         &self,
         key: &[u8],
         version: Option<u64>,
-        scope: Scope<'_>,
+        fields: &[&str],
+        scope: Scope,
     ) -> Result<Option<RecordProof>, Error> {
         let key = Bytes::copy_from_slice(key);
         self.require_records()?;
@@ -94,8 +97,8 @@ impl Entries {
         let Ok(all) = collection.evidence.weigh(&mut Vec::new()) else {
             return Ok(None);
         };
-        if let Scope::Fields(fields @ [_, ..]) = scope {
-            collection.keep_only(&all, fields)?;
+        if !fields.is_empty() {
+            collection.keep_only(&all, fields, scope)?;
 
             // Only the rulebooks since a part was written show that no dropped part replaces it.
             let is_state = |lack: &Lack| matches!(lack, Lack::State(_));
@@ -222,8 +225,14 @@ impl Collection {
         }
     }
 
-    /// Drops the parts that have none of `fields`. `all` is what the whole collection shows.
-    fn keep_only(&mut self, all: &ProvedRecord, fields: &[&str]) -> Result<(), Error> {
+    /// Drops the parts that have none of `fields`, apart from the inputs of rules if `scope` needs
+    /// them. `all` is what the whole collection shows.
+    fn keep_only(
+        &mut self,
+        all: &ProvedRecord,
+        fields: &[&str],
+        scope: Scope,
+    ) -> Result<(), Error> {
         let mut kept = Vec::new();
         for name in fields {
             let mut parts = all.record.parts.iter();
@@ -238,7 +247,9 @@ impl Collection {
         }
 
         for index in (0..self.files.len()).rev() {
-            if !kept.contains(&&self.evidence.parts[index].key) {
+            let key = &self.evidence.parts[index].key;
+            let is_own = all.record.parts.iter().any(|part| part.key == *key);
+            if !kept.contains(&key) && (is_own || scope == Scope::Breaches) {
                 self.evidence.parts.remove(index);
                 self.files.remove(index);
             }
@@ -247,7 +258,7 @@ impl Collection {
     }
 
     /// Drops each part and state without which all of `scope` is still shown.
-    fn trim(&mut self, scope: Scope<'_>) -> ProvedRecord {
+    fn trim(&mut self, scope: Scope) -> ProvedRecord {
         let weigh = |evidence: &Evidence| evidence.weigh(&mut Vec::new());
         let mut shown = weigh(&self.evidence).expect("the version and its rulebook are known");
         let mut is_enough = |rest: &Evidence| {
@@ -255,7 +266,7 @@ impl Collection {
                 return false;
             };
             let has_results = match scope {
-                Scope::Fields(_) => less.breaches().eq(shown.breaches()),
+                Scope::Breaches => less.breaches().eq(shown.breaches()),
                 Scope::Rules => less.rules == shown.rules,
             };
             if !has_results || less.record != shown.record {

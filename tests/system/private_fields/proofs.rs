@@ -92,6 +92,15 @@ fn the_previous_version_is_disclosed_on_request(shell: &Shell) {
     shell.says(line, 0, &["also discloses total, terms in version 1"]);
     let expected = ["meets the private rules", "1234.50"];
     shell.says("verify --proof inputs", 0, &expected);
+
+    // A missing part affects only the rules that use its fields.
+    shell.run(&format!("{line} --fields total"), 0);
+    assert_lacks(&shell.read("inputs"), &[&hex::encode("\"Ada\"")]);
+    let shown = shell.says("verify --proof inputs", 0, &["does not show contact"]);
+    let rule = shown
+        .lines()
+        .find(|line| line.ends_with("the total never rises"));
+    assert!(rule.is_some_and(|line| line.starts_with("met")), "{shown}");
 }
 
 fn an_outsider_proves_only_the_public_record(shell: &Shell) {

@@ -122,7 +122,9 @@ impl PrivateRule {
 
     /// Returns the names of the fields that the rule may use in any record.
     pub fn used_fields(&self) -> impl Iterator<Item = &str> {
-        self.uses.iter().map(|(_, field)| field.as_str())
+        // The empty name only records that the rule mentions `old`.
+        let names = self.uses.iter().map(|(_, field)| field.as_str());
+        names.filter(|name| !name.is_empty())
     }
 
     /// Returns whether the rule mentions `old`. The newest version of a record then

@@ -195,7 +195,8 @@ fn sentences(proved: &ProvedRecord) -> Vec<String> {
         ([], 0) => format!("This version meets the private rules of rulebook {number}."),
         ([], count) => format!(
             "No breach of rulebook {number} is shown, but the file lacks what is needed to check \
-             {count} of its private rules. A reader can add that with `disclose --with-inputs`."
+             {count} of its private rules. A reader can add that with `disclose --with-inputs`, \
+             unless it has been erased or closed."
         ),
         _ => format!(
             "This version is in BREACH of rulebook {number}, because it breaks {}.",
