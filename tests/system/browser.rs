@@ -33,6 +33,7 @@ fn has_axe(what: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long: a second business, besides the building project"]
 fn two_companies_hand_over_packs_at_their_desks() {
     let what = "the desk's page";
     if has_browser(what) && has_axe(what) {
@@ -73,6 +74,7 @@ fn the_page_uses_a_token_over_tls() {
 }
 
 #[test]
+#[ignore = "long: a third tour of the console"]
 fn the_page_is_a_console_for_operators_and_auditors() {
     if has_browser("the page as a console") {
         run(&[], "tests/browser/console.mjs");

@@ -4,8 +4,6 @@
 
 use std::process::Command;
 
-use consortium_testing::tiered;
-
 use crate::stores::{Settings, Store};
 
 fn live(options: &str, variables: &Settings) {
@@ -20,9 +18,10 @@ fn live(options: &str, variables: &Settings) {
 }
 
 #[test]
+#[ignore = "long: it combines procedures that have tests of their own"]
 fn a_business_survives_the_procedures_of_the_manual() {
     // The seed 3 founds a ledger of format 3.
-    let steps = tiered("switch", "switch replace-identity replace-key lose-disk");
+    let steps = "switch replace-identity replace-key lose-disk";
     live(&format!("--seed 3 --only {steps}"), &[]);
 }
 

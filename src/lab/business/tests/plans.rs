@@ -47,10 +47,7 @@ fn saved(dir: &str) -> Vec<(String, String)> {
 
 #[test]
 fn the_saved_plans_pass_without_an_exception() {
-    let dirs = tiered(
-        &["plans", "plans/plants"][..],
-        &["plans", "plans/plants", "plans/long"],
-    );
+    let dirs = tiered(&["plans"][..], &["plans", "plans/plants", "plans/long"]);
     for (_, arguments) in dirs.iter().copied().flat_map(saved) {
         let output = business(&arguments, 0);
         assert!(!output.contains("needs the exception"), "{output}");
@@ -93,7 +90,9 @@ fn seeds_pass_and_the_tenth_repeats_exactly() {
 
 #[test]
 fn seeds_pass_on_the_second_edition_and_while_moving_to_it() {
-    business("--second-edition --first 2 --seeds 2 --steps 40", 0);
+    // Seed 3 moves to edition 2, and several saved plans start with it.
+    let seeds = tiered("--first 3 --seeds 1", "--first 2 --seeds 2");
+    business(&format!("--second-edition {seeds} --steps 40"), 0);
 }
 
 #[test]

@@ -96,6 +96,7 @@ fn every_engine_orders_across_a_switch() {
 }
 
 #[test]
+#[ignore = "long: it checks the simulator, and no behaviour of the product"]
 fn planted_bugs_in_the_switch_are_found() {
     let plants = crate::mutant_hunt::OF_UPGRADES;
     assert_all_found(&upgrading(1, "loss"), plants, 200);
