@@ -228,7 +228,7 @@ impl Follower {
 
         #[cfg(feature = "confidential")]
         if let Some(period_us) = self.backlog.feed.same_rulebook_us.clone() {
-            self.opening.entries.note_same_rulebook(period_us).await;
+            self.opening.entries.note_same_rulebook(period_us);
         }
 
         // The failure of a later change is reported when it is that change's turn.

@@ -232,7 +232,7 @@ impl Opening {
         let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Times {
             clock_us: u64::try_from(clock.as_micros()).unwrap_or(u64::MAX),
-            ledger_us: self.ledger.earliest_time_us().await,
+            ledger_us: self.ledger.earliest_time_us(),
         }
     }
 

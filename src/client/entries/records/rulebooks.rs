@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,10 +14,10 @@ use consortium_application::records::{
 };
 use consortium_committee::Height;
 use consortium_rulebook::{Group, Rulebook};
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::entries::{Entries, Error};
+use crate::lock;
 use crate::write::preparation::facts_needed_since;
 
 /// The number of parsed rulebooks at which the cache starts over. Each can take about a megabyte.
@@ -39,7 +39,25 @@ type GroupsByPrefix = Vec<(Bytes, Arc<[Group]>)>;
 
 /// A reader's cache of the ledger's rulebooks.
 #[derive(Default)]
-pub(crate) struct Rulebooks(Mutex<Known>);
+pub(crate) struct Rulebooks {
+    known: Mutex<Known>,
+    /// Held while a caller asks the members. It is separate, because a write consults `known`
+    /// several times, and must not wait for another write's round trip each time.
+    request: tokio::sync::Mutex<()>,
+}
+
+impl Rulebooks {
+    fn known(&self) -> MutexGuard<'_, Known> {
+        lock(&self.known)
+    }
+}
+
+/// What the cache says about the newest rulebook before some block.
+enum Lookup {
+    Found(Option<(Block, Arc<Rulebook>)>),
+    NeedsList,
+    NeedsText(Block),
+}
 
 #[derive(Default)]
 struct Known {
@@ -60,6 +78,27 @@ impl Known {
     fn covers(&self, block: Block) -> bool {
         self.listed
             .is_some_and(|(_, time_us)| block.0 < time_us || block.0 <= self.followed_until_us)
+    }
+
+    fn look_up(&self, block: Block, asked_at: Instant) -> Lookup {
+        if !self.covers(block) && self.listed.is_none_or(|(at, _)| at < asked_at) {
+            return Lookup::NeedsList;
+        }
+        let Some(adopted) = self.newest_before(block) else {
+            return Lookup::Found(None);
+        };
+        match self.parsed.get(&adopted) {
+            Some(book) => Lookup::Found(book.clone().map(|book| (adopted, book))),
+            None => Lookup::NeedsText(adopted),
+        }
+    }
+
+    fn groups_before(&self, key: &[u8], block: Block) -> Option<(Block, Arc<[Group]>)> {
+        if !self.covers(block) {
+            return None;
+        }
+        let adopted = self.newest_before(block)?;
+        Some((adopted, self.groups_of(adopted, key)?))
     }
 
     fn newest_before(&self, block: Block) -> Option<Block> {
@@ -128,7 +167,7 @@ impl Entries {
     /// Like [`Entries::rulebook`], but usually without a request. The result may be outdated, so it
     /// must not decide what is encrypted.
     pub(super) async fn recent_rulebook(&self) -> Result<Option<Arc<Rulebook>>, Error> {
-        let listed = self.ledger_reader().rulebooks.0.lock().await.listed;
+        let listed = self.ledger_reader().rulebooks.known().listed;
         let block = match listed {
             Some((at, time_us)) if at.elapsed() < RECENT => (time_us - 1, u64::MAX),
             Some(_) | None => FUTURE,
@@ -138,15 +177,15 @@ impl Entries {
 
     /// Returns the earliest time that the next block can have, as far as the last request for the
     /// rulebooks shows.
-    pub(super) async fn earliest_time_us(&self) -> u64 {
-        let listed = self.ledger_reader().rulebooks.0.lock().await.listed;
+    pub(super) fn earliest_time_us(&self) -> u64 {
+        let listed = self.ledger_reader().rulebooks.known().listed;
         listed.map_or(0, |(_, time_us)| time_us)
     }
 
     /// Notes that verified events show no new rulebook between the blocks with these times, so that
     /// a list from the first of them or later need not be requested again.
-    pub(crate) async fn note_same_rulebook(&self, period_us: RangeInclusive<u64>) {
-        let mut known = self.ledger_reader().rulebooks.0.lock().await;
+    pub(crate) fn note_same_rulebook(&self, period_us: RangeInclusive<u64>) {
+        let mut known = self.ledger_reader().rulebooks.known();
         if known
             .listed
             .is_some_and(|(_, time_us)| *period_us.start() < time_us)
@@ -166,33 +205,37 @@ impl Entries {
             Instant::now()
         };
         let reader = self.ledger_reader();
-        let origin = reader.origin();
-        let mut known = reader.rulebooks.0.lock().await;
+        let rulebooks = &reader.rulebooks;
+        if let Lookup::Found(found) = rulebooks.known().look_up(block, asked_at) {
+            return Ok(found);
+        }
 
         // Concurrent callers share a request that began after they asked.
-        let is_complete = known.covers(block) || known.listed.is_some_and(|(at, _)| at >= asked_at);
-        if !is_complete {
-            let began_at = Instant::now();
-            let (blocks, time_us) = self.rulebook_blocks().await?;
-            known.blocks = blocks;
-            known.followed_until_us = 0;
-            known.listed = Some((began_at, time_us.saturating_add(1)));
+        let _turn = rulebooks.request.lock().await;
+        loop {
+            let lookup = rulebooks.known().look_up(block, asked_at);
+            match lookup {
+                Lookup::Found(found) => return Ok(found),
+                Lookup::NeedsList => {
+                    let began_at = Instant::now();
+                    let (blocks, time_us) = self.rulebook_blocks().await?;
+                    let mut known = rulebooks.known();
+                    known.blocks = blocks;
+                    known.followed_until_us = 0;
+                    known.listed = Some((began_at, time_us.saturating_add(1)));
+                }
+                Lookup::NeedsText(adopted) => {
+                    let query = Query::Get(RULEBOOK.into(), Some(Moment::Time(adopted.0)));
+                    let entry = reader.origin().page(query).await?.answer.entries.pop();
+                    let text = entry
+                        .and_then(|entry| entry.version?.value)
+                        .unwrap_or_default();
+                    let book = str::from_utf8(&text).ok();
+                    let book = book.and_then(|text| Rulebook::parse(text).ok());
+                    rulebooks.known().insert(adopted, book);
+                }
+            }
         }
-
-        let Some(adopted) = known.newest_before(block) else {
-            return Ok(None);
-        };
-        if !known.parsed.contains_key(&adopted) {
-            let query = Query::Get(RULEBOOK.into(), Some(Moment::Time(adopted.0)));
-            let entry = origin.page(query).await?.answer.entries.pop();
-            let text = entry
-                .and_then(|entry| entry.version?.value)
-                .unwrap_or_default();
-            let book = str::from_utf8(&text).ok();
-            let book = book.and_then(|text| Rulebook::parse(text).ok());
-            known.insert(adopted, book);
-        }
-        Ok(known.parsed[&adopted].clone().map(|book| (adopted, book)))
     }
 
     /// Like [`Entries::rulebook_before`], but returns only the groups of the space of `key`.
@@ -201,20 +244,15 @@ impl Entries {
         key: &[u8],
         block: Block,
     ) -> Result<Option<(Block, Arc<[Group]>)>, Error> {
-        let rulebooks = &self.ledger_reader().rulebooks.0;
-        let known = rulebooks.lock().await;
-        if known.covers(block)
-            && let Some(adopted) = known.newest_before(block)
-            && let Some(groups) = known.groups_of(adopted, key)
-        {
-            return Ok(Some((adopted, groups)));
+        let rulebooks = &self.ledger_reader().rulebooks;
+        if let Some(found) = rulebooks.known().groups_before(key, block) {
+            return Ok(Some(found));
         }
-        drop(known);
 
         let Some((adopted, _)) = self.rulebook_before(block).await? else {
             return Ok(None);
         };
-        let groups = rulebooks.lock().await.groups_of(adopted, key);
+        let groups = rulebooks.known().groups_of(adopted, key);
         Ok(groups.map(|groups| (adopted, groups)))
     }
 
@@ -225,10 +263,8 @@ impl Entries {
         key: &[u8],
         company: &str,
     ) -> Result<Arc<[Group]>, Error> {
-        let known = self.ledger_reader().rulebooks.0.lock().await;
-        let newest = known.newest_approved_by(company);
-        drop(known);
-
+        let rulebooks = &self.ledger_reader().rulebooks;
+        let newest = rulebooks.known().newest_approved_by(company);
         let Some((time_us, height)) = newest else {
             return Ok(Arc::default());
         };
