@@ -368,6 +368,14 @@ impl Pins {
             digests.remove(&sha256(&[&space.prefix]));
         }
 
+        // The key of a part is made for its field space, so it cannot be meant for a narrower one.
+        // That usually leaves no digest, which saves hashing every prefix of every part.
+        if FieldSpace::of(&space.prefix).is_some() {
+            let lengths = PRIVATE.len()..=space.prefix.len();
+            let around = lengths.map(|length| sha256(&[&space.prefix[..length]]));
+            digests = around.filter(|digest| digests.contains(digest)).collect();
+        }
+
         Ok(Predecessors {
             prefix: space.prefix.clone(),
             digests: Arc::new(digests),
