@@ -3,7 +3,7 @@
 //!
 //! A rejected write stays in its block, so a mistyped key or field must be stopped before it is
 //! sent. Instead of guessing what the writer meant, the check refuses whatever is not declared.
-//! `docs/reference/rulebook.md` specifies the encoding.
+//! `docs/reference/records.md` specifies the encoding.
 
 use std::sync::Arc;
 

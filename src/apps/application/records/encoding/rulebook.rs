@@ -1,5 +1,5 @@
 //! The operations that propose and answer a rulebook, and the entries in which the ledger keeps
-//! them, as `docs/reference/rulebook.md` specifies.
+//! them, as `docs/reference/records.md` specifies.
 //!
 //! The ledger never parses a rulebook's text, so that no result depends on a TOML parser. A
 //! proposal has the compiled spaces beside the text, and each approver checks that they match.

@@ -2,7 +2,7 @@
 //!
 //! A total has one entry for each *group* of records, such as the transfers from one account.
 //! Members and readers of private fields use the same functions, so both reach the same figure.
-//! Certified results depend on them, and `docs/reference/rulebook.md` specifies them.
+//! Certified results depend on them, and `docs/reference/records-state.md` specifies them.
 
 use std::borrow::Cow;
 
