@@ -74,7 +74,7 @@ impl Above {
     }
 }
 
-/// What a row seems to be.
+/// The classification of a row as data or as a total.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Data,

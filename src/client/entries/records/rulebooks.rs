@@ -52,7 +52,7 @@ impl Rulebooks {
     }
 }
 
-/// What the cache says about the newest rulebook before some block.
+/// The result of searching the cache for the newest rulebook before some block.
 enum Lookup {
     Found(Option<(Block, Arc<Rulebook>)>),
     NeedsList,

@@ -210,7 +210,7 @@ impl Model {
             proposed?
         };
 
-        // A reader that the rulebook itself names may read the field, whoever the parties are.
+        // If the rulebook names a company as a reader, it may read the field in every record.
         let mut permitted = protection.readers(Parties::default());
         permitted.insert(write.company);
         self.values.push(Value {
