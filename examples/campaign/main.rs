@@ -82,6 +82,7 @@ mod table_changes;
 mod table_migrations;
 mod tables;
 mod upgrade;
+mod upgrade_invoices;
 mod views;
 
 #[path = "../../tests/support/history.rs"]
@@ -153,7 +154,7 @@ enum Campaign {
     Steady(steady::Words),
     /// Run an earlier release and this one in the same committee
     Neighbours(neighbours::Words),
-    /// Replace an earlier release member by member under load, and upgrade the ledger's format
+    /// Replace an earlier release member by member under load, and upgrade format and rulebook
     Upgrade(upgrade::Arguments),
     /// Take a production ledger through the manual's procedures in random order
     Life(python::Arguments),

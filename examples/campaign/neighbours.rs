@@ -4,7 +4,7 @@
 //! runs it, and leaders are killed under load.
 //!
 //! ```text
-//! git worktree add ../earlier c4c1c58
+//! git worktree add ../earlier 88faec27
 //! cargo build --release --bin consortium --manifest-path ../earlier/Cargo.toml
 //! cargo run --release --example campaign -- neighbours --old ../earlier/target/release/consortium
 //! ```

@@ -3,9 +3,11 @@
 //! The members are replaced one by one, and each consents at once, so the remaining old members
 //! order and execute those consents. After each consent, a checkpoint must form and the old program
 //! must refuse to start on that member's data. The old program also keeps working as a client.
+//! If that release has rulebooks, both programs write private fields meanwhile, and the rulebook
+//! moves to edition 2 after the switch.
 //!
 //! ```text
-//! git worktree add ../earlier ecc340d7
+//! git worktree add ../earlier 88faec27
 //! cargo build --release --bin consortium --manifest-path ../earlier/Cargo.toml
 //! cargo run --release --example campaign -- upgrade --old ../earlier/target/release/consortium
 //! ```
@@ -15,9 +17,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
+use consortium::blocks::{Feature, Genesis};
 use serde_json::{Value, json};
 
 use super::neighbours::back;
+use super::upgrade_invoices::Invoices;
 use super::{Lacking, Plan, Run, report};
 
 #[derive(Args)]
@@ -33,26 +37,29 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
     }
     let founder = Plan {
         program: old.clone(),
+        application: "records".into(),
         ..plan.clone()
     };
-    let mut run = founder.start("upgrade", |members, _| {
+    let mut invoices = None;
+    let mut run = founder.start("upgrade", |members, dir| {
         members.program.clone_from(&plan.program);
         for number in 0..plan.members {
             members.set_program(number, Some(old));
             keep_all_blocks(&members.folder(number));
         }
+        if founding_format(&members.genesis()) >= Feature::Rulebooks.first_format() {
+            invoices = Some(Invoices::start(members, dir, old));
+        }
     });
     run.load.wait_for(plan.enough());
-    let (mut status, mut founded) = (Value::Null, None);
+
+    let from = u64::from(founding_format(&run.members.genesis()));
+    let mut status = Value::Null;
     for number in 0..plan.members {
         eprintln!("member {number} gets the new release and consents");
         assert_eq!(run.members.end_one(number), Some(0));
         run.members.set_program(number, None);
         back(&mut run, plan, number);
-        let from = *founded.get_or_insert_with(|| {
-            let status = of_member(&run, number, &["upgrade", "status"]);
-            status["rules"]["format"].as_u64().expect("a format")
-        });
         let to = (from + 1).to_string();
         status = of_member(&run, number, &["upgrade", "consent", "--format", &to]);
         let is_last = number + 1 == plan.members;
@@ -70,14 +77,29 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
         assert_excluded(&mut run, old, number);
         back(&mut run, plan, number);
         assert_client_works(&run, old, number);
+        if let Some(invoices) = &invoices {
+            invoices.wait_for_progress(&run.members);
+        }
     }
+    if let Some(invoices) = &mut invoices {
+        eprintln!("the rulebook moves to edition 2");
+        invoices.move_to_edition_2(&run.members);
+    }
+
     let leader = run.members.leader();
     eprintln!("killing the leader, member {leader}");
     run.members.kill(leader);
     run.load.wait_for(plan.enough());
     back(&mut run, plan, leader);
-    let facts = json!({ "rules": status["rules"], "since": status["since"] });
+
+    let invoices = invoices.map(|invoices| invoices.finish(&run.members));
+    let facts = json!({ "rules": status["rules"], "since": status["since"], "invoices": invoices });
     Ok(report("upgrade", &run.finish(), facts))
+}
+
+fn founding_format(genesis: &Path) -> u8 {
+    let text = fs::read_to_string(genesis).expect("the ledger has a genesis file");
+    Genesis::from_json(&text).expect("it is valid").version
 }
 
 /// Turns pruning off for the member in `dir`, because the final check reads the whole history.

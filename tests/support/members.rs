@@ -43,6 +43,8 @@ pub(crate) struct Members {
     log_file_mib: u32,
     /// The storage engine, if it is not the default.
     pub(crate) tables: Option<String>,
+    /// Whether operations other than puts are expected, which `order` then leaves out.
+    pub(crate) has_other_writers: bool,
     runtime: tokio::runtime::Runtime,
     all: Vec<Member>,
 }
@@ -77,6 +79,7 @@ impl Members {
             dir: dir.into(),
             log_file_mib,
             tables: None,
+            has_other_writers: false,
             runtime: runtime.expect("a runtime"),
             all: Vec::new(),
         };
@@ -457,7 +460,8 @@ impl Members {
         });
         let of_clients = events
             .iter()
-            .filter(|event| event.operation.get("ledger").is_none());
+            .filter(|event| event.operation.get("ledger").is_none())
+            .filter(|event| !self.has_other_writers || event.operation.get("put").is_some());
         of_clients.map(executed).collect()
     }
 

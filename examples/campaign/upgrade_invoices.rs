@@ -1,0 +1,196 @@
+//! Writes records with private fields throughout `campaign upgrade`, and checks them at its end.
+//!
+//! The command lines of both releases write at once, until the rulebook moves to edition 2. That
+//! rulebook adds a total, so the members count the existing invoices while further ones arrive.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::{self, JoinHandle};
+
+use serde_json::{Value, json};
+
+use super::members::Members;
+
+/// The space `registers` has the keys of the ordinary load.
+const RULEBOOK: &str = r#"
+[spaces.registers]
+prefix = "register-"
+owner = "member-0"
+writers = ["everybody"]
+
+[spaces.invoices]
+owner = "member-0"
+writers = ["member-0", "member-1"]
+fields.order = { refers_to = "orders" }
+fields.net = { type = "integer", readers = ["member-0", "member-1"] }
+fields.contact = { type = "text", readers = ["member-0", "member-1"], erasable = true }
+
+[spaces.orders]
+owner = "member-0"
+fields.title = "text"
+"#;
+const TOTAL: &str = r#"totals.invoices = { count = "invoices" }"#;
+
+/// A release's command line, which runs in the directory of the campaign.
+#[derive(Clone)]
+struct Program {
+    path: PathBuf,
+    dir: PathBuf,
+}
+
+impl Program {
+    /// Runs a command as `member`, and returns its output or its error. No argument has a space.
+    fn run(&self, member: usize, line: &str) -> Result<Value, String> {
+        let line = format!("{line} --as member-{member} --dir ledger --timeout 120 -o json");
+        let mut command = Command::new(fs::canonicalize(&self.path).expect("the program exists"));
+        command.args(line.split(' ')).current_dir(&self.dir);
+        command.env("CONSORTIUM_HOME", self.dir.join(format!("home-{member}")));
+
+        let output = command.output().expect("the program runs");
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        }
+        Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
+    }
+
+    fn adopt(&self, rulebook: &str, members: &Members) {
+        fs::write(self.dir.join("rulebook.toml"), rulebook).expect("the file can be written");
+        for member in 0..members.count() {
+            let approved = self.run(member, "rulebook propose rulebook.toml");
+            approved.expect("the member approves the rulebook");
+        }
+    }
+}
+
+#[derive(Default)]
+struct Progress {
+    acknowledged: AtomicUsize,
+    must_stop: AtomicBool,
+}
+
+/// A thread that writes one member's invoices, and returns the acknowledged ones by key.
+struct Writer {
+    progress: Arc<Progress>,
+    thread: JoinHandle<BTreeMap<String, Value>>,
+}
+
+impl Writer {
+    fn start(program: Program, member: usize) -> Self {
+        let progress = Arc::new(Progress::default());
+        let shared = Arc::clone(&progress);
+        let thread = thread::spawn(move || write_invoices(&program, member, &shared));
+        Self { progress, thread }
+    }
+
+    fn stop(self) -> BTreeMap<String, Value> {
+        self.progress.must_stop.store(true, Ordering::Relaxed);
+        self.thread.join().expect("a writer does not panic")
+    }
+}
+
+fn write_invoices(
+    program: &Program,
+    member: usize,
+    progress: &Progress,
+) -> BTreeMap<String, Value> {
+    let mut acknowledged = BTreeMap::new();
+    let mut number = 0;
+    while !progress.must_stop.load(Ordering::Relaxed) {
+        number += 1;
+        let key = format!("invoices/{member}-{number}");
+        let invoice = json!({"order": "1", "net": number, "contact": format!("person-{number}")});
+
+        // A write can be rejected because it meets the change of the rules.
+        if let Err(error) = program.run(member, &format!("submit --id {key} put {key} {invoice}")) {
+            eprintln!("{key} was not acknowledged: {error}");
+            continue;
+        }
+        acknowledged.insert(key, invoice);
+        progress.acknowledged.fetch_add(1, Ordering::Relaxed);
+    }
+    acknowledged
+}
+
+/// The writers of both releases.
+pub(crate) struct Invoices {
+    program: Program,
+    writer: Writer,
+    old_writer: Option<Writer>,
+    /// The invoices of the writers that have stopped.
+    acknowledged: BTreeMap<String, Value>,
+}
+
+impl Invoices {
+    /// Starts the members, adopts a rulebook with the `old` program, and begins to write.
+    pub(crate) fn start(members: &mut Members, dir: &Path, old: &Path) -> Self {
+        let [old, program] = [old, members.program.as_path()].map(|path| Program {
+            path: path.into(),
+            dir: dir.into(),
+        });
+        members.has_other_writers = true;
+        members.start_all();
+        members.leader();
+
+        old.adopt(RULEBOOK, members);
+        let order = old.run(0, r#"submit cas --absent orders/1 {"title":"gears"}"#);
+        order.expect("the order is written");
+        Self {
+            writer: Writer::start(program.clone(), 0),
+            old_writer: Some(Writer::start(old, 1)),
+            program,
+            acknowledged: BTreeMap::new(),
+        }
+    }
+
+    /// Waits until each writer has begun and finished another invoice.
+    pub(crate) fn wait_for_progress(&self, members: &Members) {
+        for writer in self.old_writer.iter().chain([&self.writer]) {
+            let count = || writer.progress.acknowledged.load(Ordering::Relaxed);
+            let wanted = count() + 2;
+            members.until("further invoices", |_| (count() >= wanted).then_some(()));
+        }
+    }
+
+    /// Stops the earlier release's writer, as the manual requires, and changes the edition.
+    pub(crate) fn move_to_edition_2(&mut self, members: &Members) {
+        if let Some(writer) = self.old_writer.take() {
+            self.acknowledged.extend(writer.stop());
+        }
+        let rulebook = format!("edition = 2\n{RULEBOOK}{TOTAL}\n");
+        self.program.adopt(&rulebook, members);
+        self.wait_for_progress(members);
+    }
+
+    /// Asserts that both parties read every acknowledged invoice, that it was written once, and
+    /// that the total has counted it. Returns the numbers of invoices.
+    pub(crate) fn finish(mut self, members: &Members) -> Value {
+        self.wait_for_progress(members);
+        self.acknowledged.extend(self.writer.stop());
+
+        let totals = self.program.run(0, "get orders/1 --totals");
+        let totals = totals.expect("edition 2 is in effect");
+        let counted = &totals["totals"]["invoices"];
+        for party in [0, 1] {
+            let listed = self.program.run(party, "list invoices/ --reveal");
+            let listed = listed.expect("a party lists the invoices");
+
+            let mut found = BTreeMap::new();
+            for entry in listed["entries"].as_array().expect("a list") {
+                assert_eq!(entry["version"], 1, "{entry}");
+                let text = entry["value"].as_str().expect("a value");
+                let invoice: Value = serde_json::from_str(text).expect("JSON");
+                found.insert(entry["key"].as_str().expect("a key"), invoice);
+            }
+
+            assert_eq!(*counted, found.len().to_string(), "{totals}");
+            for (key, invoice) in &self.acknowledged {
+                assert_eq!(found.get(key.as_str()), Some(invoice), "{key}");
+            }
+        }
+        json!({"acknowledged": self.acknowledged.len(), "counted": counted})
+    }
+}
