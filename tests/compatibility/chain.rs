@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 pub(crate) const FORMAT_3: LedgerRules = LedgerRules::new(3, 0);
 pub(crate) const FORMAT_4: LedgerRules = LedgerRules::new(4, 0);
 pub(crate) const FORMAT_5: LedgerRules = LedgerRules::new(5, 0);
+pub(crate) const FORMAT_6: LedgerRules = LedgerRules::new(6, 0);
 pub(crate) const MEMBERS: [&str; 4] = ["alice", "bob", "carol", "dave"];
 pub(crate) const SECOND_US: u64 = 1_000_000;
 pub(crate) const DAY_US: u64 = 86_400 * SECOND_US;
@@ -250,4 +251,30 @@ pub(crate) fn readers(readers: usize, grants: usize) -> Vec<u8> {
 pub(crate) fn change_readers(revision: u8, readers: Vec<u8>) -> Vec<u8> {
     let rest = vec![revision, 0, 0, 0, 0, 0];
     [vec![0x1b], part("_private/alice/"), rest, readers].concat()
+}
+
+pub(crate) fn is_valid(rules: LedgerRules, operation: &[u8]) -> bool {
+    Records::new().check_under(rules, operation).is_ok()
+}
+
+pub(crate) fn on_prefix(tag: u8, prefix: &str) -> Vec<u8> {
+    [vec![tag], part(prefix)].concat()
+}
+
+pub(crate) fn put_text(key: &str, value: &str) -> Vec<u8> {
+    [vec![1], part(key), part(value)].concat()
+}
+
+/// Returns the stored form of a set with one rule, which is 6 bytes longer than its expression.
+pub(crate) fn rule_set(expression: &str) -> Vec<u8> {
+    let mut out = vec![1, 1, 1, b'r'];
+    out.extend((expression.len() as u16).to_le_bytes());
+    out.extend(expression.bytes());
+    out
+}
+
+/// Encodes an approval of alice's proposal, whose id is in hex.
+pub(crate) fn approve(id: &[u8]) -> Vec<u8> {
+    let id = hex::decode(id).expect("an id");
+    [b"\x3b\x05alice".to_vec(), id, vec![1, 0]].concat()
 }

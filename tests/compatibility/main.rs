@@ -5,6 +5,7 @@ mod fixture;
 mod format_3;
 mod format_4;
 mod format_5;
+mod format_6;
 mod operands;
 #[cfg(all(feature = "hbbft", feature = "lab"))]
 mod public_api;

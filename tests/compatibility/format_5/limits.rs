@@ -2,8 +2,7 @@
 //!
 //! Each test asserts the numbers that the manual gives, on both sides of the boundary.
 
-use consortium::application::records::{Code, Records};
-use consortium::application::{Application, LedgerRules};
+use consortium::application::records::Code;
 use consortium::blocks::Genesis;
 use consortium::blocks::quota::Resource;
 use consortium::committee::Height;
@@ -14,20 +13,13 @@ use consortium_membership::register::{
 use serde_json::json;
 
 use crate::chain::{
-    Chain, DAY_US, FORMAT_4, FORMAT_5, create, encode, key, part, put, requires, set_rules,
+    Chain, DAY_US, FORMAT_4, FORMAT_5, approve, create, encode, is_valid, key, on_prefix, part,
+    put, put_text, requires, rule_set, set_rules,
 };
 
 const KIB: usize = 1 << 10;
 const FULL: u16 = 3;
 const ONE_FIELD: &str = r#"{"n":1}"#;
-
-fn is_valid(rules: LedgerRules, operation: &[u8]) -> bool {
-    Records::new().check_under(rules, operation).is_ok()
-}
-
-fn on_prefix(tag: u8, prefix: &str) -> Vec<u8> {
-    [vec![tag], part(prefix)].concat()
-}
 
 fn keys(count: usize) -> Vec<String> {
     Vec::from_iter((0..count).map(|number| format!("s/{number:04}")))
@@ -68,18 +60,6 @@ fn mark(count: usize, conditions: usize) -> Vec<u8> {
     update(conditions, &[set(&keys(count), ONE_FIELD, "{}")])
 }
 
-fn put_text(key: &str, value: &str) -> Vec<u8> {
-    [vec![1], part(key), part(value)].concat()
-}
-
-/// Returns the stored form of a set with one rule, which is 6 bytes longer than its expression.
-fn rule_set(expression: &str) -> Vec<u8> {
-    let mut out = vec![1, 1, 1, b'r'];
-    out.extend((expression.len() as u16).to_le_bytes());
-    out.extend(expression.bytes());
-    out
-}
-
 fn rule_set_of(bytes: usize) -> Vec<u8> {
     rule_set(&format!("true//{}", "x".repeat(bytes - 12)))
 }
@@ -99,12 +79,6 @@ fn rulebook(text_bytes: usize, rule_bytes: &[usize]) -> Vec<u8> {
         out.extend([prefix, part("alice"), settings, rules, vec![0]].concat());
     }
     out
-}
-
-/// Encodes an approval of alice's proposal, whose id is in hex.
-fn approve(id: &[u8]) -> Vec<u8> {
-    let id = hex::decode(id).expect("an id");
-    [b"\x3b\x05alice".to_vec(), id, vec![1, 0]].concat()
 }
 
 #[test]

@@ -60,9 +60,15 @@ def declare(
     return part(prefix) + part(owner) + settings + part(rule_set) + secrecy
 
 
-def propose(replaces: int, spaces: Sequence[bytes], current: Sequence[bytes] = ()) -> bytes:
+def propose(
+    replaces: int, spaces: Sequence[bytes], current: Sequence[bytes] = (), declarations: bytes = b""
+) -> bytes:
+    """Encodes a proposal, which needs format 6 if it has `declarations`."""
+    tag = b"\x3c" if declarations else b"\x3a"
     basis = digest("operation", b"rulebook basis\0" + u(64, replaces) + b"".join(current))
-    return b"\x3a" + basis + part(f"# after {replaces}") + u(8, len(spaces)) + b"".join(spaces)
+    edition = "edition = 2 " if declarations else ""
+    text = part(f"{edition}# after {replaces}")
+    return tag + basis + text + u(8, len(spaces)) + b"".join(spaces) + declarations
 
 
 class Proposal:
@@ -82,8 +88,9 @@ class Proposal:
         required: str,
         affected: str = "",
         needs_vote: bool = False,
+        declarations: bytes = b"",
     ) -> None:
-        operation = propose(replaces, spaces, current)
+        operation = propose(replaces, spaces, current, declarations)
         [result] = ledger.group(proposer, Case(operation, DONE, None))
         entry = ledger.client.entry(f"_tables/rulebook,proposal,{proposer}")
         assert entry and entry.time

@@ -34,7 +34,8 @@ from recorder import CREATED, DONE, Recorder, put
 from use_upgrade import ShortLived
 
 
-def founded(ledger: Recorder) -> None:
+def begin(ledger: Recorder) -> None:
+    """Starts the ledger, and writes the proofs that every stored ledger has."""
     ledger.start()
     ledger.name_client("bob", "shop")
     for member in ledger.members:
@@ -44,6 +45,9 @@ def founded(ledger: Recorder) -> None:
     ledger.save_proof("get.proof", ledger.client.get("greeting").proof, "hello")
     ledger.save_proof("absent.proof", ledger.client.get("nothing").proof)
 
+
+def founded(ledger: Recorder) -> None:
+    begin(ledger)
     use_updates.new_values(ledger)
     use_updates.rights(ledger)
     use_updates.agreements(ledger)
