@@ -83,6 +83,10 @@ mod write;
 #[cfg(test)]
 mod tests;
 
+// The body of an `async fn` is compiled again in every crate that awaits it, with all that it
+// awaits in turn. This attribute returns the future as a trait object instead, so that only this
+// crate compiles it. Use it on large private functions that the public ones await.
+use async_recursion::async_recursion as compiled_once;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 #[doc(no_inline)]

@@ -13,8 +13,7 @@ pub fn is_private(key: &[u8]) -> bool {
 /// rule that out, because a member could lie.
 pub fn is_possible(genesis: Option<&Genesis>) -> bool {
     genesis.is_none_or(|genesis| {
-        // Every write asks several times, and `offers` creates an application to find out.
         let name = genesis.parameters.application_name();
-        name == "records" || offers(name, Service::ConfidentialSpaces)
+        offers(name, Service::ConfidentialSpaces)
     })
 }

@@ -28,6 +28,7 @@ mod tree;
 mod usage;
 #[doc(hidden)]
 pub mod words;
+#[cfg_attr(not(feature = "workers"), path = "no_workers.rs")]
 mod workers;
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! Other crates add applications with `inventory::submit!`. The built-in ones are also registered
 //! explicitly, because the linker can drop code that nothing references.
 
+use std::sync::{Mutex, PoisonError};
+
 use super::{Application, Service, kv, records};
 
 /// An application that a genesis file can select.
@@ -54,8 +56,22 @@ fn submitted() -> impl Iterator<Item = &'static Plugin> {
 /// Returns whether this program has an application called `name` that offers `service`.
 #[doc(hidden)]
 pub fn offers(name: &str, service: Service) -> bool {
+    // A client asks several times for every write, and only an instance knows the answer.
+    static ANSWERS: Mutex<Vec<((&str, Service), bool)>> = Mutex::new(Vec::new());
+    let answers = || ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+
     let mut plugins = BUILT_IN.into_iter().chain(submitted());
-    plugins.any(|plugin| plugin.name == name && (plugin.make)().offers(service))
+    let Some(plugin) = plugins.find(|plugin| plugin.name == name) else {
+        return false;
+    };
+    let question = (plugin.name, service);
+    if let Some((_, is_offered)) = answers().iter().find(|(asked, _)| *asked == question) {
+        return *is_offered;
+    }
+
+    let is_offered = (plugin.make)().offers(service);
+    answers().push((question, is_offered));
+    is_offered
 }
 
 /// Returns the name of a result code. If the program includes a third-party application, only code

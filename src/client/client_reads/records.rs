@@ -208,6 +208,7 @@ impl Client {
         self.next_page(&before).await
     }
 
+    #[crate::compiled_once]
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
         let link = &self.shared.link();
         let known = self.shared.known_height();

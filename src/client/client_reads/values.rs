@@ -197,6 +197,7 @@ impl Client {
     }
 
     /// Reads `key` through the ordered tree, if the map calls it absent or closed.
+    #[crate::compiled_once]
     async fn confirmed(
         &self,
         key: &[u8],

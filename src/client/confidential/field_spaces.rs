@@ -150,6 +150,7 @@ impl Keyring {
     }
 
     /// Returns the current state of `space`, after creating it or correcting its readers.
+    #[crate::compiled_once]
     pub(super) async fn field_space(
         &self,
         space: &FieldSpace,
@@ -249,6 +250,7 @@ impl Keyring {
     }
 
     /// Returns the identity key of `company`, and its declared clients that still have their names.
+    #[crate::compiled_once]
     async fn declared_keys(&self, company: &str) -> Result<Readers, ConfidentialError> {
         let identity = Who::Member(company.to_owned());
         let prefix = company_readers_prefix(company);
@@ -280,6 +282,7 @@ impl Keyring {
     }
 
     /// Leaves out the keys that a correct member no longer lists under their names.
+    #[crate::compiled_once]
     async fn still_named(&self, mut readers: Readers) -> Readers {
         let keys: Vec<PublicKey> = readers.keys().copied().collect();
         if keys.is_empty() {
@@ -300,6 +303,7 @@ impl Keyring {
     }
 
     /// Creates or changes the company's list. Keys that have lost their names are removed from it.
+    #[crate::compiled_once]
     async fn change_list_of(
         &self,
         company: &str,
@@ -375,6 +379,7 @@ impl Keyring {
 
     /// Gives the `declared` clients of `company` all the past of one field space that its identity
     /// key can read. The space's writer removes former keys before it writes again.
+    #[crate::compiled_once]
     async fn share_space(
         &self,
         prefix: &Bytes,

@@ -285,6 +285,7 @@ impl Keyring {
     }
 
     /// Returns the current state of the space that contains `key`.
+    #[crate::compiled_once]
     pub(super) async fn current(&self, key: &[u8]) -> Result<Arc<Seen>, ConfidentialError> {
         let none = || ConfidentialError::no_space(key);
         let seen = self.0.opener.existing(key).await?.ok_or_else(none)?;

@@ -99,6 +99,7 @@ impl Keyring {
         self.note_height(height);
     }
 
+    #[crate::compiled_once]
     async fn prepare_like(
         &self,
         storage: Storage,

@@ -141,6 +141,7 @@ impl Keyring {
     }
 
     /// Makes the secrets of a new space, which the client and `readers` can read.
+    #[crate::compiled_once]
     pub(super) async fn first_epoch(
         &self,
         prefix: &Bytes,
@@ -233,6 +234,7 @@ impl Keyring {
 
     /// Signs and submits `step`, and remembers its result. The user has asked for the readers in
     /// `meant`, and all others that remain must be approved.
+    #[crate::compiled_once]
     pub(super) async fn change_list(
         &self,
         before: List,
@@ -264,6 +266,7 @@ impl Keyring {
     }
 
     /// Returns the change that removes and adds the readers, and starts an epoch if it must.
+    #[crate::compiled_once]
     pub(super) async fn first_step(
         &self,
         seen: &Seen,
@@ -303,6 +306,7 @@ impl Keyring {
 
     /// Grants the readers in `added` the epochs from `oldest` on, as far as we can read them.
     /// Returns the result of the last operation, and stops at a rejected one.
+    #[crate::compiled_once]
     pub(super) async fn grant_all(
         &self,
         seen: &Seen,
@@ -362,6 +366,7 @@ impl Keyring {
         Ok(seen)
     }
 
+    #[crate::compiled_once]
     async fn announced(&self) -> Result<Option<ReadingKey>, ConfidentialError> {
         let query = Query::ReadingKeys(vec![self.client().public()]);
         let page = self.0.opener.first(query).await?;
@@ -404,6 +409,7 @@ impl Keyring {
     /// members say, or among equals the most recent one. The ledger checks them again.
     ///
     /// A name must have the key that the client remembers for it, unless it is being `replaced`.
+    #[crate::compiled_once]
     pub(super) async fn resolve(
         &self,
         wanted: Vec<Who>,

@@ -81,6 +81,7 @@ impl Keyring {
         self.grant_all(&seen, &readers, oldest).await
     }
 
+    #[crate::compiled_once]
     async fn replacement(
         &self,
         seen: &Seen,

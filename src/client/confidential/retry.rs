@@ -39,6 +39,7 @@ pub(super) fn doubtful(outcome: &Result<Submitted, ConfidentialError>) -> Option
 impl Keyring {
     /// Answers `write` like its first attempt, after it has failed with `error`. `sealed` is the
     /// form in which it was tried, if it got that far.
+    #[crate::compiled_once]
     pub(super) async fn recognise(
         &self,
         write: &Write<'_>,

@@ -180,6 +180,7 @@ impl Keyring {
         self.client().preparing(named.is_some(), write).await
     }
 
+    #[crate::compiled_once]
     async fn seal_and_send(
         &self,
         operation: Bytes,
@@ -475,6 +476,7 @@ impl Keyring {
         (at.elapsed() < SPACE_AGE).then(|| sealer.clone())
     }
 
+    #[crate::compiled_once]
     async fn sealer_of(&self, seen: &Seen, epoch: u32) -> Result<Sealer, ConfidentialError> {
         Ok(Sealer {
             keys: self.0.opener.keys(seen, epoch).await?,
@@ -485,6 +487,7 @@ impl Keyring {
 
     /// Fails if a correct member says that a reader's key has lost its name. The ledger would
     /// reject the write, but whoever has stolen that key could open the attempt.
+    #[crate::compiled_once]
     pub(super) async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
         let keys = Vec::from_iter(seen.space.readers.keys().copied());
         let lists = self.signers(Some(&keys)).await;
@@ -533,6 +536,7 @@ impl Keyring {
         }
     }
 
+    #[crate::compiled_once]
     async fn seal_all(
         &self,
         mut all: Transaction,

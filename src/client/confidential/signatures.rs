@@ -190,6 +190,7 @@ impl Keyring {
         }
     }
 
+    #[crate::compiled_once]
     async fn signatures(
         &self,
         subjects: Vec<Digest>,
@@ -358,6 +359,7 @@ impl Keyring {
         Ok(found)
     }
 
+    #[crate::compiled_once]
     async fn announced_keys(&self, readers: &Readers) -> Result<ReadingKeys, ConfidentialError> {
         if readers.len() > READERS_MAX {
             let reason = format!("a space can have at most {READERS_MAX} readers");
@@ -378,6 +380,7 @@ impl Keyring {
     }
 
     /// Returns those of `found` that are neither our own nor remembered exactly as they are.
+    #[crate::compiled_once]
     async fn unknown_keys(
         &self,
         found: &ReadingKeys,

@@ -666,6 +666,8 @@ impl Api {
         }
     }
 
+    // Programs may rely on the futures of `Api` being `Sync`.
+    #[crate::compiled_once(Sync)]
     async fn send_to(
         &self,
         pool: &ConnectionPool,

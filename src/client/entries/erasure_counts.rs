@@ -27,6 +27,7 @@ impl Entries {
 
     /// Adds the count of each key that `operation` writes, if the caller has chosen
     /// [`Entries::rewriting_erased`].
+    #[crate::compiled_once]
     pub(super) async fn with_erasure_counts(&self, operation: Bytes) -> Result<Bytes, Error> {
         if !self.rewrites_erased {
             return Ok(operation);

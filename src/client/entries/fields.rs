@@ -109,6 +109,7 @@ impl Entries {
         }
     }
 
+    #[crate::compiled_once]
     async fn split_secret(&self, update: Update) -> Result<Split, Error> {
         self.require_records()?;
         if update.sets.is_empty() || update.sets.iter().any(|set| set.keys.is_empty()) {
@@ -181,6 +182,7 @@ impl Entries {
 
     /// Returns the value that `set` makes of version `number` of `key`. If the space no longer
     /// retains that version, the next one serves too, because setting the fields again keeps it.
+    #[crate::compiled_once]
     async fn value_after(&self, key: &Bytes, set: &FieldSet, number: u64) -> Result<Bytes, Error> {
         let query = Query::History {
             key: key.clone(),

@@ -265,6 +265,7 @@ impl Opening {
     }
 
     /// Opens the first step, and as many others as it can in the meantime.
+    #[crate::compiled_once]
     async fn open_puts(&self, steps: &mut VecDeque<Step>) -> Result<(), Error> {
         // The versions of one key take turns, because each check of a history builds on the last.
         let mut changes = Vec::new();
@@ -308,6 +309,7 @@ impl Opening {
 
     /// Returns what `change` means for a copy of the entries, if anything. A put may have been
     /// `opened` already.
+    #[crate::compiled_once]
     async fn describe(
         &self,
         change: &feed::Change,
@@ -345,6 +347,7 @@ impl Opening {
         Ok(Some(Change::Entry(Box::new(entry))))
     }
 
+    #[crate::compiled_once]
     async fn put(&self, change: &feed::Change) -> Result<Entry, Error> {
         let reader = &self.entries.reader;
         let key = &change.stored_key;

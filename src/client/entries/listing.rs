@@ -75,6 +75,7 @@ impl Entries {
         request.listing(page).await
     }
 
+    #[crate::compiled_once]
     pub(super) async fn request(
         &self,
         asked: Query,
@@ -218,6 +219,7 @@ impl Request {
 
     /// Replaces the stored keys and values in `page` with the plain ones, drops the items that were
     /// not asked for, and returns the entries of the others.
+    #[crate::compiled_once]
     async fn open(&self, page: &mut Page) -> Result<Vec<Entry>, Error> {
         if self.is_unused() {
             page.answer = Answer::default();
@@ -385,6 +387,7 @@ impl Listing {
 
     /// Moves past the closed prefix in which the next page is proved to begin, if there is one and
     /// the listing is wider than it.
+    #[crate::compiled_once]
     async fn skip_closed(&mut self) -> Option<()> {
         let next = self.page.query.after(&self.page.answer)?;
         let (Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) =

@@ -53,6 +53,7 @@ impl Entries {
     }
 }
 
+#[crate::compiled_once]
 async fn collect(origin: &Origin, queries: &[Query]) -> Result<PagesFile, Error> {
     let query = queries[0].clone().limited(LIMIT_MAX);
     let first = if queries.len() > 1 && matches!(origin, Origin::Members(_)) {

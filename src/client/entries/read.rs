@@ -178,6 +178,7 @@ impl Entries {
         not(feature = "confidential"),
         expect(unused_variables, reason = "no part can be read without that feature")
     )]
+    #[crate::compiled_once]
     async fn prove_entry(&self, key: &[u8], with_parts: bool) -> Result<EntryProof, Error> {
         let key = Bytes::copy_from_slice(key);
         let entries = self.source_of(&key).await?;
@@ -296,6 +297,7 @@ impl Entries {
         request.listing_or_closed(first).await
     }
 
+    #[crate::compiled_once]
     async fn look_up(&self, key: &Bytes, is_for_proof: bool) -> Result<Found, Error> {
         let query = Query::Get(key.clone(), self.at);
         let request = match self.request(query, QueryOptions::default()).await {

@@ -80,6 +80,7 @@ impl Entries {
             .await
     }
 
+    #[crate::compiled_once]
     async fn prove_scope(
         &self,
         key: &[u8],

@@ -400,6 +400,7 @@ impl Entries {
         }
     }
 
+    #[crate::compiled_once]
     async fn submit_checked(
         &self,
         checked: &Checked,

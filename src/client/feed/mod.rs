@@ -218,6 +218,7 @@ impl Feed {
     }
 
     /// Reads one event, and queues its changes.
+    #[crate::compiled_once]
     async fn advance(&mut self) -> Result<(), AskError> {
         let detailed = match &self.event {
             Some(event) => event,
@@ -398,6 +399,7 @@ impl Feed {
 
 /// Returns whether a removal is in progress at a height from `floor` on, and that height. No
 /// proof shows this, so f + 1 members must agree.
+#[crate::compiled_once]
 async fn removals(
     members: &Members,
     rules: &TrustRoot,

@@ -457,6 +457,7 @@ impl EventVerifier {
 
     /// Verifies the events in a block from `member`, and compares the unproved fields with other
     /// members. Returns whether the header and every transaction were proved or confirmed.
+    #[crate::compiled_once]
     async fn block(&self, member: usize, block: &DetailedBlock) -> Result<bool, Rejected> {
         let height = block.header.height.0;
         let events = events_of(block);

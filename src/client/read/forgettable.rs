@@ -70,6 +70,7 @@ impl Members {
 
     /// Like [`Members::forgettable_with_salt`], but the answer that the value is gone needs f + 1
     /// members. It has no proof, and callers stop waiting for such a value or skip its upload.
+    #[crate::compiled_once]
     pub(crate) async fn confirmed_forgettable(
         &self,
         key: &[u8],
@@ -140,6 +141,7 @@ fn download_path(key: &[u8], stored: &[u8]) -> Result<String, AskError> {
     Ok(format!("{}&digest={digest}", path(key)))
 }
 
+#[crate::compiled_once]
 async fn download(api: Api, path: &str, key: &[u8], stored: &[u8], limit: Duration) -> Downloaded {
     let given: ForgettableValue = api.get(path, limit).await?;
     let salt = hex::decode(&given.salt).ok();

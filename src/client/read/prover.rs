@@ -219,6 +219,7 @@ impl Prover {
 
     /// Returns the verified steps for a proof with `header`. `sent` are the steps that came with
     /// the proof, as they do from a member of an earlier release.
+    #[crate::compiled_once]
     async fn steps(
         &self,
         member: usize,

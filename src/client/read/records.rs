@@ -176,6 +176,7 @@ impl Members {
         }
     }
 
+    #[crate::compiled_once]
     async fn page(
         &self,
         known: Height,

@@ -56,6 +56,7 @@ impl KeyWatch {
     }
 
     /// Fails if the follower must not pass `event`. It is safe to cancel.
+    #[crate::compiled_once]
     pub(super) async fn admit(&mut self, event: &Event) -> Result<(), AskError> {
         if event.result.code != 0 || Bug::ReplacedKeyIgnored.is_planted() {
             return Ok(());
@@ -110,6 +111,7 @@ impl KeyWatch {
     }
 
     /// Returns whether the key has a name at a height from `floor` on, and that height.
+    #[crate::compiled_once]
     async fn is_named(&self, floor: Height) -> Result<(bool, Height), AskError> {
         let key = self.key;
         let limit = self.members.limit;
@@ -127,6 +129,7 @@ impl KeyWatch {
     }
 
     /// Returns the height of the key's revocation, if the log of a state from `floor` on shows it.
+    #[crate::compiled_once]
     async fn revoked_at(&self, floor: Height) -> Result<Option<Height>, AskError> {
         let key = self.key;
         let limit = self.members.limit;

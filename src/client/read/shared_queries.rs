@@ -80,6 +80,7 @@ impl SharedQueries {
     }
 }
 
+#[crate::compiled_once]
 async fn read_together(
     members: Members,
     rules: TrustRoot,

@@ -53,6 +53,7 @@ impl Client {
         self.shared.dry_run_in_batch(operation, alone).await
     }
 
+    #[crate::compiled_once]
     async fn dry_run_alone(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
         let request = &DryRunRequest::new(self.public(), operation);
         let members = self.members()?;

@@ -42,6 +42,7 @@ impl Shared {
         self.dry_runs.ask(request, Box::new(together), alone).await
     }
 
+    #[crate::compiled_once]
     async fn try_together(
         self: Arc<Self>,
         requests: Vec<DryRunRequest>,

@@ -130,6 +130,7 @@ pub(crate) fn id_in_use() -> ClientError {
 impl Client {
     /// Returns the operation that has `id`, if it can be found. `guesses` are sent to the members,
     /// so they must be as safe to sign as any operation.
+    #[crate::compiled_once]
     pub(crate) async fn first_attempt(
         &self,
         (keystore, id): (&Keystore, &str),
@@ -250,6 +251,7 @@ impl Shared {
 
     /// Asks about the transaction that `signer`, which is this key or a former one, has executed
     /// with `id`.
+    #[crate::compiled_once]
     pub(super) async fn probe(
         &self,
         signer: &PublicKey,

@@ -157,6 +157,7 @@ impl Client {
     /// Uploads an erasable value whose salted digest was committed at `height`. Stops when enough
     /// members have the value or the ledger no longer needs it. The value of a proposal is in no
     /// version yet.
+    #[crate::compiled_once]
     pub(crate) async fn upload(
         &self,
         salted: &Salted,

@@ -243,6 +243,7 @@ impl Shared {
         task.await.unwrap_or(Err(ClientError::Closed))
     }
 
+    #[crate::compiled_once]
     async fn ask_former_keys(&self, start: Instant) -> Result<Cached, ClientError> {
         let link = self.link();
         let apis = link.transport.doors();

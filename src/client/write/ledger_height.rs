@@ -209,6 +209,7 @@ impl Shared {
 
     /// Asks all members for their status, until 2f + 1 have responded and the member that the
     /// client tries first is known to be alive, or to be far away.
+    #[crate::compiled_once]
     async fn survey(&self, link: &Link, start: Instant) -> Survey {
         let listed = link.transport.members_count();
         let ask = |member, _| async move {

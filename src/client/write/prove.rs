@@ -65,6 +65,7 @@ impl Client {
 }
 
 impl Link {
+    #[crate::compiled_once]
     async fn prove(
         &self,
         prover: &Prover,

@@ -126,6 +126,7 @@ impl Client {
 
     /// Submits a condition on a plain value under [`PRIVATE`], which is invalid from format 3, and
     /// returns whether it has executed.
+    #[crate::compiled_once]
     async fn probe(&self) -> Result<bool, ClientError> {
         let shared = &self.shared;
         let start = Instant::now();

@@ -182,6 +182,7 @@ pub(crate) fn denied_too_late(waited: Duration, denial: &Problem) -> ClientError
     timed_out(waited, last)
 }
 
+#[crate::compiled_once]
 async fn ask(
     transport: &dyn Transport,
     rules: &TrustRoot,

@@ -66,6 +66,7 @@ impl Members {
             .collect()
     }
 
+    #[crate::compiled_once]
     async fn unknown_signers(&self, set: &RuleSet) -> Result<Vec<String>, AskError> {
         let is_key = |name: &str| hex::decode_to_slice(name, &mut [0; 32]).is_ok();
         let mut named = Vec::new();
@@ -107,6 +108,7 @@ impl Members {
         Ok(named.into_iter().map(warning).collect())
     }
 
+    #[crate::compiled_once]
     async fn hidden_names(
         &self,
         set: &RuleSet,

@@ -64,6 +64,7 @@ impl Salting<'_> {
 impl Client {
     /// Returns the outcome of `first` and uploads its values again, if it is the same write as
     /// `operation`, whose values in `spaces` are not salted yet.
+    #[crate::compiled_once]
     pub(crate) async fn repeat(
         &self,
         spaces: &[ForgettableSpace],
@@ -102,6 +103,7 @@ impl Client {
     }
 
     /// Returns what the put `operation` would be with each of its key's newest salted digests.
+    #[crate::compiled_once]
     async fn puts_in_history(&self, operation: &[u8]) -> Vec<Bytes> {
         let Ok(kv::Operation::Put { key, value }) = kv::Operation::from_bytes(operation) else {
             return Vec::new();

@@ -246,6 +246,7 @@ impl<'a> Salting<'a> {
         Ok(salted)
     }
 
+    #[crate::compiled_once]
     async fn replace_values(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
         if Operation::has_agreement_tag(operation) && needs_salt(self.spaces, operation) {
             return Err(invalid(

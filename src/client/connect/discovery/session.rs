@@ -43,6 +43,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    #[crate::compiled_once]
     pub(super) async fn open(
         url: &str,
         chain: &Digest,

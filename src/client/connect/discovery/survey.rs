@@ -170,6 +170,7 @@ impl Surveyor {
     }
 
     /// Visits the listed addresses and those that it learns, at most until `deadline`.
+    #[crate::compiled_once]
     pub(super) async fn survey(&self, extent: Extent, deadline: Instant) -> Survey {
         let mut survey = Survey::default();
         let mut visited = BTreeSet::new();

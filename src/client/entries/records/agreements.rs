@@ -93,6 +93,7 @@ impl Entries {
 
     /// Like [`Entries::check_proposed_records`], but returns the keys and versions on which the
     /// result depends.
+    #[crate::compiled_once]
     pub(crate) async fn acceptance_guards(
         &self,
         agreement: &Agreement,
@@ -243,6 +244,7 @@ impl Opening {
     }
 
     /// Opens the records in a transaction that `signer` has sealed, with the parts that it has.
+    #[crate::compiled_once]
     async fn proposed(
         &self,
         sealed: &Transaction,

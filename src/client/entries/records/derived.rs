@@ -82,6 +82,7 @@ fn drafts<'a>(request: &Request, facts: &'a Facts<'_>) -> Result<Vec<Draft<'a>>,
 impl Opening {
     /// Returns the records of `request` that have derived fields, by the keys that the caller has
     /// given. `pending` learns the versions of what they were computed from.
+    #[crate::compiled_once]
     pub(super) async fn derive(
         &self,
         request: &Request,
@@ -149,6 +150,7 @@ impl Opening {
     }
 
     /// Completes `draft`, or returns `None` if it reads a record that `is_waiting` for that too.
+    #[crate::compiled_once]
     async fn complete(
         &self,
         draft: &Draft<'_>,

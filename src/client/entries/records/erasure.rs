@@ -120,6 +120,7 @@ impl Entries {
     }
 
     /// Returns the erasable parts of all versions of the record at `key`, if it has any.
+    #[crate::compiled_once]
     async fn parts_of_versions(
         &self,
         opening: &Opening,
@@ -305,6 +306,7 @@ impl Entries {
 
     /// Warns of each open agreement of the signer's company that has an erasable value or part for
     /// the stored `key`. Such a value is not an entry yet, so it cannot be erased.
+    #[crate::compiled_once]
     pub(in crate::entries) async fn warn_of_agreements(&self, key: &Bytes) -> Result<(), Error> {
         let own_name = self.writer()?.own_name().await?;
         let query = Query::Agreements {
@@ -368,6 +370,7 @@ impl Opening {
     /// Fails if the sealed `terms` of an agreement could restore an erased value. `records` are the
     /// records with private fields in them. In edition 2, this only tells a party in advance what
     /// the ledger would answer.
+    #[crate::compiled_once]
     pub(super) async fn refuse_erased(
         &self,
         terms: &Transaction,

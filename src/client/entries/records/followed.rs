@@ -22,6 +22,7 @@ pub(crate) struct FollowedRecords<'a> {
 
 impl<'a> FollowedRecords<'a> {
     /// Prepares to open `changes`. The `entries` must already include their blocks.
+    #[crate::compiled_once]
     pub(crate) async fn of(entries: &'a Entries, changes: &[&Change]) -> Self {
         let mut opening = Opening::new(entries);
         let mut records = Vec::new();

@@ -198,6 +198,7 @@ impl Opening {
 
     /// Opens the `stored` value of `key`, which was written in `block`. Returns `None` if it is not
     /// a JSON object.
+    #[crate::compiled_once]
     pub(super) async fn record(
         &self,
         key: &Bytes,
@@ -476,6 +477,7 @@ impl Opening {
 
     /// Replaces the stored value of `entry` with the whole record. Unless `is_newest`, only its own
     /// write is checked for a breach.
+    #[crate::compiled_once]
     pub(super) async fn open_entry(
         &self,
         entry: &mut Entry,
@@ -557,6 +559,7 @@ impl Entries {
 
     /// Returns the company of the reader's key, if f + 1 members name it. That only saves requests,
     /// so an archive and a key without a name do without it.
+    #[crate::compiled_once]
     async fn own_company(&self) -> Option<String> {
         let reader = self.ledger_reader();
         let key = reader.secret.as_ref()?.public();

@@ -154,6 +154,7 @@ pub(super) type Effect = (Bytes, Seen, Seen);
 
 impl Opening {
     /// Reads the record of `key` with the version `number`, or else the newest.
+    #[crate::compiled_once]
     pub(super) async fn current(&self, key: &Bytes, number: Option<u64>) -> Result<Current, Error> {
         let entry = match (number, self.supplied(key)) {
             (None, Some(entry)) => entry,

@@ -195,6 +195,7 @@ impl Entries {
     }
 
     /// Returns the newest rulebook of an earlier block than `block`, with its own block.
+    #[crate::compiled_once]
     pub(super) async fn rulebook_before(
         &self,
         block: Block,

@@ -51,6 +51,7 @@ pub(crate) struct RecordLocks(Mutex<BTreeMap<Bytes, Weak<tokio::sync::Mutex<()>>
 
 impl RecordLocks {
     /// Takes the locks in the order of the keys, so that no two writes wait for each other.
+    #[crate::compiled_once]
     async fn acquire(&self, keys: BTreeSet<Bytes>) -> Vec<OwnedMutexGuard<()>> {
         let mut wanted = Vec::new();
         {

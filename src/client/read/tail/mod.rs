@@ -328,6 +328,7 @@ impl Tail {
     }
 
     /// Does the next piece of work: opens a stream, reads from it, or verifies what was read.
+    #[crate::compiled_once]
     async fn advance(&mut self) -> Result<(), AskError> {
         self.follow_membership();
         let Some(current) = &mut self.current else {
@@ -584,6 +585,7 @@ impl Current {
 
     /// Finishes collecting the current batch and verifies it. Returns the verified events, which
     /// may be only a prefix of the batch. Returns `None` if there is no batch.
+    #[crate::compiled_once]
     async fn verify(
         &mut self,
         verifier: &Arc<EventVerifier>,

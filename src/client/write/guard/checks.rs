@@ -255,6 +255,7 @@ impl Checker<'_> {
         })
     }
 
+    #[crate::compiled_once]
     pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
         let known_format = &self.shared.guard.known_format;
         let format = feature.first_format();

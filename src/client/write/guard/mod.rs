@@ -196,6 +196,7 @@ impl Client {
         Ok(inspected.await?.forgettable)
     }
 
+    #[crate::compiled_once]
     async fn inspect_as(
         &self,
         operation: &Bytes,
@@ -421,6 +422,7 @@ impl Shared {
         }
     }
 
+    #[crate::compiled_once]
     async fn inspect(&self, operation: &[u8], check: Check) -> Result<Inspected, ClientError> {
         let mut state = self.guard.state.lock().await;
         let State {

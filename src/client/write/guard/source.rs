@@ -200,6 +200,7 @@ impl MemberAnswers {
 
     /// Repeats `query` while too few members confirm its answer. That delays no write, because a
     /// write needs a quorum too. A reader gets the first answer.
+    #[crate::compiled_once]
     async fn current_page(&mut self, query: Query) -> Result<Page, AskError> {
         let mut members = self.members.clone();
         let start = Instant::now();
@@ -308,6 +309,7 @@ impl MemberAnswers {
     }
 
     /// Returns whether the genesis file or f + 1 members say that the ledger has `feature`.
+    #[crate::compiled_once]
     pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
         if self
             .rules
@@ -357,6 +359,7 @@ impl MemberAnswers {
 
     /// Returns whether f + 1 members list an item, or one called `name`, in `field` of their
     /// responses. A list that the token may not read counts as empty.
+    #[crate::compiled_once]
     async fn lists(
         &mut self,
         path: String,
@@ -549,6 +552,7 @@ impl ListedSpace {
 
 /// Returns a page of the spaces that one member lists as forgettable or as having private fields.
 /// Other spaces are left out, because members list different ones for tokens of different scopes.
+#[crate::compiled_once]
 async fn listed_by(
     api: Api,
     prefix: &[u8],

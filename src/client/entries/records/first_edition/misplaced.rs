@@ -14,6 +14,7 @@ use crate::entries::{Entries, Error};
 impl Entries {
     /// Fails if `operation` has a value that looks like a record of another space, with one of that
     /// space's private fields. Call it after the guard, which finds out if there are such spaces.
+    #[crate::compiled_once]
     pub(crate) async fn refuse_misplaced_records(&self, operation: &[u8]) -> Result<(), Error> {
         if !self.writer()?.client.watches_for_private_fields() {
             return Ok(());
