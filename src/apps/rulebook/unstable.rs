@@ -1,10 +1,13 @@
 //! Helpers for our own crates, which can change in any release.
 
 use bytes::Bytes;
-use consortium_rules::Record;
+use consortium_rules::{Record, RuleSet};
 
 use crate::book::Rulebook;
+use crate::compile::RuleKind;
+use crate::derive::SpaceTotal;
 use crate::derive::rules::formula_message;
+use crate::field::{Field, Kind};
 use crate::private::PrivateRule;
 use crate::space::Space;
 
@@ -35,4 +38,47 @@ pub fn private_inputs(book: &Rulebook, space: &Space) -> Vec<Bytes> {
         }
     }
     prefixes
+}
+
+/// Returns the rules that a record of `source` must meet for `total` to count it, as far as the
+/// members can see. They read no other key.
+pub fn counting_rules(total: &SpaceTotal, source: &Space) -> RuleSet {
+    let mut rules = RuleSet::large(source.rule_set.revision());
+    for rule in &source.generated {
+        let field = rule.field.as_ref().and_then(|name| source.field(name));
+        let is_about_input =
+            field.is_some_and(|field| total.inputs.contains(&field.name) && !field.is_private());
+
+        // Readers find the records of a private total by their keys.
+        if rule.kind == RuleKind::Type && is_about_input
+            || rule.kind == RuleKind::Key && total.is_private
+        {
+            let added = rules.add(&rule.message, &rule.expression);
+            added.expect("a part of a valid set of rules must be valid");
+        }
+    }
+    rules
+}
+
+/// Returns whether every value of `old` also has the type of `new`.
+pub fn is_widened(old: &Field, new: &Field) -> bool {
+    match (&old.kind, &new.kind) {
+        (Kind::Integer, Kind::Decimal { .. }) => true,
+        (Kind::Decimal { places: Some(old) }, Kind::Decimal { places: Some(new) }) => old <= new,
+        (Kind::Choice(old), Kind::Choice(new)) => old.iter().all(|choice| new.contains(choice)),
+        (old, new) => old == new,
+    }
+}
+
+/// Returns the fields of `space` that are computed from a total of its own records.
+pub fn running_fields<'a>(book: &Rulebook, space: &'a Space) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for formula in &space.formulas {
+        let inputs = formula.inputs.iter();
+        let mut totals = inputs.filter_map(|input| book.space(&input.space).total(&input.name));
+        if totals.any(|total| total.source == space.name) {
+            names.push(formula.field.as_str());
+        }
+    }
+    names
 }

@@ -275,7 +275,10 @@ impl Report {
 }
 
 /// Returns the closings under `prefix` whose entries the members have begun to drop.
-async fn dropped_closings(scan: &Scan<'_>, prefix: &Bytes) -> Result<Vec<Closing>, RequestError> {
+pub(crate) async fn dropped_closings(
+    scan: &Scan<'_>,
+    prefix: &Bytes,
+) -> Result<Vec<Closing>, RequestError> {
     let mut closings = Vec::new();
     let query = Query::Closings(Range::of(prefix.clone())).limited(LIMIT_MAX);
     scan.each_page(query, |page| closings.extend(page.answer.closings.clone()))

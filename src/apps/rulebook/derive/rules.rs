@@ -175,7 +175,8 @@ impl<'a> Names<'a> {
                 let target = format!("{record}.{name}");
                 let rule = self.expand(limit.source, limit.space, Purpose::RuleOf(&target))?;
                 let mut choices = vec![format!("{record} == null")];
-                if reference.is_optional {
+                // An old record can be from before a rulebook added the reference.
+                if reference.is_optional || record == "old" {
                     choices.push(is_absent(record, reference));
                 }
 

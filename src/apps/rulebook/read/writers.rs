@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use consortium_application::records::{WRITERS_MAX, Who};
 
 use crate::compile::{Generated, RuleKind, detailed_or, literal};
-use crate::field::Kind;
+use crate::field::{Field, Kind};
 use crate::space::{Space, owners};
 
 /// Moves the writers of `space` that are its fields to `writer_fields`.
@@ -60,8 +60,6 @@ pub(super) fn widen(space: &mut Space, members: &BTreeSet<String>) -> Option<Gen
 
 /// The record as it was decides, so that a competitor cannot write itself in.
 fn rule(space: &Space) -> Generated {
-    let signed = |who: &Who| format!("signed({})", literal(&who.to_string()));
-
     let mut choices = Vec::from_iter(space.settings.writers.iter().map(signed));
     let mut lacks_all = vec!["old != null".to_owned()];
     for name in &space.writer_fields {
@@ -81,6 +79,11 @@ fn rule(space: &Space) -> Generated {
     lacks_all.extend(owners(&space.owner).iter().map(signed));
     choices.push(lacks_all.join(" && "));
 
+    let mut expression = choices.join(" || ");
+    if let Some(condition) = may_move(space) {
+        expression = format!("({expression}) && ({condition})");
+    }
+
     let fields = space.writer_fields.iter().map(|name| format!("its {name}"));
     let others = space.settings.writers.iter().map(Who::to_string);
     let who = Vec::from_iter(fields.chain(others)).join(" or ");
@@ -90,7 +93,36 @@ fn rule(space: &Space) -> Generated {
             format!("only {who} can write a record"),
             "only the writers that a record names can write it".into(),
         ),
-        expression: choices.join(" || "),
+        expression,
         field: None,
     }
+}
+
+/// Returns the condition that a computed writer stays, unless the signers could also have created
+/// the new version. A seller could otherwise move its invoice to a competitor's order.
+fn may_move(space: &Space) -> Option<String> {
+    let mut choices = vec!["old == null || new == null".to_owned()];
+    choices.extend(space.settings.writers.iter().map(signed));
+
+    let mut stays = Vec::new();
+    for name in &space.writer_fields {
+        choices.push(format!(
+            "has(new.{name}) && new.{name} != null && signed(new.{name})"
+        ));
+        if space.field(name).is_some_and(Field::is_computed) && !space.keeps(name) {
+            stays.push(format!(
+                "(!has(old.{name}) || has(new.{name}) && new.{name} == old.{name})"
+            ));
+        }
+    }
+    if stays.is_empty() {
+        return None;
+    }
+
+    choices.push(stays.join(" && "));
+    Some(choices.join(" || "))
+}
+
+fn signed(who: &Who) -> String {
+    format!("signed({})", literal(&who.to_string()))
 }

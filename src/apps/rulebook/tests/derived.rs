@@ -300,6 +300,52 @@ fn a_record_from_an_earlier_rulebook_keeps_its_figures_and_gets_new_ones() {
 }
 
 #[test]
+fn a_record_moves_only_to_where_its_signers_could_have_created_it() {
+    let rejected = "rejected = 'only its seller can write a record'";
+    assert_passes(&format!(
+        "edition = 2
+        members = ['a', 'b', 'c']
+        spaces.orders = {{ owner = 'a', fields.seller = 'member' }}
+        [spaces.bills]
+        owner = 'a'
+        writers = ['order.seller']
+        fields.order = {{ refers_to = 'orders' }}
+        [[spaces.bills.cases]]
+        name = 'moving'
+        state.orders = {{ B1.seller = 'b', B2.seller = 'b', C1.seller = 'c' }}
+        steps = [
+          {{ key = '1', new.order = 'B1', signed = ['b'] }},
+          {{ key = '1', set.order = 'B2', signed = ['b'] }},
+          {{ key = '1', new.order = 'C1', signed = ['b'], {rejected} }},
+          {{ key = '1', new.order = 'C1', signed = ['c'], {rejected} }},
+          {{ key = '1', new.order = 'C1', signed = ['b', 'c'] }},
+          {{ key = '1', signed = ['c'] }},
+        ]"
+    ));
+}
+
+#[test]
+fn a_record_from_before_its_reference_can_join_a_total_with_a_limit() {
+    assert_passes(
+        "edition = 2
+        [spaces.lorries]
+        owner = 'a'
+        fields.capacity = 'integer'
+        totals.load = { sum = 'crates.weight' }
+        rules.fits = 'load <= capacity'
+        [spaces.crates]
+        owner = 'a'
+        fields = { lorry.refers_to = 'lorries', weight = 'integer' }
+        [[spaces.crates.cases]]
+        name = 'the crate gets a lorry'
+        state.lorries.a.capacity = 10
+        old = { weight = 6 }
+        new = { lorry = 'a', weight = 6 }
+        accepted = true",
+    );
+}
+
+#[test]
 fn check_refuses_a_formula_that_always_fails() {
     let rest = "fields.day = 'date'\nfields.due = { type = 'date', computed = 'day + 14' }";
     let problems = parse(&with_orders(rest)).check().problems;

@@ -3,7 +3,7 @@
 use consortium_application::records::unstable::Measure;
 use consortium_rulebook::{Derivation, Rulebook, Space, SpaceTotal};
 
-use super::sentences::{Section, Sentence, Topic, list};
+use super::sentences::{Section, Topic, list};
 
 /// Continues the description of a field.
 pub(super) fn in_words(derivation: &Derivation) -> String {
@@ -37,42 +37,14 @@ pub(super) fn add_totals(section: &mut Section, space: &Space, before: Option<&S
 
     for old in before.iter().flat_map(|before| &before.totals) {
         if space.total(&old.name).is_none() {
-            section.add(Topic::Change, format!("The total {} is removed.", old.name));
+            let text = format!(
+                "The total {} is removed. The members cannot count it again once some of its \
+                 records are closed.",
+                old.name
+            );
+            section.add(Topic::Change, text);
         }
     }
-}
-
-/// Refuses the totals that would count the existing records of `source` as zero, because they use a
-/// field that those records lack. A renamed field would otherwise reset every balance.
-pub(super) fn lost_amounts(source: &Space, book: &Rulebook, previous: &Rulebook) -> Vec<Sentence> {
-    let Some(before) = previous.space_of(&source.prefix) else {
-        return Vec::new();
-    };
-
-    let mut sentences = Vec::new();
-    for space in book.spaces() {
-        let old = previous.space_of(&space.prefix);
-        for total in space
-            .totals
-            .iter()
-            .filter(|total| total.source == source.name)
-        {
-            let has_figures = old.is_some_and(|old| old.total(&total.name).is_some());
-            let is_lacking = |name: &&String| {
-                let is_optional = source.field(name).is_some_and(|field| field.is_optional);
-                before.field(name).is_none() && (has_figures || !is_optional)
-            };
-            if let Some(field) = total.inputs.iter().find(is_lacking) {
-                let text = format!(
-                    "The total {} would leave out the existing records, because they lack {field}. \
-                     First add that field and give it its values, and then use it in a total.",
-                    total.name
-                );
-                sentences.push(Sentence::new(Topic::Obstacle, text));
-            }
-        }
-    }
-    sentences
 }
 
 fn total_in_words(total: &SpaceTotal) -> String {

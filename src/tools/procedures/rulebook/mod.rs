@@ -17,6 +17,7 @@ mod governing;
 mod labels;
 mod plan;
 mod private_fields;
+mod recount;
 mod sentences;
 mod signatures;
 mod state;

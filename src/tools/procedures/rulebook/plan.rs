@@ -12,7 +12,7 @@ use consortium_rules::RuleSet;
 use super::edition;
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
-use super::{Error, agreements, declared_at, derived, documents, labels, private_fields};
+use super::{Error, agreements, declared_at, derived, documents, labels, private_fields, recount};
 use crate::frozen;
 
 /// The entries of one space that a plan names. It counts the others.
@@ -104,9 +104,9 @@ impl Plan {
             }
             if let Some(previous) = &previous {
                 section.extend(sentences::of_member_fields(space, &book, previous));
-                if standing.transition.current.is_some() && !standing.transition.is_unused {
-                    section.extend(derived::lost_amounts(space, &book, previous));
-                }
+            }
+            if standing.transition.current.is_some() && !standing.transition.is_unused {
+                section.extend(recount::obstacles(records, space, &book, previous.as_ref()).await?);
             }
             section.extend(obstacles(records, &space.groups, standing).await?);
             section.extend(misfits(records, space, &standing.transition, depth).await);

@@ -421,7 +421,59 @@ fn a_total_cannot_use_a_field_that_the_existing_records_lack() {
         ),
     ] {
         let new = book(total, field);
-        let obstacles = derived::lost_amounts(&new.spaces()[1], &new, &previous);
-        assert_eq!(obstacles.len(), usize::from(is_refused), "{total} {field}");
+        let declared = &new.spaces()[0].totals[0];
+        let [source, before] = [&new, &previous].map(|book| &book.spaces()[1]);
+        let reason = recount::changed_input(declared, source, before, declared.name == "paid");
+        assert_eq!(reason.is_some(), is_refused, "{total} {field}");
+    }
+}
+
+#[tokio::test]
+async fn a_plan_refuses_a_total_that_would_be_wrong_about_existing_records() {
+    let company = Company::start().await;
+    let member = company.member().await.name;
+    let text = format!(
+        "edition = 2
+        [spaces.orders]
+        owner = '{member}'
+        fields.note = 'text'
+        totals.owed = {{ sum = 'bills.net', where.status = 'due' }}
+        [spaces.bills]
+        owner = '{member}'
+        fields.order = {{ refers_to = 'orders', fixed = true }}
+        fields.net = {{ type = 'decimal', places = 3 }}
+        fields.status.one_of = ['due', 'paid']
+        # more"
+    );
+    adopt_with_interruptions(&company, &text).await;
+    for (key, value) in [
+        ("orders/A", r#"{"note":""}"#),
+        ("bills/1", r#"{"order":"A","net":9.25,"status":"due"}"#),
+    ] {
+        let put = consortium_application::kv::Operation::Put {
+            key: key.as_bytes(),
+            value: value.as_bytes(),
+        };
+        let put = put.to_bytes().unwrap().into();
+        let identity = company.identity.clone();
+        company.ledger.submit(identity, put).await.unwrap();
+    }
+
+    let running = "fields.before = { type = 'decimal', computed = 'order.owed' }";
+    for (old, new, named) in [
+        ("places = 3", "places = 4", None),
+        ("places = 3", "places = 2", None),
+        ("places = 3", "places = 1", Some("bills/1")),
+        ("'due'", "'open'", Some("bills/1")),
+        ("'paid'", "'settled'", None),
+        ("# more", running, Some("field before")),
+    ] {
+        let records = Records::open(&company.ledger).await.unwrap();
+        let changed = text.replace(old, new);
+        let plan = Plan::of_text(&records, &changed, None, Depth::Quick).await;
+        match (plan.unwrap().obstacle(), named) {
+            (Some(obstacle), Some(named)) => assert!(obstacle.contains(named), "{obstacle}"),
+            (obstacle, named) => assert_eq!(obstacle, named, "{new}"),
+        }
     }
 }

@@ -140,7 +140,8 @@ function limitRules(target, /** @type {Space} */ space) {
     for (const reference of new Set(totals.map((total) => total.reference))) {
       for (const record of space.isDeletable || !reference.isKept ? ["new", "old"] : ["new"]) {
         const { node } = expand(source, target, { of: plainPath([record, reference.name]) });
-        const test = `${record} == null || ${unlessAbsent(record, reference, "GIVEN")}`;
+        const mayLack = reference.settings.optional || record === "old";
+        const test = `${record} == null || ${mayLack ? isAbsent(record, reference) : "false"} || GIVEN`;
         conditions.push(around(node, test));
       }
     }

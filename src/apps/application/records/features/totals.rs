@@ -126,8 +126,17 @@ impl Step<'_, '_> {
         }
 
         self.meter.keys(shifts.0.len())?;
-        self.charge_totals(&shifts, &mut Growth::default())?;
-        Ok(shifts)
+
+        // No rule has checked the terms, so anybody could otherwise use up all the numbers.
+        let mut reserved = Shifts::default();
+        for (key, shift) in shifts.0 {
+            let head = self.metered_head(&key, true)?;
+            let stored = head.as_ref().and_then(|head| head.version.value.as_deref());
+            if shift.rise_from(stored) <= terms.changes.len() as i128 {
+                reserved.0.insert(key, shift);
+            }
+        }
+        Ok(reserved)
     }
 
     /// Takes the numbers of a proposal at once, so that the next proposal gets other ones.

@@ -52,6 +52,11 @@ pub(crate) struct Shift {
 pub(crate) struct Shifts(pub(crate) BTreeMap<Bytes, Shift>);
 
 impl Kept {
+    fn figure(&self, stored: Option<&[u8]>) -> i128 {
+        let figure = stored.map_or(Some(0), |value| self.total.from_value(value));
+        figure.expect("a stored total must decode")
+    }
+
     /// Combines a figure with the `units` of a further record.
     fn combine(&self, figure: i128, units: i128) -> i128 {
         if self.total.measure == Measure::Highest {
@@ -65,12 +70,14 @@ impl Kept {
 impl Shift {
     /// Returns the entry's value after the shift, or `None` if it is zero.
     pub(crate) fn applied_to(&self, stored: Option<&[u8]>) -> Option<Bytes> {
-        let total = &self.kept.total;
-        let before = stored.map_or(Some(0), |value| total.from_value(value));
-        let before = before.expect("a stored total must decode");
+        let after = self.kept.combine(self.kept.figure(stored), self.units);
+        (after != 0).then(|| self.kept.total.to_value(after))
+    }
 
-        let after = self.kept.combine(before, self.units);
-        (after != 0).then(|| total.to_value(after))
+    /// Returns by how much the shift raises the entry.
+    pub(crate) fn rise_from(&self, stored: Option<&[u8]>) -> i128 {
+        let before = self.kept.figure(stored);
+        self.kept.combine(before, self.units) - before
     }
 }
 

@@ -1,0 +1,123 @@
+//! Refuses a rulebook whose totals would be wrong about the records that exist already.
+//!
+//! A record adds nothing to a total if its field is missing or has another type. A renamed field or
+//! choice, or fewer decimal places, would therefore reset a balance, and the limit on it would be
+//! available a second time. Ordinary fields are tried on every record. Nobody may be able to read
+//! all the private ones, so their declarations are compared instead.
+
+use bytes::Bytes;
+use consortium_rulebook::unstable::{counting_rules, is_widened, running_fields};
+use consortium_rulebook::{Rulebook, Space, SpaceTotal};
+
+use super::Error;
+use super::sentences::{Sentence, Topic, shown};
+use super::state::Records;
+use crate::frozen;
+
+/// Returns the obstacles to the totals over `source`, which has had records.
+pub(super) async fn obstacles(
+    records: &Records<'_>,
+    source: &Space,
+    book: &Rulebook,
+    previous: Option<&Rulebook>,
+) -> Result<Vec<Sentence>, Error> {
+    let before = previous.and_then(|previous| previous.space_of(&source.prefix));
+    let known = Vec::from_iter(previous.iter().flat_map(|old| totals_over(old, source)));
+
+    let mut texts = Vec::new();
+    for total in totals_over(book, source) {
+        let mut old = known.iter();
+        if old.any(|old| old.total == total.total && old.is_private == total.is_private) {
+            continue;
+        }
+
+        let has_figures = known.iter().any(|old| old.name == total.name);
+        let mut reason = before.and_then(|old| changed_input(total, source, old, has_figures));
+        if reason.is_none() {
+            reason = uncountable(records, total, source).await?;
+        }
+        if let Some(reason) = reason {
+            let name = &total.name;
+            texts.push(format!(
+                "The total {name} would leave out existing records, because {reason}."
+            ));
+        }
+    }
+
+    for name in running_fields(book, source) {
+        if before.is_some_and(|before| before.field(name).is_none()) {
+            texts.push(format!(
+                "The field {name} cannot be computed for the existing records, because it needs a \
+                 total as it was before each of them. First add it without its formula, and give \
+                 it its values."
+            ));
+        }
+    }
+
+    let obstacle = |text| Sentence::new(Topic::Obstacle, text);
+    Ok(texts.into_iter().map(obstacle).collect())
+}
+
+fn totals_over<'a>(book: &'a Rulebook, source: &Space) -> Vec<&'a SpaceTotal> {
+    let all = book.spaces().iter().flat_map(|space| &space.totals);
+    all.filter(|total| total.total.source == source.prefix)
+        .collect()
+}
+
+/// Returns why the declarations alone show that `total` cannot count the records of `before`.
+pub(super) fn changed_input(
+    total: &SpaceTotal,
+    source: &Space,
+    before: &Space,
+    has_figures: bool,
+) -> Option<String> {
+    for field in total.inputs.iter().filter_map(|name| source.field(name)) {
+        let name = &field.name;
+        match before.field(name) {
+            None if has_figures || !field.is_optional => {
+                return Some(format!(
+                    "they lack {name}. First add that field and give it its values, and then use \
+                     it in a total"
+                ));
+            }
+            Some(old) if old.is_private() && !is_widened(old, field) => {
+                return Some(format!(
+                    "their private {name} may not fit its new type. Keep its decimal places and \
+                     choices"
+                ));
+            }
+            Some(_) | None => {}
+        }
+    }
+    None
+}
+
+/// Returns why `total` cannot count some record that `source` has now.
+async fn uncountable(
+    records: &Records<'_>,
+    total: &SpaceTotal,
+    source: &Space,
+) -> Result<Option<String>, Error> {
+    let closed = frozen::dropped_closings(&records.scan, &source.prefix).await?;
+    if !total.is_private && !closed.is_empty() {
+        return Ok(Some("some of them are closed".into()));
+    }
+
+    let mut first = None;
+    let on_misfit = |key: &Bytes, why| {
+        first.get_or_insert_with(|| format!("{} ({why})", shown(key)));
+    };
+    let rules = counting_rules(total, source);
+    let report = frozen::find(records.ledger, &rules, &source.prefix, true, on_misfit).await;
+
+    if let Some(frozen::Gap::Request(error)) = report.gap {
+        return Err(error.into());
+    }
+    Ok(first.map(|first| {
+        format!(
+            "it cannot count {} of them, such as {first}. First correct those, or declare the \
+             field so that they fit",
+            report.frozen
+        )
+    }))
+}
