@@ -109,10 +109,13 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
     args::check_format(common, &cli.command)?;
     cli.files.check(common)?;
-    consortium_outbound::check_settings().map_err(|reason| {
+    let warnings = consortium_outbound::check_settings().map_err(|reason| {
         let next = "correct or unset it. See docs/operate/configure.md#outgoing-connections";
         Failure::usage(ErrorName::InvalidConfig, reason, next)
     })?;
+    for warning in warnings {
+        output::warn(&warning);
+    }
 
     // Only the commands that open the data in `--dir` can find that it must be replaced.
     let about_member = |failure: Failure| failure.about_selected_member(common);

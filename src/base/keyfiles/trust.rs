@@ -50,12 +50,16 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
 ///
 /// Returns the reason why that file cannot be used.
 pub fn extra_roots() -> Result<Vec<CertificateDer<'static>>, String> {
-    let path = std::env::var_os(EXTRA_ROOTS_VARIABLE).unwrap_or_default();
-    if path.is_empty() {
+    let Some(path) = extra_roots_path() else {
         return Ok(Vec::new());
-    }
-    read_roots(path.as_ref())
+    };
+    read_roots(&path)
         .map_err(|reason| format!("{EXTRA_ROOTS_VARIABLE}={}: {reason}", path.display()))
+}
+
+fn extra_roots_path() -> Option<PathBuf> {
+    let path = std::env::var_os(EXTRA_ROOTS_VARIABLE)?;
+    (!path.is_empty()).then(|| path.into())
 }
 
 fn read_roots(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -78,7 +82,7 @@ fn system_names() -> Vec<String> {
         .filter_map(setting);
     let replacements = Vec::from_iter(replacements).join(" and ");
 
-    let mut names = Vec::from_iter(setting(EXTRA_ROOTS_VARIABLE));
+    let mut names = Vec::from_iter(extra_roots_path().and(setting(EXTRA_ROOTS_VARIABLE)));
     if replacements.is_empty() {
         names.push("the system's roots".into());
     } else {
@@ -191,7 +195,7 @@ impl Trust {
     pub fn system() -> Self {
         let mut paths = Vec::from(SYSTEM_DIRS.map(PathBuf::from));
         paths.extend(std::env::var_os(ROOTS_VARIABLE).map(PathBuf::from));
-        paths.extend(std::env::var_os(EXTRA_ROOTS_VARIABLE).map(PathBuf::from));
+        paths.extend(extra_roots_path());
         let Ok(source) = Renewed::new(paths, || Ok::<_, Infallible>(Anchors::of(system_roots())));
         Self {
             sources: vec![Arc::new(source)],

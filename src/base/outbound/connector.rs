@@ -89,7 +89,14 @@ impl Connector {
                     tunnel = tunnel.with_auth(authorization.clone());
                 }
                 let opened = timeout(HANDSHAKE_TIMEOUT, tunnel.call(to.clone())).await?;
-                opened.map_err(io::Error::other)
+                opened.map_err(|error| match error.source() {
+                    Some(_) => io::Error::other(error),
+                    // The library does not reveal the proxy's response.
+                    None => io::Error::other(
+                        "the proxy has refused the connection, so check its user and password, \
+                         and that it allows and can reach this host and port",
+                    ),
+                })
             }
             // Proxies usually refuse a tunnel to port 80, and forward the request instead.
             Some(proxy) => sockets
@@ -139,6 +146,9 @@ impl Connector {
     pub fn describe(&self, to: &Uri, error: &(dyn Error + 'static)) -> String {
         let route = self.route(to);
         match cause::<rustls::Error>(error) {
+            Some(rustls::Error::InvalidMessage(_)) => {
+                format!("{route}; this port seems to expect plain text or STARTTLS, not TLS")
+            }
             Some(_) => format!("{route}, trusting {}", self.roots),
             None => route,
         }
@@ -152,11 +162,30 @@ impl Connector {
 #[cfg(test)]
 mod tests {
     use hyper::Request;
-    use tokio::io::{AsyncBufReadExt, BufReader};
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::TcpListener;
 
     use super::*;
     use crate::Client;
+
+    #[tokio::test]
+    async fn a_refused_tunnel_points_to_the_password() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy = listener.local_addr().unwrap();
+        let variable = |name: &str| (name == "HTTPS_PROXY").then(|| format!("me:hush@{proxy}"));
+        let mut connector = Connector::new(Trust::default(), None, Proxying::Https);
+        connector.proxies = Proxies::read(variable).map(Arc::new);
+
+        let refuse = async {
+            let mut socket = listener.accept().await.unwrap().0;
+            socket.write_all(b"HTTP/1.0 401 No\r\n\r\n").await.unwrap();
+            socket
+        };
+        let to = format!("https://{proxy}").parse().unwrap();
+        let (_socket, opened) = tokio::join!(refuse, connector.open(&to));
+        let message = crate::root_cause(&opened.unwrap_err());
+        assert!(message.contains("password"), "{message}");
+    }
 
     #[tokio::test]
     async fn a_proxy_gets_a_plain_request_with_its_password_and_is_named_in_the_failure() {

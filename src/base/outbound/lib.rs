@@ -5,6 +5,7 @@
 
 mod connector;
 mod errors;
+mod exemption;
 mod http;
 mod proxy;
 
@@ -13,14 +14,15 @@ pub use self::errors::{cause, root_cause};
 pub use self::http::{Client, RequestError};
 pub use self::proxy::Proxying;
 
-/// Checks the variables for the proxies, the roots and the key exchange.
+/// Checks the variables for the proxies, the roots and the key exchange, and returns a warning for
+/// each value that is ignored.
 ///
 /// # Errors
 ///
 /// Returns a message that names the invalid variable.
-pub fn check_settings() -> Result<(), String> {
-    proxy::Proxies::from_environment()?;
+pub fn check_settings() -> Result<Vec<String>, String> {
+    let proxies = proxy::Proxies::from_environment()?;
     consortium_keyfiles::trust::extra_roots()?;
     consortium_tls::is_hybrid()?;
-    Ok(())
+    Ok(proxies.warnings)
 }

@@ -3,6 +3,8 @@
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
+use crate::exemption::Exemption;
+
 /// The addresses for which a client may use a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proxying {
@@ -18,8 +20,8 @@ pub enum Proxying {
 pub(crate) struct Proxies {
     http: Matcher,
     https: Matcher,
-    /// The entries of `NO_PROXY` as patterns, because the library knows no wildcards and no ports.
-    exempt: Vec<String>,
+    exempt: Vec<Exemption>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Proxies {
@@ -28,21 +30,31 @@ impl Proxies {
     }
 
     pub(crate) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let value = |name: &str| {
-            let spellings = [variable(name), variable(&name.to_lowercase())];
-            let found = spellings
-                .into_iter()
-                .flatten()
-                .find(|text| !text.trim().is_empty());
-            found.unwrap_or_default().trim().to_owned()
+        let mut warnings = Vec::new();
+        let mut value = |name: &str| {
+            let lowercase = name.to_lowercase();
+            let read = |name: &str| variable(name).unwrap_or_default().trim().to_owned();
+            let first = read(name);
+            let second = read(&lowercase);
+            if first.is_empty() {
+                return second;
+            }
+            if !second.is_empty() && second != first {
+                warnings.push(format!(
+                    "{lowercase} is ignored, because {name} has another value"
+                ));
+            }
+            first
         };
-        let matcher = |name: &str, exempt: String| {
-            let name = if value(name).is_empty() {
-                "ALL_PROXY"
-            } else {
-                name
+
+        let fallback = value("ALL_PROXY");
+        let mut has_proxy = false;
+        let mut matcher = |name: &str, exempt: &str| {
+            let (name, address) = match value(name) {
+                address if address.is_empty() => ("ALL_PROXY", fallback.clone()),
+                address => (name, address),
             };
-            let address = value(name);
+            has_proxy |= !address.is_empty();
 
             // The library would ignore such an address. It may have a password, so it is not shown.
             if !address.is_empty() && !is_proxy_address(&address) {
@@ -53,12 +65,28 @@ impl Proxies {
             }
             Ok(Matcher::builder().all(address).no(exempt).build())
         };
+        let http = matcher("HTTP_PROXY", "localhost,127.0.0.1,::1")?;
+        let https = matcher("HTTPS_PROXY", "")?;
 
-        let list = value("NO_PROXY").to_lowercase().replace([' ', ';'], ",");
+        // An entry may be meant for another program, so it must not stop this one.
+        let mut exempt = Vec::new();
+        if has_proxy {
+            let list = value("NO_PROXY").replace([',', ';', '|', '"', '\''], " ");
+            for entry in list.split_whitespace() {
+                match Exemption::parse(entry) {
+                    Some(exemption) => exempt.push(exemption),
+                    None => warnings.push(format!(
+                        "{entry:?} in NO_PROXY is ignored, because it is not a host or a network \
+                         such as example.com, example.com:443 or 10.0.0.0/8"
+                    )),
+                }
+            }
+        }
         Ok(Self {
-            exempt: list.split(',').map(str::to_owned).collect(),
-            http: matcher("HTTP_PROXY", format!("{list},localhost,127.0.0.1,::1"))?,
-            https: matcher("HTTPS_PROXY", list)?,
+            http,
+            https,
+            exempt,
+            warnings,
         })
     }
 
@@ -69,26 +97,13 @@ impl Proxies {
             Proxying::Never | Proxying::Https => return None,
         };
 
-        let host = to.host()?.to_lowercase();
-        let with_port = format!("{host}:{}", to.port_u16().unwrap_or(default_port));
-        let mut exempt = self.exempt.iter();
-        if exempt.any(|pattern| fits(&host, pattern) || fits(&with_port, pattern)) {
+        let host = to.host()?;
+        let port = to.port_u16().unwrap_or(default_port);
+        if self.exempt.iter().any(|entry| entry.covers(host, port)) {
             return None;
         }
         Some(proxy)
     }
-}
-
-/// Returns whether `text` equals `pattern`, in which `*` stands for any characters.
-fn fits(text: &str, pattern: &str) -> bool {
-    let Some((start, later)) = pattern.split_once('*') else {
-        return text == pattern;
-    };
-    let Some(rest) = text.strip_prefix(start) else {
-        return false;
-    };
-    let mut endings = (0..=rest.len()).filter_map(|skipped| rest.get(skipped..));
-    endings.any(|ending| fits(ending, later))
 }
 
 pub(crate) fn is_https(address: &Uri) -> bool {
@@ -143,6 +158,73 @@ mod tests {
                 assert!(error.starts_with(&name.to_uppercase()), "{error}");
                 assert!(!error.contains("hush"), "{error}");
             }
+        }
+    }
+
+    #[test]
+    fn an_exemption_covers_its_hosts_and_no_others() {
+        for (list, direct, proxied) in [
+            ("\"b,a\"", "a", "ba"),
+            ("'a'", "x.a", "a.x"),
+            ("b|a", "a", "c"),
+            ("b\n\ta,,", "A.", "c"),
+            ("localhost.", "localhost", "host"),
+            ("<local>", "a", "a.b"),
+            ("<local>", "a", "[::1]"),
+            (".a:8443", "x.a:8443", "x.a"),
+            ("a:*", "a:1", "b:1"),
+            ("*:1", "a:1", "a"),
+            ("my_host.svc", "my_host.svc", "svc"),
+            ("192.0.2.1", "192.0.2.1", "192.0.2.0"),
+            ("192.0.2.9/25", "192.0.2.127", "192.0.2.128"),
+            ("192.0.2/24", "192.0.2.1", "192.0.3.1"),
+            ("192.0.2.0/24:1", "192.0.2.1:1", "192.0.2.1"),
+            ("0.0.0.0/0", "192.0.2.1", "[::1]"),
+            ("::/0", "[2001:db8::1]", "192.0.2.1"),
+            ("2001:DB8::/32", "[2001:db8::1]", "[2001:db9::1]"),
+            ("::1", "[0::1]", "[::2]"),
+            ("[::1]:1", "[::1]:1", "[::1]"),
+        ] {
+            let proxies = read(&format!("HTTPS_PROXY=p;NO_PROXY={list}")).unwrap();
+            let choose = |host| proxies.choose(&format!("https://{host}").parse().unwrap(), All);
+            assert!(proxies.warnings.is_empty(), "{list}");
+            assert!(choose(direct).is_none(), "{list}");
+            assert!(choose(proxied).is_some(), "{list}");
+        }
+    }
+
+    #[test]
+    fn an_ignored_entry_is_reported_only_if_there_is_a_proxy() {
+        let entries = "https://b b/path b:port b:99999 10.0.0.0/33 ::/129 10.0.0.0/255.0.0.0 \
+                       192.168. 10.0.0.256 10.0.0.1-9 . b..c <-loopback> $HOSTS bücher.example";
+        for entry in entries.split(' ') {
+            let list = format!("NO_PROXY={entry},a");
+            assert!(read(&list).unwrap().warnings.is_empty(), "{entry}");
+
+            let proxies = read(&format!("ALL_PROXY=p;{list}")).unwrap();
+            assert_eq!(proxies.warnings.len(), 1, "{entry}");
+            assert!(proxies.warnings[0].contains(entry), "{entry}");
+            assert!(
+                proxies
+                    .choose(&Uri::from_static("https://a"), All)
+                    .is_none()
+            );
+        }
+    }
+
+    #[test]
+    fn two_spellings_with_different_values_are_reported() {
+        for (variables, count) in [
+            ("ALL_PROXY=p;all_proxy=p", 0),
+            ("ALL_PROXY=p;all_proxy=q", 1),
+            ("NO_PROXY=a;no_proxy=b", 0),
+            ("http_proxy=p;NO_PROXY=a;no_proxy=b", 1),
+        ] {
+            assert_eq!(
+                read(variables).unwrap().warnings.len(),
+                count,
+                "{variables}"
+            );
         }
     }
 

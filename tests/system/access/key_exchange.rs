@@ -98,6 +98,16 @@ fn an_invalid_setting_for_connections_stops_a_command_at_its_start() {
     }
 }
 
+#[test]
+fn an_invalid_exception_from_the_proxy_is_a_warning() {
+    let place = Place::new();
+    let variables = [("HTTPS_PROXY", "unused"), ("NO_PROXY", "10.0.0.0/33")];
+    let output = place.program(&["engines"]).envs(variables).output();
+    let output = output.expect("the program runs");
+    assert!(output.status.success());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("10.0.0.0/33"));
+}
+
 /// Returns a command of OpenSSL 3.5 or later that allows only the hybrid group.
 fn openssl(command: &str) -> Command {
     let program = std::env::var_os("TEST_OPENSSL").unwrap_or_else(|| "openssl".into());
