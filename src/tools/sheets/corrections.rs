@@ -11,8 +11,8 @@ use crate::row::{field_name, tidy};
 pub(crate) fn apply(header: &Header, options: &Options) -> Result<Layout, Error> {
     let mut layout = options.layout.clone();
     layout.header_row = Some(header.line);
-    if options.totals != Totals::Stop {
-        layout.keep_totals = options.totals == Totals::Keep;
+    if let Some(totals) = options.totals {
+        layout.keep_totals = totals == Totals::Keep;
     }
 
     let separator = header.separator.map(char::from);

@@ -71,6 +71,17 @@ pub enum Problem {
         encoding: &'static str,
         likely: Option<&'static str>,
     },
+    #[error(
+        "the text is {} in {encoding}, but {} in UTF-8",
+        shown(cell),
+        shown(other)
+    )]
+    TwoEncodings {
+        encoding: &'static str,
+        cell: String,
+        other: String,
+        may_confirm: bool,
+    },
     #[error("the row is longer than 1 MiB, or a quote in it is never closed")]
     LongRow,
     #[error("a quote in the row is never closed")]
@@ -283,10 +294,22 @@ impl Problem {
                 or_as_text(&advice, column)
             }
             Self::JsonArray => "convert it with `jq -c '.[]'`".into(),
-            Self::Undecodable { likely, .. } => format!(
-                "save the file as UTF-8, or name its encoding, such as --encoding {}",
-                likely.unwrap_or("windows-1252")
-            ),
+            Self::Undecodable {
+                likely: Some(likely),
+                ..
+            } => {
+                format!("save the file as UTF-8, or name its encoding, such as --encoding {likely}")
+            }
+            Self::TwoEncodings {
+                encoding,
+                may_confirm: true,
+                ..
+            } => {
+                format!("save all rows as UTF-8. If the first is right, add --encoding {encoding}")
+            }
+            Self::Undecodable { .. } | Self::TwoEncodings { .. } => {
+                "save all rows as UTF-8, and add --encoding utf-8".into()
+            }
             Self::NoColumn { .. } => {
                 "check the names in --key-column, --types, --rename and --omit".into()
             }
@@ -362,8 +385,8 @@ impl Problem {
             Self::DoubtfulZero { .. } => {
                 return format!("{RECALCULATE}. If 0 is right, choose the column's type");
             }
-            Self::Undecodable { .. } => {
-                "open the file in a spreadsheet program, and save it as .xlsx or as \"CSV UTF-8\""
+            Self::Undecodable { .. } | Self::TwoEncodings { .. } => {
+                "check the text in a spreadsheet program, and save it as .xlsx or as \"CSV UTF-8\""
             }
             Self::SeveralSheets { .. } | Self::NoSheet { .. } | Self::NoWorkbook => {
                 "name the sheet in the layout"

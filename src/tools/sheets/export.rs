@@ -178,6 +178,8 @@ impl Export {
             } else if !names[index].is_empty() && !RECORD_HEADINGS.contains(&names[index].as_str())
             {
                 return Err(Problem::ForeignColumn { name }.at(header.line));
+            } else if !names[index].is_empty() && index_of(&names[index]) != Some(index) {
+                return Err(Problem::RepeatedColumn { name }.at(header.line));
             }
         }
 

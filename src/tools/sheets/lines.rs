@@ -70,6 +70,13 @@ impl<R: Read> Lines<R> {
                 row.remove(0);
             }
         }
+
+        let decoding = self.text.get_ref().decoding;
+        for part in row.split('"') {
+            decoding
+                .check(part)
+                .map_err(|problem| problem.at(self.line))?;
+        }
         Ok(Some(row))
     }
 

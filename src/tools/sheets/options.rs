@@ -3,7 +3,7 @@
 use consortium_rulebook::Rulebook;
 
 use crate::layout::invalid;
-use crate::{Error, Kind, Layout, OffsetChanges, UtcOffset};
+use crate::{Encoding, Error, Kind, Layout, OffsetChanges, UtcOffset};
 
 /// Separates the parts of a key that is built from several columns.
 pub(crate) const KEY_JOINT: &str = "/";
@@ -34,8 +34,10 @@ pub struct Options {
     pub utc_offset: Option<UtcOffset>,
     /// The local times from which another offset applies than `utc_offset`.
     pub offset_changes: OffsetChanges,
-    /// What to do with rows of totals.
-    pub totals: Totals,
+    /// What to do with rows of totals, in place of the layout's `keep_totals`.
+    pub totals: Option<Totals>,
+    /// The encoding of this file, in place of the layout's.
+    pub encoding: Option<Encoding>,
     /// Whether a row may lack required fields, as in an update. The caller must then check each
     /// record against the fields of its space.
     pub allows_partial_rows: bool,
@@ -44,10 +46,9 @@ pub struct Options {
 }
 
 /// What to do with a row that looks like the total of other rows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Totals {
     /// Report it as a mistake.
-    #[default]
     Stop,
     /// Leave it out.
     Skip,

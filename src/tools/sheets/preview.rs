@@ -63,6 +63,7 @@ impl<R: Read + Seek> Preview<R> {
     ///
     /// Fails if the file cannot be read, or lacks a column that `options` name.
     pub fn of(input: R, mut options: Options) -> Result<Self, Error> {
+        options.layout.encoding = options.encoding.or(options.layout.encoding);
         if let Some(offset) = options.layout.utc_offset {
             options.utc_offset = Some(offset);
             options.offset_changes = OffsetChanges::default();
@@ -70,8 +71,22 @@ impl<R: Read + Seek> Preview<R> {
 
         let mut notes = Vec::from_iter(declared::note(&options));
         let content = Content::of(input, &mut options, &mut notes)?;
-        if !matches!(content, Content::Table(..)) && !options.types.is_empty() {
-            notes.push("--types changes no value, because this file has its own types".into());
+        if !matches!(content, Content::Table(..)) && !options.has_no_flags {
+            let layout = &options.layout;
+            let is_json = matches!(content, Content::Lines(_));
+            for (flag, is_unused) in [
+                ("--types", !options.types.is_empty()),
+                ("--totals", options.totals.is_some()),
+                ("--header-row", is_json && layout.header_row.is_some()),
+                ("--locale", is_json && layout.locale.is_some()),
+                ("--utc-offset", is_json && layout.utc_offset.is_some()),
+            ] {
+                if is_unused {
+                    notes.push(format!(
+                        "{flag} changes no value, because this file has its own types and rows"
+                    ));
+                }
+            }
         }
         Ok(Self {
             content,

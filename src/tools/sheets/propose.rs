@@ -85,7 +85,7 @@ impl Findings {
                     return Err(Problem::Totals.at(row.line));
                 }
                 found.total_lines.push(row.line);
-                if options.totals == Totals::Skip && verdict == Verdict::Total {
+                if options.totals == Some(Totals::Skip) && verdict == Verdict::Total {
                     found.patterns.insert(pattern_of(&row, &all));
                 }
             } else {

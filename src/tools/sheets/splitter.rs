@@ -100,6 +100,14 @@ impl<R: Read> Rows for Splitter<R> {
             }
             row.end_csv_cell(origin);
 
+            let index = row.cell_count() - 1;
+            if let Err(problem) = self.text.get_ref().decoding.check(row.cell(index)) {
+                return Err(Error {
+                    column: Some(index),
+                    ..problem.at(row.line)
+                });
+            }
+
             match end {
                 Some(end) => position += end + 1,
                 None => return Ok(true),

@@ -9,12 +9,11 @@ use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::str::FromStr;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1250, WINDOWS_1252};
 use serde_with::{DeserializeFromStr, SerializeDisplay};
 
 use crate::Options;
 use crate::error::{Error, Problem, shown};
-use crate::layout::invalid;
 
 /// The byte order mark. It also starts later rows if several files were joined.
 pub(crate) const MARK: char = '\u{feff}';
@@ -53,6 +52,8 @@ pub(crate) struct Decoding {
     encoding: &'static encoding_rs::Encoding,
     /// Whether lines end with a carriage return alone, as on classic Mac OS.
     has_bare_returns: bool,
+    /// Whether the user has named the encoding for this file, and not for an earlier one.
+    is_confirmed: bool,
 }
 
 impl Decoding {
@@ -62,10 +63,55 @@ impl Decoding {
         Self {
             encoding,
             has_bare_returns: false,
+            is_confirmed: false,
         }
     }
 
-    /// Examines `input`, and also returns the start of its text. A guess adds to `notes`.
+    fn is_legacy(self) -> bool {
+        ![UTF_8, UTF_16LE, UTF_16BE].contains(&self.encoding)
+    }
+
+    /// Fails if a decoded `cell` may be in another encoding, as a legacy one accepts most bytes.
+    pub(crate) fn check(self, cell: &str) -> Result<(), Problem> {
+        if !self.is_legacy() || cell.is_ascii() {
+            return Ok(());
+        }
+        let encoding = self.encoding.name();
+
+        // The bytes that an encoding does not define become these control characters.
+        if cell.contains(|letter| matches!(letter, '\u{80}'..='\u{9f}')) {
+            return Err(Problem::Undecodable {
+                encoding,
+                likely: None,
+            });
+        }
+
+        let (bytes, ..) = self.encoding.encode(cell);
+        let other = match str::from_utf8(&bytes) {
+            Ok(other) if !other.is_ascii() => other,
+            Ok(_) | Err(_) => return Ok(()),
+        };
+
+        // SPÓŁKA in Windows-1250 is valid UTF-8 by accident, so a user must be able to confirm it.
+        // Such an accident gives neither Latin letters nor those of the encoding itself.
+        let mut alphabets = [self.encoding, WINDOWS_1250, WINDOWS_1252].into_iter();
+        let may_confirm = !self.encoding.is_single_byte()
+            || alphabets.all(|alphabet| {
+                let (.., lacks_letters) = alphabet.encode(other.trim_start_matches(MARK));
+                lacks_letters
+            });
+        if may_confirm && self.is_confirmed {
+            return Ok(());
+        }
+        Err(Problem::TwoEncodings {
+            encoding,
+            cell: cell.into(),
+            other: other.into(),
+            may_confirm,
+        })
+    }
+
+    /// Examines `input`, and also returns the start of its text.
     pub(crate) fn find(
         input: &mut (impl Read + Seek),
         options: &Options,
@@ -78,19 +124,15 @@ impl Decoding {
             (_, Some((encoding, _)), _) | (_, _, Some(Encoding(encoding))) => encoding,
             ([1..=0x7f, 0, ..], ..) => UTF_16LE,
             ([0, 1..=0x7f, ..], ..) => UTF_16BE,
-            _ => unmarked(input, options, notes)?,
+            _ => unmarked(input)?,
         };
 
-        // A saved layout has the encoding of an earlier file, which would garble UTF-8 unnoticed.
-        let is_saved = !options.layout.columns.is_empty();
-        if is_saved && encoding != UTF_8 && matches!(read_as_utf8(input)?, (false, None)) {
-            let name = encoding.name();
-            return Err(invalid(format!(
-                "its encoding is {name}, but the file is UTF-8"
-            )));
+        let mut decoding = Self::of(encoding);
+        decoding.is_confirmed = options.encoding.is_some();
+        if decoding.is_legacy() {
+            notes.extend(describe(input, encoding, options)?);
         }
 
-        let mut decoding = Self::of(encoding);
         let mut bytes = Vec::new();
         input.rewind()?;
         let mut start = Text::new(&mut *input, decoding).take(SAMPLE_BYTES);
@@ -106,41 +148,42 @@ impl Decoding {
     }
 }
 
-/// Returns whether `input` is only ASCII as far as it is valid UTF-8, and the error that ends that.
-fn read_as_utf8(input: &mut (impl Read + Seek)) -> io::Result<(bool, Option<Error>)> {
+/// Returns the encoding of a file without a byte order mark.
+fn unmarked(input: &mut (impl Read + Seek)) -> Result<&'static encoding_rs::Encoding, Error> {
     input.rewind()?;
-    let mut text = Text::new(input, Decoding::PLAIN);
+    let mut text = Text::new(&mut *input, Decoding::PLAIN);
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut is_ascii = true;
-    loop {
+    let mut error = loop {
         text.begin_row();
         match text.read(&mut chunk) {
-            Ok(0) => return Ok((is_ascii, None)),
+            Ok(0) => return Ok(UTF_8),
             Ok(length) => is_ascii &= chunk[..length].is_ascii(),
-            Err(error) => return Ok((is_ascii, Some(error.into()))),
+            Err(error) => break Error::from(error),
         }
-    }
-}
-
-/// Returns the encoding of a file without a byte order mark.
-fn unmarked(
-    input: &mut (impl Read + Seek),
-    options: &Options,
-    notes: &mut Vec<String>,
-) -> Result<&'static encoding_rs::Encoding, Error> {
-    let (is_ascii, Some(mut error)) = read_as_utf8(input)? else {
-        return Ok(UTF_8);
     };
     let Problem::Undecodable { likely, .. } = &mut *error.problem else {
         return Err(error);
     };
 
-    input.rewind()?;
-    let (guess, word) = guess(input)?;
+    let (guess, _) = guess(input)?;
     // A file that starts as UTF-8 is damaged or mixed, so no encoding is right for all of it.
     if guess != WINDOWS_1252 || !is_ascii {
         *likely = Some(guess.name());
         return Err(error);
+    }
+    Ok(guess)
+}
+
+/// Shows a word of the file, because only a person can tell two legacy encodings apart.
+fn describe(
+    input: &mut (impl Read + Seek),
+    encoding: &'static encoding_rs::Encoding,
+    options: &Options,
+) -> io::Result<Option<String>> {
+    let (_, word) = guess(input)?;
+    if word.is_empty() {
+        return Ok(None);
     }
 
     let advice = if options.has_no_flags {
@@ -148,21 +191,22 @@ fn unmarked(
     } else {
         "name another --encoding"
     };
-    notes.push(format!(
-        "the file is read as Windows-1252. If {} is misspelled, {advice}",
-        shown(&guess.decode_without_bom_handling(&word).0)
-    ));
-    Ok(guess)
+    Ok(Some(format!(
+        "the file is read as {}. If {} is misspelled, {advice}",
+        encoding.name().replace("windows", "Windows"),
+        shown(&encoding.decode_without_bom_handling(&word).0)
+    )))
 }
 
 /// Returns the most likely legacy encoding, and the first word that depends on it.
-fn guess(input: &mut impl Read) -> io::Result<(&'static encoding_rs::Encoding, Vec<u8>)> {
+fn guess(input: &mut (impl Read + Seek)) -> io::Result<(&'static encoding_rs::Encoding, Vec<u8>)> {
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
     let mut word = None;
     let mut count = 0;
     let mut chunk = Vec::new();
     let mut follows_letters = false;
 
+    input.rewind()?;
     while count < GUESS_CHUNKS_MAX {
         chunk.clear();
         let mut next = input.by_ref().take(CHUNK_BYTES as u64);
@@ -190,7 +234,7 @@ fn guess(input: &mut impl Read) -> io::Result<(&'static encoding_rs::Encoding, V
 /// The text of a file in UTF-8, followed by one more line feed.
 pub(crate) struct Text<R> {
     input: R,
-    decoding: Decoding,
+    pub(crate) decoding: Decoding,
     decoder: Decoder,
     decoded: String,
     position: usize,

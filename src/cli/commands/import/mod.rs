@@ -121,9 +121,8 @@ enum Existing {
 }
 
 /// The variants have no doc comments, to keep `--help` short.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 enum Totals {
-    #[default]
     Stop,
 
     Skip,
@@ -249,14 +248,10 @@ fn layout(args: &ImportArgs) -> Result<Layout, Failure> {
     }
 
     layout.sheet = args.sheet.clone().or(layout.sheet);
-    layout.encoding = args.encoding.or(layout.encoding);
     layout.header_row = args.header_row.or(layout.header_row);
     layout.utc_offset = args.utc_offset.or(layout.utc_offset);
     layout.lines = args.lines.clone().or(layout.lines);
     layout.constants.extend(args.constant.iter().cloned());
-    if let Some(totals) = args.totals {
-        layout.keep_totals = totals == Totals::Keep;
-    }
     if let Some(locale) = args.locale {
         layout.set_locale(locale);
     }
@@ -282,11 +277,12 @@ fn reading_options(args: &ImportArgs, layout: Layout, rulebook: Option<Rulebook>
         renamed: args.rename.clone(),
         omitted: args.omit.clone(),
         allows_partial_rows: args.existing == Existing::Update,
-        totals: match args.totals.unwrap_or_default() {
+        encoding: args.encoding,
+        totals: args.totals.map(|totals| match totals {
             Totals::Stop => consortium_sheets::Totals::Stop,
             Totals::Skip => consortium_sheets::Totals::Skip,
             Totals::Keep => consortium_sheets::Totals::Keep,
-        },
+        }),
         ..Options::default()
     }
 }

@@ -97,7 +97,7 @@ fn a_line_is_skipped_only_if_it_adds_up_and_kept_only_if_nothing_suggests_a_tota
     ] {
         let mut options = options("bills/", Layout::parse(BILL).unwrap());
         options.layout.skip.clear();
-        options.totals = Totals::Skip;
+        options.totals = Some(Totals::Skip);
         options.rulebook = Some(Rulebook::parse(&rulebook).unwrap());
 
         let mut reader = Reader::open(Cursor::new(format!("Per;Rate\n{rows}")), options).unwrap();
@@ -108,6 +108,25 @@ fn a_line_is_skipped_only_if_it_adds_up_and_kept_only_if_nothing_suggests_a_tota
                 .count()
         });
         assert_eq!(count, lines_count, "{rows}");
+    }
+}
+
+#[test]
+fn the_option_for_totals_overrides_the_layout() {
+    for (keep_totals, totals, count) in [
+        (true, None, Some(3)),
+        (true, Some(Totals::Stop), None),
+        (true, Some(Totals::Skip), Some(2)),
+        (false, None, None),
+        (false, Some(Totals::Keep), Some(3)),
+    ] {
+        let mut options = options("", Layout::default());
+        options.layout.keep_totals = keep_totals;
+        options.totals = totals;
+
+        let reader = Reader::open(Cursor::new("key,x\n1,4\n2,5\nTotal,9"), options);
+        let entries: Result<Vec<_>, _> = reader.unwrap().collect();
+        assert_eq!(entries.ok().map(|all| all.len()), count, "{totals:?}");
     }
 }
 
@@ -182,7 +201,7 @@ fn a_saved_layout_decides_only_what_its_first_file_has_shown() {
 
     assert_fails(&read("key,a,b,c,d\n1,1.250,,,", "", &layout), "separator");
     let legacy = format!("encoding = 'windows-1250'\n{layout}");
-    assert_fails(&read("key;a;b;c;d\nü;;;;", "", &legacy), "is UTF-8");
+    assert_fails(&read("key;a;b;c;d\nü;;;;", "", &legacy), "in UTF-8*cell A2");
     assert_eq!(
         read("key;a;b;c;d\nu;;;;", "", &legacy),
         [r#"u {"key":"u"}"#]

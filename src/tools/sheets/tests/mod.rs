@@ -38,9 +38,9 @@ fn options(words: &str) -> Options {
             (Some(("offset", text)), _) => options.utc_offset = Some(text.parse().expect(text)),
             (Some(("changes", text)), _) => options.offset_changes = text.parse().expect(text),
             (Some(("sheet", name)), _) => options.layout.sheet = Some(name.into()),
-            (Some(("totals", "skip")), _) => options.totals = Totals::Skip,
-            (Some(("totals", "keep")), _) => options.totals = Totals::Keep,
-            (Some((_, name)), _) => options.layout.encoding = Some(name.parse().expect(name)),
+            (Some(("totals", "skip")), _) => options.totals = Some(Totals::Skip),
+            (Some(("totals", "keep")), _) => options.totals = Some(Totals::Keep),
+            (Some((_, name)), _) => options.encoding = Some(name.parse().expect(name)),
             (None, pair) => {
                 let (name, kind) = pair.expect(word);
                 options.types.push((name.into(), kind.parse().expect(kind)));
@@ -259,6 +259,49 @@ fn a_legacy_encoding_other_than_the_western_one_must_be_named() {
     let file = encoding_rs::WINDOWS_1251.encode(text).0;
     assert!(read(&file, "")[0].ends_with("--encoding windows-1251"));
     assert_eq!(read(&file, "encoding=cp1251"), read(text, ""));
+}
+
+#[test]
+fn text_in_another_encoding_is_refused_with_its_place() {
+    let cases: [(&[u8], &str); 5] = [
+        (b"id,x\n1,M\xfcller\n2,S\xc3\xb8n", "cell B3"),
+        (
+            b"id,x\n1,M\xfcller\n2,M\xc3\xbcller",
+            "\"Müller\" in UTF-8*cell B3",
+        ),
+        (b"id,x\n1,M\xfcller\n\xef\xbb\xbf2,a", "cell A3"),
+        (b"id,x\n1,M\x81ller S\x9bn", "not valid windows*cell B2"),
+        (
+            b"{\"id\":\"M\xfcller\",\"x\":\"M\xc3\xbcller\"}",
+            "line 1*in UTF-8",
+        ),
+    ];
+    for (file, pattern) in cases {
+        assert_fails(&read(file, "encoding=cp1250"), pattern);
+        assert_fails(&read(file, "encoding=cp1252"), pattern);
+        assert_fails(&read(file, ""), "--encoding");
+    }
+}
+
+#[test]
+fn a_cell_that_is_utf_8_by_accident_can_be_confirmed() {
+    let text = "id,x\n1,SPÓŁKA";
+    let file = encoding_rs::WINDOWS_1250.encode(text).0;
+    let mut saved = options("");
+    saved.layout.encoding = "cp1250".parse().ok();
+    let error = Reader::open(Cursor::new(&file), saved).err().unwrap();
+    assert!(error.advice().ends_with("--encoding windows-1250"));
+
+    assert_eq!(read(&file, "encoding=cp1250"), read(text, ""));
+    assert!(notes(&file, "encoding=cp1250").contains("SPÓŁKA"));
+}
+
+#[test]
+fn no_option_or_column_of_an_export_or_json_lines_is_silently_ignored() {
+    assert!(notes("{\"id\":1}", "locale=de-DE").contains("--locale"));
+    assert!(notes("key,value.id\n1,2", "totals=skip").contains("--totals"));
+    assert_eq!(notes("key,value.id\n1,2", "locale=de-DE"), "");
+    assert_fails(&read("key,value.id,Key\n1,2,3", ""), "two columns");
 }
 
 #[test]

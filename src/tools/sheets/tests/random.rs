@@ -2,6 +2,7 @@
 
 use std::io::Cursor;
 
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1250, WINDOWS_1252};
 use rand::rngs::ChaCha8Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
@@ -26,9 +27,12 @@ struct Cell {
     text: String,
     /// The value that it must give. An empty cell has null.
     value: Value,
+    /// Bytes in another encoding than the table's, which replace the text.
+    foreign: Option<&'static [u8]>,
 }
 
 struct Table {
+    encoding: &'static Encoding,
     locale: [&'static str; 4],
     currency: &'static str,
     /// `None` for a workbook.
@@ -44,6 +48,7 @@ fn cell(text: impl Into<String>, value: impl Into<Value>) -> Cell {
     Cell {
         text: text.into(),
         value: value.into(),
+        foreign: None,
     }
 }
 
@@ -60,6 +65,7 @@ impl Table {
         kinds.shuffle(rng);
 
         let mut table = Self {
+            encoding: UTF_8,
             locale: pick(&LOCALES, rng),
             currency: pick(&["", "£", "€"], rng),
             separator: pick(&[None, Some(","), Some(";"), Some("\t")], rng),
@@ -154,11 +160,17 @@ impl Table {
         let Some(separator) = self.separator else {
             return self.workbook(&rows);
         };
-        let quoted = |cell: &Cell| format!("\"{}\"", cell.text.replace('"', "\"\""));
+        let quoted = |cell: &Cell| match cell.foreign {
+            Some(bytes) => bytes.to_vec(),
+            None => {
+                let text = format!("\"{}\"", cell.text.replace('"', "\"\""));
+                self.encoding.encode(&text).0.into_owned()
+            }
+        };
         let lines = rows
             .iter()
-            .map(|row| Vec::from_iter(row.iter().map(quoted)).join(separator));
-        Vec::from_iter(lines).join("\r\n").into()
+            .map(|row| Vec::from_iter(row.iter().map(quoted)).join(separator.as_bytes()));
+        Vec::from_iter(lines).join(b"\r\n".as_slice())
     }
 
     /// Stores every second row as text, as happens when people paste it.
@@ -216,7 +228,7 @@ impl Table {
         let mut options = options("", Layout::default());
         options.layout.set_locale(self.locale[0].parse().unwrap());
         options.key_column = format!("Heading {}", self.key_index());
-        options.totals = Totals::Skip;
+        options.totals = Some(Totals::Skip);
         for (index, kind) in self.kinds.iter().enumerate() {
             options
                 .renamed
@@ -228,6 +240,29 @@ impl Table {
 
         let preview = Preview::of(Cursor::new(self.file()), options).unwrap();
         Layout::parse(&preview.layout().to_toml()).unwrap()
+    }
+
+    fn assert_foreign_bytes_refused(
+        mut self,
+        row: usize,
+        column: usize,
+        mut layout: Layout,
+        rng: &mut ChaCha8Rng,
+    ) {
+        let is_legacy = self.encoding != UTF_8;
+        let mut choices: Vec<&[u8]> = vec![b"M\x81ller"];
+        if is_legacy {
+            choices.extend(["Müller", "Søn", "Łódź", "5 €", "Иван", "東京"].map(str::as_bytes));
+        } else {
+            choices.push(b"M\xfcller");
+        }
+        self.rows[row][column].foreign = Some(pick(&choices, rng));
+        layout.encoding = self.encoding.name().parse().ok();
+
+        let reader = Reader::open(Cursor::new(self.file()), options("", layout));
+        let error = reader.err().unwrap();
+        assert_eq!(error.line, Some((self.title_count + 2 + row) as u64));
+        assert_eq!(error.column, is_legacy.then_some(column));
     }
 
     /// Checks that each row gives exactly its values, or is refused with its damaged cell.
@@ -272,16 +307,27 @@ fn a_damaged_cell_is_refused_or_changes_no_other_value() {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut table = Table::random(rng);
-        let layout = if rng.random() {
+        let mut layout = if rng.random() {
             table.written_layout()
         } else {
             table.saved_layout()
         };
         table.assert_read_by(&layout);
 
+        let legacy = pick(&[WINDOWS_1250, WINDOWS_1252], rng);
+        let (.., lacks_letters) = legacy.encode(&[table.currency, table.locale[2]].concat());
+        if table.separator.is_some() && !lacks_letters {
+            table.encoding = legacy;
+            layout.encoding = legacy.name().parse().ok();
+        }
+
         let row = rng.random_range(0..table.rows.len());
         let column = rng.random_range(0..table.kinds.len());
         table.rows[row][column] = table.damaged(table.kinds[column], rng);
         table.assert_read_by(&layout);
+
+        if table.separator.is_some() {
+            table.assert_foreign_bytes_refused(row, column, layout, rng);
+        }
     }
 }
