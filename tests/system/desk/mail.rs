@@ -183,3 +183,52 @@ async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart
     let stopped = checked(ann.request(Method::PUT, SETTINGS).json(&json!({}))).await;
     assert_eq!(stopped.unwrap().get("address"), None);
 }
+
+#[tokio::test]
+async fn a_refusing_relay_fails_the_health_check_but_a_wrong_address_does_not() {
+    if !Path::new(PYTHON).exists() {
+        return consortium_testing::skip("aiosmtpd is not installed");
+    }
+    let world = World::with_rulebook(RULEBOOK);
+    let save = |name, text: &str| fs::write(world.place.path(name), text).unwrap();
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    save("mail.crt", &issued.cert.pem());
+    save("roots.pem", &issued.cert.pem());
+    save("mail.key", &issued.signing_key.serialize_pem());
+    save("mail.password", "hush");
+    let (_server, settings) = start_server(&world, "starttls");
+
+    let mut desk = world.desk("alice", &settings.replace("starttls", "implicit"));
+    until_logged(&world, "STARTTLS");
+    desk.kill();
+
+    let domains = "domains = ['alice.example', 'branch.example']";
+    let desk = world.desk("alice", &format!("{settings}{domains}"));
+    let erp = desk.program("erp --write *");
+    erp.write(&bill("first")).await.unwrap();
+    let ann = subscriber(&desk, "gone", "approvers").await;
+    let bo = desk.person("bo --group approvers").await;
+    subscribe(&bo, "typo@branch.example").await.unwrap();
+    until_metric(&erp, "mail_refused_addresses 2").await;
+    until_metric(&erp, "problem{check=\"mail\"} 0").await;
+
+    // Bo's success stays his last attempt, because he gets one message a day.
+    let daily = json!({"address": "bo@alice.example", "interval_minutes": 1440});
+    checked(bo.request(Method::PUT, SETTINGS).json(&daily))
+        .await
+        .unwrap();
+    until_received(&world, "bo", "first");
+
+    for file in ["refuse.RCPT", "refuse.DATA"] {
+        save(file, "");
+        subscribe(&ann, &format!("{file}@alice.example"))
+            .await
+            .unwrap();
+        until_metric(&erp, "problem{check=\"mail\"} 1").await;
+        assert!(ann.get(SETTINGS).await.unwrap()["problem"].is_null());
+
+        fs::remove_file(world.place.path(file)).unwrap();
+        until_received(&world, file, "first");
+        until_metric(&erp, "problem{check=\"mail\"} 0").await;
+    }
+}

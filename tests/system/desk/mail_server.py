@@ -1,7 +1,8 @@
-"""A mail server that requires TLS and a password, and refuses the mailbox `gone`.
+"""A mail server that requires TLS and a password, and refuses some mailboxes.
 
 It takes `starttls` or `implicit`, writes its port to the file `mail.port`, and appends
-each message to `mail.jsonl` as a mail program would decode it.
+each message to `mail.jsonl` as a mail program would decode it. While a file
+`refuse.RCPT` or `refuse.DATA` exists, it refuses that command.
 """
 
 import asyncio
@@ -19,12 +20,18 @@ class Mailboxes:
     async def handle_RCPT(
         self, _server: SMTP, _session: Session, envelope: Envelope, address: str, _options: object
     ) -> str:
+        if Path("refuse.RCPT").exists():
+            return "550 relay not permitted"
+        if address.startswith(("typo@", "postmaster@branch.")):
+            return "550 5.1.1 unknown mailbox"
         if address.startswith("gone@"):
             return "550 no such user"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
     async def handle_DATA(self, _server: SMTP, _session: Session, envelope: Envelope) -> str:
+        if Path("refuse.DATA").exists():
+            return "554 5.2.252 sender denied"
         content = envelope.original_content or b""
         message = email.message_from_bytes(content, policy=email.policy.default)
         line = {"to": envelope.rcpt_tos, "headers": dict(message), "body": message.get_content()}

@@ -25,7 +25,15 @@ const REMINDERS_HOURS = {
 const period = (usual, /** @type {number} */ chosen, /** @type {string} */ unit) =>
   choice({}, Object.entries({ [chosen]: `${chosen} ${unit}`, ...usual }), String(chosen));
 
-export async function openEmailSettings() {
+/** Returns a warning if the person's address is refused. */
+export async function emailWarning() {
+  /** @type {import("./types.js").Email} */
+  const { problem } = await request("GET", PATH);
+  return problem && warning("You get no email. Check your email settings.", words(problem));
+}
+
+/** @param {() => unknown} onSaved */
+export async function openEmailSettings(onSaved) {
   /** @type {import("./types.js").Email} */
   const settings = await request("GET", PATH);
   const dialog = new Dialog("small");
@@ -51,6 +59,7 @@ export async function openEmailSettings() {
     await request("PUT", PATH, { body });
     dialog.close();
     toast(body.address ? "You will get email when work waits for you." : "You will get no email.");
+    await onSaved();
   };
 
   const hint = `Use an address at ${settings.domains.join(" or ")}, or none to get no email.`;

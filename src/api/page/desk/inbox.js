@@ -10,7 +10,7 @@ import { avatar, brief, companyName, figure, joined, labelOf } from "./cells.js"
 import { amountField, recordAddress, spaceLabel } from "./cells.js";
 import { closingItem } from "./closing.js";
 import { action, toast, warning } from "./controls.js";
-import { openEmailSettings } from "./email.js";
+import { emailWarning, openEmailSettings } from "./email.js";
 import { emptyState, topBar } from "./layout.js";
 import { count, number } from "./locale.js";
 import { onChange, readInbox, session, spaceNamed } from "./session.js";
@@ -131,11 +131,16 @@ function sections(inbox) {
 
 /** @type {import("./layout.js").View} */
 export async function inbox({ signal }) {
-  await readInbox();
+  let [refusal] = await Promise.all([emailWarning(), readInbox()]);
   const content = el("div", { class: "content" });
-  const draw = () => session.inbox && renew(content, sections(session.inbox));
+  const draw = () => session.inbox && renew(content, [refusal, ...sections(session.inbox)]);
   draw();
   onChange("session", signal, draw);
-  const buttons = action("Email settings", openEmailSettings, { picture: "mail" });
+
+  const onSaved = async () => {
+    refusal = await emailWarning();
+    draw();
+  };
+  const buttons = action("Email settings", () => openEmailSettings(onSaved), { picture: "mail" });
   return [topBar("Inbox", { buttons }), content];
 }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use self::message::Letter;
 use self::schedule::{History, Waiting};
 use self::settings::Subscription;
-use self::smtp::Server;
+use self::smtp::{Refusal, Server};
 use crate::access::files::SUBSCRIPTIONS;
 use crate::api::Inbox;
 use crate::desk::Desk;
@@ -89,22 +89,15 @@ impl Mailer<'_> {
         let mut outcome = Ok(());
         let mut ids = BTreeSet::new();
         let mut refused = 0;
-        let mut is_any_accepted = false;
         for (_, subscription) in self.desk.files.all::<Subscription>(SUBSCRIPTIONS)? {
             ids.insert(subscription.history_id());
             match self.notify(&subscription).await {
-                Ok(history) => {
-                    refused += u64::from(history.refusal.is_some());
-                    is_any_accepted |= history.is_last_accepted();
-                }
+                Ok(history) => refused += u64::from(history.refusal.is_some()),
                 Err(problem) if self.reached_at.is_none() => return Err(problem),
                 Err(problem) => outcome = Err(problem),
             }
         }
         self.health.readings().mail_refused = refused;
-        if refused > 0 && !is_any_accepted {
-            outcome = Err(Code::Unavailable.because("the mail server refuses every recipient"));
-        }
 
         for (id, _) in self.desk.store.all::<IgnoredAny>(Shelf::Mail)? {
             if !ids.contains(&id) {
@@ -161,7 +154,11 @@ impl Mailer<'_> {
                 notices: &notices,
             };
             let sent = match letter.message(subscription.address()) {
-                Ok(message) => connection.send(&message).await,
+                Ok(message) => match self.server.send(connection, &message).await {
+                    Ok(()) => Ok(()),
+                    Err(Refusal::Address(reason)) => Err(reason),
+                    Err(Refusal::Server(reason)) => return Err(Code::Unavailable.because(reason)),
+                },
                 Err(reason) => Err(reason),
             };
             match &sent {

@@ -31,7 +31,7 @@ pub(super) type Notices = BTreeMap<Digest, Option<i64>>;
 pub(super) struct History {
     told: Notices,
     attempted_s: u64,
-    /// Why the last attempt has failed.
+    /// Why the address was refused at the last attempt.
     pub(super) refusal: Option<String>,
 }
 
@@ -80,10 +80,6 @@ impl History {
 
         // No message may follow within the interval, so this one has the reminders of that time.
         Some(untold(horizon_s + interval_s))
-    }
-
-    pub(super) fn is_last_accepted(&self) -> bool {
-        self.attempted_s > 0 && self.refusal.is_none()
     }
 
     pub(super) fn record(&mut self, outcome: Result<Notices, String>, now_s: u64) {

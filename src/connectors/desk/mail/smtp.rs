@@ -10,11 +10,11 @@ use std::time::Duration;
 use consortium_outbound::{Connector, Proxying, root_cause};
 use consortium_util::text_file;
 use hyper::Uri;
-use lettre::Message;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
-use lettre::transport::smtp::commands::{Mail, Rset, Starttls};
+use lettre::transport::smtp::commands::{Mail, Rcpt, Rset, Starttls};
 use lettre::transport::smtp::extension::ClientId;
+use lettre::{Address, Message};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -24,6 +24,8 @@ use super::settings::{MailConfig, Tls};
 /// A server may scan a message before it responds, and giving up early would send it twice.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
 const QUIT_TIME_MAX: Duration = Duration::from_secs(2);
+/// The enhanced status code for an unknown mailbox (RFC 3463), which `lettre` leaves in the text.
+const NO_MAILBOX: &str = "): 5.1.1";
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -34,6 +36,13 @@ pub(super) struct Server<'a> {
 }
 
 pub(super) struct Connection(AsyncSmtpConnection);
+
+pub(super) enum Refusal {
+    /// The person must correct their address.
+    Address(String),
+    /// Any other failure is an outage, which the operator must fix.
+    Server(String),
+}
 
 impl<'a> Server<'a> {
     pub(super) fn new(config: &'a MailConfig) -> Self {
@@ -55,6 +64,47 @@ impl<'a> Server<'a> {
         let server = &self.address;
         let route = self.connector.describe(server, &*error);
         Err(format!("{server}: {} ({route})", root_cause(&*error)))
+    }
+
+    pub(super) async fn send(
+        &self,
+        mut connection: Connection,
+        message: &Message,
+    ) -> Result<(), Refusal> {
+        let envelope = message.envelope();
+        let bytes = message.formatted();
+        let sent = timeout(RESPONSE_TIME_MAX, connection.0.send(envelope, &bytes)).await;
+        connection.close().await;
+        let error = match sent {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) => error,
+            Err(_) => return Err(Refusal::Server(format!("{}: no response", self.address))),
+        };
+
+        // The library itself refuses an address whose letters the server does not support.
+        let reason = error.to_string();
+        if error.is_client() || reason.contains(NO_MAILBOX) {
+            return Err(Refusal::Address(reason));
+        }
+        let probe = Box::pin(self.refuses_only(&envelope.to()[0]));
+        match timeout(RESPONSE_TIME_MAX, probe).await {
+            Ok(Ok(true)) => Err(Refusal::Address(reason)),
+            Ok(_) | Err(_) => Err(Refusal::Server(format!("{}: {reason}", self.address))),
+        }
+    }
+
+    /// Compares `address` with the postmaster, whom every domain must have (RFC 5321), because
+    /// servers use the same codes for a wrong address and for a refusal to relay. Nothing is sent.
+    async fn refuses_only(&self, address: &Address) -> Result<bool, Failure> {
+        let postmaster = Address::new("postmaster", address.domain())?;
+        let sender = self.config.from.email.clone();
+        let mut smtp = self.sign_in().await?;
+        smtp.command(Mail::new(Some(sender), Vec::new())).await?;
+
+        let other = smtp.command(Rcpt::new(postmaster, Vec::new())).await;
+        let own = smtp.command(Rcpt::new(address.clone(), Vec::new())).await;
+        Connection(smtp).close().await;
+        Ok(other.is_ok() && own.is_err())
     }
 
     async fn sign_in(&self) -> Result<AsyncSmtpConnection, Failure> {
@@ -103,15 +153,6 @@ impl<'a> Server<'a> {
 }
 
 impl Connection {
-    pub(super) async fn send(mut self, message: &Message) -> Result<(), String> {
-        let bytes = message.formatted();
-        let sent = timeout(RESPONSE_TIME_MAX, self.0.send(message.envelope(), &bytes)).await;
-        let sent = sent.or(Err("the mail server has not responded"))?;
-        sent.map_err(|error| error.to_string())?;
-        self.close().await;
-        Ok(())
-    }
-
     pub(super) async fn close(mut self) {
         timeout(QUIT_TIME_MAX, self.0.abort()).await.ok();
     }
