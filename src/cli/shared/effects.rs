@@ -100,8 +100,7 @@ fn findings(effect: &Effect) -> Vec<String> {
     if !effect.reading_spaces.is_empty() {
         let consequence = if is_closing {
             "A write whose rule reads a closed key will be rejected. Readers can still check a \
-             private rule if a member sets closed_books in member.toml to its archive. An auditor \
-             can no longer check a private total, so run `disclose --with-inputs` first."
+             private rule if a member sets closed_books in member.toml to its archive."
         } else {
             "They may then reach other conclusions."
         };

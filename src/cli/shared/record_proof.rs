@@ -119,7 +119,8 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
         for rule in unchecked {
             notes.push(format!(
                 "warning: \"{}\" cannot be checked from the file, because it uses something that \
-                 you have left out, or that this key cannot read or prove",
+                 you have left out, or that this key cannot read or prove. If that is closed, add \
+                 --archive URL",
                 rule.message
             ));
         }

@@ -194,14 +194,17 @@ export class Evidence {
   }
 
   /**
-   * Returns the only page of a query about the present, from a state of `time` or later.
+   * Returns a page of a query about the present, from a state of `time` or later.
    * @param {string} name @param {Uint8Array} subject Its key or prefix. @param {string} time
+   * @param {ProvedPage} [previous] The page that it must continue, unless it is the first.
    */
-  wholeAnswer(name, subject, time) {
-    const found = this.#states.find(({ query, next, certified }) => {
-      const { key, prefix, from, at } = /** @type {any} */ (query);
-      const isWhole = !at && !from?.length && next === null && certified.time >= time;
-      return query.name === name && same(key ?? prefix, subject) && isWhole;
+  pageOf(name, subject, time, previous) {
+    const start = /** @type {Uint8Array} */ (previous?.next ?? bytes(""));
+    const found = this.#states.find(({ query, certified }) => {
+      const { key, prefix, from = bytes(""), version = null, at } = /** @type {any} */ (query);
+      if (query.name !== name || at || certified.time < time) return false;
+      const follows = same(from, start) && version === (previous?.nextVersion ?? null);
+      return follows && same(key ?? prefix, subject);
     });
     return found ?? unknown();
   }

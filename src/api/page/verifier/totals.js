@@ -3,7 +3,7 @@
 // docs/reference/private-fields.md.
 //
 // Invariants:
-// - A total is known only if the file proves that no vote or closing has removed a record.
+// - A total is known only if the file proves that no record is left out.
 
 import { bytes, hex, join, part, same } from "../../../../clients/javascript/bytes.js";
 import { sha256 } from "../../../../clients/javascript/hashes.js";
@@ -17,6 +17,9 @@ import { Decimal, unknown } from "./rules/values.js";
 
 /** In the definition of a total, this marks a counter of writes. */
 const WRITES = [2, 0, 0];
+/** These bound the work that a file can cause, as in the program. */
+const VERSIONS_MAX = 4096;
+const PAGES_MAX = 64;
 
 /**
  * Returns the total of `group` at the time of `write`, if the written record is `own`.
@@ -27,14 +30,12 @@ export function totalAt(evidence, total, group, write, own) {
   if (!isPrivate(total)) unknown();
   const [, separator] = total.source.settings.key.split(/\{\w+\}/);
   const prefix = join([total.source.prefix, bytes(group + separator)]);
-  const listing = evidence.wholeAnswer("histories", prefix, write.time);
-  const { time } = listing.certified;
-  if (evidence.wholeAnswer("closings", prefix, time).closings?.length !== 0) unknown();
+  const { entries, time } = historiesUnder(evidence, prefix, write.time);
 
   // A listing has the versions of each key newest first. Other groups can share its prefix.
   /** @type {Map<string, Version[]>} */
   const histories = new Map();
-  for (const entry of listing.entries) {
+  for (const entry of entries) {
     if (entry.state === "not_kept") continue;
     histories.set(hex(entry.key), [...(histories.get(hex(entry.key)) ?? []), entry]);
   }
@@ -57,12 +58,30 @@ export function totalAt(evidence, total, group, write, own) {
 }
 
 /**
+ * Returns all versions under `prefix`, and the time of the newest state that shows some of them.
+ * @param {Evidence} evidence @param {Uint8Array} prefix @param {string} since
+ */
+function historiesUnder(evidence, prefix, since) {
+  const entries = [];
+  let time = since;
+  let page = evidence.pageOf("histories", prefix, since);
+  for (let count = 0; count < PAGES_MAX; count++) {
+    if (page.certified.time > time) time = page.certified.time;
+    entries.push(...page.entries);
+    if (entries.length > VERSIONS_MAX) break;
+    if (page.next === null) return { entries, time };
+    page = evidence.pageOf("histories", prefix, since, page);
+  }
+  return unknown();
+}
+
+/**
  * Returns the group's counter at `time` or later, and the time at which it began to count.
  * @param {Evidence} evidence @param {Total} total @param {string} group @param {string} time
  */
 function writeCount(evidence, total, group, time) {
   const prefix = counterPrefix(total);
-  const { entries, certified } = evidence.wholeAnswer("record", bytes(prefix + group), time);
+  const { entries, certified } = evidence.pageOf("record", bytes(prefix + group), time);
   const count = entries.length > 0 ? evidence.storedField(entries[0], "total") : 0;
 
   // A counter starts again after a rulebook that lacks it.

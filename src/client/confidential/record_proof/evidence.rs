@@ -184,7 +184,9 @@ impl Evidence {
 
         let mut listed_prefixes = Vec::new();
         for state in &self.states {
-            if let Query::Histories { range, .. } = &state.page.query {
+            if let Query::Histories { range, .. } = &state.page.query
+                && !listed_prefixes.contains(&range.prefix)
+            {
                 listed_prefixes.push(range.prefix.clone());
             }
         }

@@ -1,22 +1,27 @@
 //! Works out a private total from the proved history of the records that it adds up.
 //!
-//! A listing proves which records the ledger has now, but a vote or a closing may have removed one
-//! since the write. The members count every write and every removal by vote in the group, so
-//! nothing is missing if the listing has a version for each count, and no closing overlaps it.
+//! A listing proves which records the ledger has now, but a ballot may have removed one since the
+//! write. The members count every write and every removal by ballot in the group, so nothing is
+//! missing if the listing has a version for each count. A closing hides nothing, because its records
+//! stay in the Merkle tree: a page either has them from their book, or ends before them.
 //!
 //! Invariants:
 //! - A total is known only if all its records are. Tested by
 //!   `an_auditor_checks_the_rules_that_read_other_records_and_totals`.
+//! - The pages of a listing leave no gap. Tested by `a_total_is_checked_from_closed_books`.
 
 use std::collections::BTreeSet;
 
 use consortium_application::records::unstable::{Measure, Total};
-use consortium_application::records::{Entry, LIMIT_MAX, Query, Range, Version};
+use consortium_application::records::{Entry, LIMIT_MAX, Query, Version};
 use consortium_rulebook::{PrivateTotal, Rulebook, View};
 
-use super::ShownRecord;
 use super::evidence::{Evidence, Lack, newest_at};
+use super::{STATES_MAX, ShownRecord};
 use crate::Page;
+
+/// The most versions under the prefix of one total, which bounds the work that a file can cause.
+const VERSIONS_MAX: usize = 4096;
 
 impl Evidence {
     /// Returns `total` before and after the write, and adds its other records to `context`.
@@ -27,17 +32,12 @@ impl Evidence {
         lacks: &mut Vec<Lack>,
     ) -> Option<(View, View)> {
         let (own_key, write, previous) = self.versions()?;
-        let query = Query::histories(total.prefix.clone(), None).limited(LIMIT_MAX);
-        let listing = self.whole_answer(query, write.time_us, lacks)?;
+        let (listing, listed_us) = self.histories(total, write.time_us, lacks)?;
 
         let mut before = Vec::new();
         let mut after = Vec::new();
         let mut times_us = Vec::new();
-        for entries in listing
-            .answer
-            .entries
-            .chunk_by(|one, next| one.key == next.key)
-        {
+        for entries in listing.chunk_by(|one, next| one.key == next.key) {
             if !entries.iter().any(|entry| is_in_group(total, entry)) {
                 continue;
             }
@@ -66,26 +66,45 @@ impl Evidence {
             }
         }
 
-        let (count, since_us) = self.write_count(total, listing.time_us, lacks)?;
+        let (count, since_us) = self.write_count(total, listed_us, lacks)?;
         times_us.retain(|time_us| *time_us > since_us);
         if since_us >= write.time_us || count != times_us.len() as i128 {
-            return None;
-        }
-
-        let query = Query::Closings(Range::of(total.prefix.clone()));
-        let closings = self.whole_answer(query, listing.time_us, lacks)?;
-        if !closings.answer.closings.is_empty() {
             return None;
         }
         Some((view_of_sum(total, before), view_of_sum(total, after)))
     }
 
-    /// Returns the only page of `query`, from a state that is not older than `time_us`.
-    fn whole_answer(&self, query: Query, time_us: u64, lacks: &mut Vec<Lack>) -> Option<&Page> {
+    /// Returns all versions under the prefix of `total`, and the time of the newest state that shows
+    /// some of them. Each closed book needs a page of its own.
+    fn histories(
+        &self,
+        total: &PrivateTotal<'_>,
+        since_us: u64,
+        lacks: &mut Vec<Lack>,
+    ) -> Option<(Vec<Entry>, u64)> {
+        let mut query = Query::histories(total.prefix.clone(), None).limited(LIMIT_MAX);
+        let mut entries = Vec::new();
+        let mut time_us = since_us;
+        for _ in 0..STATES_MAX {
+            let page = self.page_of(query, since_us, lacks)?;
+            time_us = time_us.max(page.time_us);
+            entries.extend_from_slice(&page.answer.entries);
+            if entries.len() > VERSIONS_MAX {
+                return None;
+            }
+
+            match page.query.after(&page.answer) {
+                Some(next) => query = next,
+                None => return Some((entries, time_us)),
+            }
+        }
+        None
+    }
+
+    /// Returns the page of `query`, from a state that is not older than `time_us`.
+    fn page_of(&self, query: Query, time_us: u64, lacks: &mut Vec<Lack>) -> Option<&Page> {
         let mut pages = self.states.iter().map(|state| &state.page);
-        let found = pages.find(|page| {
-            page.query == query && page.answer.next.is_none() && page.time_us >= time_us
-        });
+        let found = pages.find(|page| page.query == query && page.time_us >= time_us);
         if found.is_none() {
             lacks.push(Lack::State(query));
         }
@@ -101,7 +120,7 @@ impl Evidence {
     ) -> Option<(i128, u64)> {
         let counter = total.declared.counter();
         let query = Query::Get(total.counter_key.clone(), None);
-        let page = self.whole_answer(query, time_us, lacks)?;
+        let page = self.page_of(query, time_us, lacks)?;
         let count = match page.answer.entries.first() {
             Some(entry) => counter.from_value(entry.version.as_ref()?.value.as_ref()?)?,
             None => 0,
