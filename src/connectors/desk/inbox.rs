@@ -1,4 +1,4 @@
-//! Puts a caller's tasks, agreements and drafts into the order of their urgency.
+//! Puts a caller's tasks, agreements, drafts and closings into the order of their urgency.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +28,9 @@ impl Desk {
         self.mirror.include_own_writes().await;
         let book = self.mirror.book();
         let (mut inbox, proposals) = Box::pin(self.list_agreements(caller, &book)).await?;
+        if let Err(problem) = Box::pin(self.add_closings(&mut inbox, caller, &book)).await {
+            inbox.problems.insert(problem.message);
+        }
 
         for space in book.spaces() {
             for action in &space.actions {

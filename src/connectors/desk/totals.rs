@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use consortium_client::entries::Hidden;
 use consortium_rulebook::{Field, Space};
 
@@ -12,12 +13,15 @@ use crate::access::view::View;
 use crate::decimal::Decimal;
 use crate::json::{Json, is_numeric};
 use crate::mirror::row::Row;
+use crate::spaces::short_key;
 
 /// The number of some rows, and the sum of each numeric field unless it cannot be computed.
 #[derive(Clone)]
 pub(crate) struct Totals {
     pub(crate) count: usize,
     sums: Vec<Option<Decimal>>,
+    /// For the index of a sum, the key of the first row whose value cannot be added.
+    blockers: BTreeMap<usize, Bytes>,
 }
 
 fn numeric_fields(space: &Space) -> impl Iterator<Item = &Field> {
@@ -36,6 +40,7 @@ impl Totals {
         let mut totals = Self {
             count: 0,
             sums: vec![Some(Decimal::default()); numeric_fields(space).count()],
+            blockers: BTreeMap::new(),
         };
         for row in rows {
             totals.add(row, space);
@@ -45,16 +50,20 @@ impl Totals {
 
     pub(crate) fn add(&mut self, row: &Row, space: &Space) {
         self.count += 1;
-        for (sum, field) in self.sums.iter_mut().zip(numeric_fields(space)) {
-            match row.fields().and_then(|fields| fields.get(&field.name)) {
-                Some(Json::Number(digits)) => {
-                    *sum = sum.and_then(|sum| sum.checked_add(Decimal::parse(digits)?));
-                }
-                None if is_missing(row, field) => *sum = None,
-                None | Some(Json::Null) => {}
+        for (index, field) in numeric_fields(space).enumerate() {
+            let value = match row.fields().and_then(|fields| fields.get(&field.name)) {
+                Some(Json::Number(digits)) => Decimal::parse(digits),
+                None if is_missing(row, field) => None,
+                None | Some(Json::Null) => continue,
                 // An earlier rulebook may have given the field another type.
-                Some(_) => *sum = None,
+                Some(_) => None,
+            };
+            if value.is_none() {
+                self.blockers
+                    .entry(index)
+                    .or_insert_with(|| row.key.clone());
             }
+            self.sums[index] = self.sums[index].and_then(|sum| sum.checked_add(value?));
         }
     }
 
@@ -64,6 +73,22 @@ impl Totals {
         for (sum, other) in self.sums.iter_mut().zip(&other.sums) {
             *sum = sum.and_then(|sum| sum.checked_add((*other)?));
         }
+        for (index, key) in &other.blockers {
+            self.blockers.entry(*index).or_insert_with(|| key.clone());
+        }
+    }
+
+    /// Returns the key of a record for each field whose sum is left out because of one.
+    pub(crate) fn blocked_by(&self, view: &View<'_>) -> BTreeMap<String, String> {
+        let mut keys = BTreeMap::new();
+        for (index, field) in numeric_fields(view.space()).enumerate() {
+            if let Some(key) = self.blockers.get(&index)
+                && view.shows(&field.name)
+            {
+                keys.insert(field.name.clone(), short_key(view.space(), key));
+            }
+        }
+        keys
     }
 
     /// Returns the fields whose sums have too many digits, or would skip a value.

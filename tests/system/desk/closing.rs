@@ -137,6 +137,12 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
     let path = format!("/v1/closings/{}", text(&inbox["closings"][0]["id"]));
     assert_eq!(manager.get(&path).await.unwrap()["records"], 2);
 
+    let items = inbox["items"].as_array().unwrap();
+    let item = items.iter().find(|item| item["kind"] == "closing").unwrap();
+    assert_eq!(item["id"], inbox["closings"][0]["id"]);
+    assert_eq!(item["parties"], json!(["mason"]));
+    assert!(text(&item["due"]) > text(&item["since"]));
+
     let consent = format!("{path}/consent");
     let nothing = json!({});
     assert_eq!(problem(clerk.post(&consent, &nothing).await), "not_found");

@@ -71,7 +71,7 @@ function relatedTable({ space, query }, found) {
   ]);
   const summed = query.sumsOf(space);
   if (summed.length > 0 && found.count > 1) {
-    const sums = fields.map((field) => summed.includes(field) && sumOf(field, found.totals));
+    const sums = fields.map((field) => summed.includes(field) && sumOf(field, found));
     rows.push([sumLabel(summed), ...sums]);
   }
   return new FittedTable([{ label: "Record" }, ...columns], rows).element;

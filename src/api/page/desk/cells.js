@@ -112,10 +112,15 @@ export const isAttachment = (value) =>
 export const figure = (digits, measure) =>
   el("span", { class: "figure", dir: "ltr" }, amount(digits, measure));
 
-/** @param {Field} field @param {Record<string, string>} totals */
-export function sumOf(field, totals) {
+/**
+ * @param {Field} field
+ * @param {{totals: Record<string, string>, totals_blocked_by?: Record<string, string>}} rows
+ */
+export function sumOf(field, { totals, totals_blocked_by: blockers = {} }) {
   const sum = valueIn(totals, field.name);
-  return typeof sum === "string" ? el("strong", {}, figure(sum, field)) : soft("not available");
+  if (typeof sum === "string") return el("strong", {}, figure(sum, field));
+  const key = valueIn(blockers, field.name);
+  return soft("not available", typeof key === "string" && [" because of record ", brief(key)]);
 }
 
 /** A sum lacks the private values that the company cannot read. @param {Field[]} summed */

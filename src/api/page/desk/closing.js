@@ -3,6 +3,7 @@
 
 import { el, soft } from "../dom.js";
 import { words } from "../shown.js";
+import { shownDeadline } from "./actions.js";
 import { request } from "./api.js";
 import { companyName, spaceLabel } from "./cells.js";
 import { Dialog, action, toast, warning } from "./controls.js";
@@ -28,10 +29,6 @@ import { readInbox } from "./session.js";
  * @property {string} [obstacle]
  */
 
-/** @param {Closing} closing */
-const titleOf = ({ space, prefix }) =>
-  words(prefix ? `Close the ${space} whose keys begin with ${prefix}` : `Close all ${space}`);
-
 /** @param {Effect} effect */
 function consequences({ records, is_complete, reading_spaces, agreements }) {
   const lines = [
@@ -49,8 +46,8 @@ function consequences({ records, is_complete, reading_spaces, agreements }) {
   return lines.map((line) => line && el("p", {}, line));
 }
 
-/** @param {Closing} closing */
-async function review(closing) {
+/** @param {Closing} closing @param {string} title */
+async function review(closing, title) {
   const path = `v1/closings/${closing.id}`;
   /** @type {Effect} */
   const effect = await request("GET", path);
@@ -68,7 +65,7 @@ async function review(closing) {
 
   const { obstacle } = effect;
   dialog.show(
-    titleOf(closing),
+    words(title),
     [obstacle && warning("This cannot be closed yet.", words(obstacle)), consequences(effect)],
     [
       dialog.cancelButton(),
@@ -78,19 +75,19 @@ async function review(closing) {
   );
 }
 
-/** @param {Closing} closing */
-export function closingItem(closing) {
+/** @param {import("./types.js").InboxItem} item @param {Closing} closing */
+export function closingItem(item, closing) {
   const approvals = closing.approved_by.map((name) => [" · approved by ", words(name)]);
-  const button = action("Review", () => review(closing));
+  const button = action("Review", () => review(closing, item.title));
   return el(
     "li",
     { class: "task" },
-    el("strong", {}, titleOf(closing)),
+    el("strong", {}, words(item.title)),
     el(
       "div",
       {},
       soft("From ", words(companyName(closing.asked_by ?? "the members")), approvals.flat()),
     ),
-    el("div", {}, button),
+    el("div", {}, button, " ", shownDeadline(item)),
   );
 }

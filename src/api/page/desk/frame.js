@@ -34,9 +34,7 @@ function currentItem() {
 export function drawMenu() {
   const { inbox, rulebook } = session;
   const waiting = inbox
-    ? inbox.items.filter((item) => item.may_act).length +
-      inbox.closings.filter((closing) => closing.may_decide).length +
-      inbox.tasks.length
+    ? inbox.items.filter((item) => item.may_act).length + inbox.tasks.length
     : 0;
   const badge = waiting > 0 && el("span", { class: "badge" }, number(waiting));
 

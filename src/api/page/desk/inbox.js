@@ -103,23 +103,21 @@ function section(title, items, explanation) {
 /** @param {Inbox} inbox @returns {Content[]} */
 function sections(inbox) {
   const { items, agreements, sent, closings, tasks, problems, items_left_out: leftOut } = inbox;
-  const draw = (/** @type {InboxItem} */ item) =>
-    workItem(
-      item,
-      agreements.find(({ id }) => id === item.id),
-    );
+  const draw = (/** @type {InboxItem} */ item) => {
+    const closing = closings.find(({ id }) => id === item.id);
+    const agreement = agreements.find(({ id }) => id === item.id);
+    return closing ? closingItem(item, closing) : workItem(item, agreement);
+  };
   const mine = items.filter((item) => item.may_act);
   const others = items.filter((item) => !item.may_act);
   // The obstacle to a task is only a right that this person lacks.
   const isBlocked = (/** @type {InboxItem} */ item) => item.obstacle && !item.action;
-  const isDone =
-    inbox.is_complete && mine.length + closings.length + tasks.length + problems.length === 0;
+  const isDone = inbox.is_complete && mine.length + tasks.length + problems.length === 0;
   const needsKey = "These need your company's identity key, which the desk does not have.";
   return [
     problems.map((problem) => warning("This list may be incomplete.", words(problem))),
     isDone && emptyState("check", "Nothing waits for you", "Tasks and agreements appear here."),
     section("Waiting for you", mine.map(draw)),
-    section("Closings", closings.map(closingItem)),
     section("For administrators", tasks.map(taskItem), needsKey),
     section("Waiting for a colleague", others.filter((item) => !isBlocked(item)).map(draw)),
     section("Blocked", others.filter(isBlocked).map(draw)),

@@ -166,7 +166,7 @@ export class Table {
   }
 
   /** Returns a row with the sums that were asked for. @param {Content} label */
-  #totals(label, /** @type {Record<string, string> | null} */ totals, look = "") {
+  #totals(label, /** @type {Rows | Group | null} */ totals, look = "") {
     const summed = this.query.sumsOf(this.space);
     const cells = this.columns.map((field) =>
       el("td", lookOf(field), totals && summed.includes(field) && sumOf(field, totals)),
@@ -199,7 +199,7 @@ export class Table {
 
     const all = link(this.query.ofGroup(group.value).address(), `Show all ${number(group.count)}`);
     return [
-      this.#totals(toggle, group.totals, "group"),
+      this.#totals(toggle, group, "group"),
       ...(rows ?? []).map((row) => this.#row(row)),
       rows && rows.length < group.count && this.#totals(all, null),
     ];
@@ -216,7 +216,7 @@ export class Table {
       : found.records.map((row) => this.#row(row));
     const summed = this.query.sumsOf(this.space);
     const hasTotals = summed.length > 0 && found.count > 0;
-    const foot = hasTotals && el("tfoot", {}, this.#totals(sumLabel(summed), found.totals));
+    const foot = hasTotals && el("tfoot", {}, this.#totals(sumLabel(summed), found));
     this.element.replaceChildren(
       el("table", {}, el("thead", {}, this.#head()), el("tbody", {}, body), foot),
     );

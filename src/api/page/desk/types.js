@@ -125,6 +125,7 @@
  * @property {boolean} is_complete
  * @property {string[]} closed_prefixes
  * @property {Record<string, string>} totals
+ * @property {Record<string, string>} totals_blocked_by
  * @property {Group[]} groups
  * @property {number} groups_count
  */

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consortium_api::NamedMember;
 use consortium_application::records::{Operation, Stamp};
+use consortium_blocks::time;
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, sha256};
 use consortium_procedures::closing::{has_single_consent, is_voted, unfinished};
@@ -18,7 +19,7 @@ use super::people_of;
 use super::two_people::require_known;
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
-use crate::api::{self, ClosingDecided, ClosingEffect};
+use crate::api::{self, ClosingDecided, ClosingEffect, Inbox, InboxItem, ItemKind};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
@@ -34,6 +35,7 @@ struct Waiting {
     prefix: Bytes,
     asked_by: Stamp,
     is_frozen: bool,
+    expires_us: Option<u64>,
 }
 
 impl Waiting {
@@ -43,6 +45,7 @@ impl Waiting {
                 prefix: request.prefix,
                 asked_by: request.requested_by,
                 is_frozen: false,
+                expires_us: Some(request.expires_us),
             });
         }
         let Matter::Closing(closing) = matter else {
@@ -52,6 +55,7 @@ impl Waiting {
             prefix: closing.prefix,
             asked_by: closing.closed_by,
             is_frozen: true,
+            expires_us: None,
         })
     }
 
@@ -64,6 +68,37 @@ impl Waiting {
         ])
     }
 
+    fn to_item(&self, shown: &api::Closing, own_company: &str) -> InboxItem {
+        let title = match shown.prefix.as_str() {
+            "" => format!("Close all {}", shown.space),
+            prefix => format!("Close the {} whose keys begin with {prefix}", shown.space),
+        };
+        let signer = shown.asked_by.as_deref();
+        let company = signer.and_then(|name| name.split('/').next());
+        let partner = company.filter(|name| *name != own_company);
+
+        InboxItem {
+            id: shown.id,
+            kind: ItemKind::Closing,
+            title,
+            space: Some(shown.space.clone()),
+            key: None,
+            action: None,
+            proposal: None,
+            parties: BTreeSet::from_iter(partner.map(str::to_owned)),
+            amount: None,
+            since: Some(time::write(self.asked_by.time_us)),
+            due: self.expires_us.map(time::write),
+            due_date: None,
+            due_s: self
+                .expires_us
+                .map(|time_us| (time_us / 1_000_000).cast_signed()),
+            obstacle: None,
+            may_act: shown.may_decide,
+            is_private: false,
+        }
+    }
+
     fn is_for(&self, caller: &Caller, book: &Book) -> bool {
         let space = book.space_of(&self.prefix);
         space.is_some_and(|space| caller.may(Right::Approve, book, &space.name))
@@ -71,38 +106,31 @@ impl Waiting {
 }
 
 impl Desk {
-    /// Returns the closings for the caller's inbox, and adds a failure to `problems`.
-    pub(crate) async fn closings(
+    pub(crate) async fn add_closings(
         &self,
+        inbox: &mut Inbox,
         caller: &Caller,
-        problems: &mut BTreeSet<String>,
-    ) -> Vec<api::Closing> {
-        self.list_closings(caller).await.unwrap_or_else(|problem| {
-            problems.insert(problem.message);
-            Vec::new()
-        })
-    }
-
-    async fn list_closings(&self, caller: &Caller) -> Result<Vec<api::Closing>, Problem> {
-        let book = self.mirror.book();
-        let mut listed = Vec::new();
-        for closing in self.closings_for(caller, &book, LIST_AGE_MAX).await? {
+        book: &Book,
+    ) -> Result<(), Problem> {
+        for closing in self.closings_for(caller, book, LIST_AGE_MAX).await? {
             let space = book.name_for(&closing.prefix).to_owned();
             let spaces = BTreeSet::from([space.clone()]);
-            let needed = self.approvers_max(&space, &book);
-            let approvers = self.approvals(&closing.id(), &book, &spaces)?.by;
-            listed.push(api::Closing {
+            let needed = self.approvers_max(&space, book);
+            let approvers = self.approvals(&closing.id(), book, &spaces)?.by;
+            let shown = api::Closing {
                 id: closing.id(),
                 space,
                 prefix: book.short_key(&closing.prefix),
-                asked_by: closing.asked_by.signer,
-                may_decide: may_approve(caller, &book, &spaces, needed)
+                asked_by: closing.asked_by.signer.clone(),
+                may_decide: may_approve(caller, book, &spaces, needed)
                     && awaits_approval_of(caller, &approvers, needed),
                 may_decline: !closing.is_frozen,
                 approved_by: approvers.into_iter().map(|person| person.name).collect(),
-            });
+            };
+            inbox.items.push(closing.to_item(&shown, &self.company));
+            inbox.closings.push(shown);
         }
-        Ok(listed)
+        Ok(())
     }
 
     pub(crate) async fn closing_effect(

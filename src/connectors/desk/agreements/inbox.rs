@@ -213,7 +213,6 @@ impl Desk {
         }
         let is_complete = problems.is_empty();
 
-        let closings = self.closings(caller, &mut problems).await;
         let mut tasks = Vec::new();
         if caller.is_administrator() {
             tasks = self.tasks(&mut problems).await;
@@ -224,7 +223,7 @@ impl Desk {
             is_complete,
             agreements: waiting,
             sent,
-            closings,
+            closings: Vec::new(),
             tasks,
             problems,
         };

@@ -57,13 +57,13 @@ pub(crate) struct Performed {
 #[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct InboxItem {
-    /// The id of the agreement or draft. A task's id follows from its record and its action.
+    /// The id of the agreement, draft or closing. A task's id follows from its record and action.
     #[schemars(with = "String")]
     pub(crate) id: Digest,
     pub(crate) kind: ItemKind,
     /// It can be a partner's text.
     pub(crate) title: String,
-    /// The space of a task's record.
+    /// The space of a task's record, or of a closing.
     pub(crate) space: Option<String>,
     pub(crate) key: Option<String>,
     pub(crate) action: Option<String>,
@@ -95,6 +95,7 @@ pub(crate) enum ItemKind {
     Task,
     Agreement,
     Draft,
+    Closing,
 }
 
 /// The figure that stands for a record.

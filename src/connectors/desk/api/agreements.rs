@@ -168,7 +168,7 @@ pub(crate) struct AgreementDocument {
 /// What waits for the caller.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Inbox {
-    /// The open actions that are tasks, and the `agreements`, with the earliest deadline first.
+    /// The actions that are tasks, the `agreements` and the `closings`, earliest deadline first.
     pub(crate) items: Vec<InboxItem>,
     /// The less urgent tasks beyond 200 of one action on one company's records.
     pub(crate) items_left_out: usize,

@@ -106,6 +106,8 @@ pub(crate) struct Records {
     /// The fields whose sums are left out, because they have too many digits, a value is not a
     /// number, or the desk lacks a private value that its company may read.
     pub(crate) totals_left_out: Vec<String>,
+    /// For such a field, the key of one record whose value cannot be added. A filter can skip it.
+    pub(crate) totals_blocked_by: BTreeMap<String, String>,
     /// The 200 largest groups, if `group_by` is given.
     pub(crate) groups: Vec<Group>,
     pub(crate) groups_count: usize,

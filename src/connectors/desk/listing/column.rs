@@ -41,6 +41,12 @@ impl<'a> Column<'a> {
             Some(field) => Ok(Self::Field(field)),
             None if name == "_key" => Ok(Self::Key),
             None if name == "_time" => Ok(Self::Time),
+            None if view.space().totals.iter().any(|total| total.name == name) => {
+                Err(Code::Invalid.because(format!(
+                    "'{name}' is a total, which a list cannot show, sort or filter. Read a single \
+                     record, or list the records that it adds up with group_by"
+                )))
+            }
             None => Err(Code::Invalid.because(format!(
                 "'{}' has no field '{name}' that you may read",
                 view.space().name

@@ -128,6 +128,7 @@ impl Desk {
             closed_prefixes,
             totals: totals.show(view),
             totals_left_out: totals.left_out(view),
+            totals_blocked_by: totals.blocked_by(view),
             groups: shown.collect(),
             groups_count,
             cursor,

@@ -92,14 +92,20 @@ fn a_sum_is_left_out_if_it_would_lack_one_of_the_companys_own_values() {
     let readable = Row::with_fields(Json::parse(br#"{"net":5}"#).unwrap());
 
     for (reason, expected) in [
-        (Hidden::NotParty, Some("5")),
-        (Hidden::Forgotten, Some("5")),
+        (Hidden::NotParty, Some("10")),
+        (Hidden::Forgotten, Some("10")),
         (Hidden::NoKey, None),
         (Hidden::Unavailable, None),
     ] {
         let mut other = Row::with_fields(Json::parse(b"{}").unwrap());
         other.hidden_fields.push(HiddenField::new("net", reason));
-        let sums = Totals::of([&readable, &other], view.space()).show(view);
+        other.key = "bills/7".into();
+        let mut totals = Totals::of([&readable], view.space());
+        totals.merge(&Totals::of([&other, &readable], view.space()));
+
+        let blocker = totals.blocked_by(view).remove("net");
+        assert_eq!(blocker.as_deref(), expected.is_none().then_some("7"));
+        let sums = totals.show(view);
         assert_eq!(sums.get("net").map(String::as_str), expected, "{reason}");
     }
 }

@@ -26,6 +26,8 @@ pub(crate) struct Row {
     pub(crate) people: Vec<Option<String>>,
     pub(crate) hidden_fields: Vec<HiddenField>,
     pub(crate) breach: Option<String>,
+    /// Whether a rule could not be checked, for example because no member has served a book.
+    pub(super) is_unchecked: bool,
     /// The number of values or fields that the members lacked, and that may still be uploaded.
     pub(super) missing_uploads: usize,
     pub(super) has_erasable_value: bool,
@@ -47,6 +49,10 @@ const FORGOTTEN: RecordState = RecordState::Forgotten;
 impl Row {
     pub(crate) fn of(entry: Entry, space: &Space) -> Self {
         let has_erasable_value = has_erasable_value(&entry);
+        let is_unchecked = entry
+            .breach
+            .as_ref()
+            .is_some_and(|breach| breach.is_unchecked);
         let mut breach = entry.breach.map(|breach| breach.message);
         let body = match &entry.content {
             Content::Value(value) => {
@@ -82,6 +88,7 @@ impl Row {
             people: entry.people,
             hidden_fields: entry.hidden_fields,
             breach,
+            is_unchecked,
             missing_uploads,
             has_erasable_value,
         }
@@ -105,6 +112,7 @@ impl Row {
             people: Vec::new(),
             hidden_fields: Vec::new(),
             breach: None,
+            is_unchecked: false,
             missing_uploads: 0,
             has_erasable_value: false,
         }
