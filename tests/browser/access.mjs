@@ -105,9 +105,9 @@ test("a prefix token has a table and a search of its keys, which are not checked
   await browser.picture("token-table");
   await browser.visit("keys", /do not cover all of these keys/);
   await enter("prefix", "mine/");
-  await browser.sees(/Read all 2 entries/);
+  await browser.sees(/Read all 2 records/);
   await enter("search", "berg");
-  const found = await browser.sees(/Searched 1 entry.*mine\/claims\/1.*credentials are limited/s);
+  const found = await browser.sees(/Searched 1 record.*mine\/claims\/1.*credentials are limited/s);
   assert.doesNotMatch(found, /theirs/);
   await browser.visit("key/live/1", /lack a scope/);
 });

@@ -116,7 +116,7 @@ async function assertInert() {
 test("a space is a table that can be filtered, sorted and downloaded", async () => {
   await browser.visit("spaces", CHECKED);
   await browser.click("claims/");
-  await browser.sees(/Checked.*Read all 620 entries, as of block \d+\..*Rows 1 to 25 of 620/s);
+  await browser.sees(/Checked.*Read all 620 records, as of block \d+\..*Rows 1 to 25 of 620/s);
   const fields = ["customer", "cause", "amount", "filed", "status"];
   assert.deepEqual(await browser.texts(".sheet th button"), [
     "Key",
@@ -173,7 +173,7 @@ test("a space is a table that can be filtered, sorted and downloaded", async () 
   assert.deepEqual(await column(1), keys.slice(25, 50));
 
   await filter("Filter amount", ">5,000");
-  await browser.sees(/No entry matches the filters. Write numbers without commas/);
+  await browser.sees(/No record matches the filters. Write numbers without commas/);
 
   await browser.click("Clear filters");
   await filter("Filter filed", "2026-02..2026-03");
@@ -305,10 +305,10 @@ test("a hostile writer cannot add markup or displace the common columns", async 
 });
 
 test("a search finds part of a key or value, and says how much it has covered", async () => {
-  await search("-1617", /Searched all 652 entries, as of block.*claims\/C-1617.*amount/s);
+  await search("-1617", /Searched all 652 records, as of block.*claims\/C-1617.*amount/s);
   assert.deepEqual(await browser.texts(".finder mark"), ["-1617"]);
   await search("no such words", /Nothing was found.*Searched all 652/s);
-  await search("cargo", /Found 50 so far.*Searched only the first 349 entries/s);
+  await search("cargo", /Found 50 so far.*Searched only the first 349 records/s);
   await browser.picture("clerk-search");
   await browser.click("Continue");
   await browser.sees(/Searched all 652/);
@@ -321,14 +321,14 @@ test("reading can be stopped, and continues in the same state", async () => {
   const expired = { status: 410, body: '{"code": "pruned", "message": "gone"}' };
   front.meddle = (path, forward) =>
     path.includes("state=") ? held.then(() => expired) : forward();
-  await browser.visit("keys/claims/", /Read 500 entries so far/);
+  await browser.visit("keys/claims/", /Read 500 records so far/);
   await browser.click("Stop");
-  await browser.sees(/Read only the first 500 entries/);
+  await browser.sees(/Read only the first 500 records/);
   assert.match((await download())[0], /-incomplete\.csv$/);
   await write(bob, [["claims/C-9999", claim(0)]]);
   release();
   await browser.click("Continue");
-  await browser.sees(/Read all 620 entries/);
+  await browser.sees(/Read all 620 records/);
 
   const [real, forged] = ["Tern", "Fern"].map((it) => hex(bytes(it)));
   front.meddle = changing((body, path) =>
@@ -352,9 +352,9 @@ test("a table that is full says so, and continues with the next part", async (t)
     return sheet.items.length;
   });
   assert.ok(entriesUntilFull < 2000);
-  await browser.visit("keys/claims/?where:key=C-1", /only a part.*only the first 400 entries/s);
+  await browser.visit("keys/claims/?where:key=C-1", /only a part.*only the first 400 records/s);
   await browser.click("Read the next part");
-  await browser.sees(/starts after earlier keys.*Read 221 entries.*of 220 that match.*C-1400/s);
+  await browser.sees(/starts after earlier keys.*Read 221 records.*of 220 that match.*C-1400/s);
 });
 
 test("a history highlights what each version changed, and who signed it", async () => {
@@ -499,7 +499,7 @@ test("a dropped document is checked against an entry, or found among the entries
   await download();
   await browser.sees(/contains the keys that decrypt the documents/);
   await browser.visit("keys/exact/", CHECKED);
-  await drop("signed.pdf", /None of the searched entries records.*Only keys under exact\//s);
+  await drop("signed.pdf", /None of the searched records has.*Only keys under exact\//s);
 
   await browser.visit("key/contracts/7", CHECKED);
   await browser.click("Change");
@@ -538,12 +538,12 @@ test("forgettable values are read, and erased, encrypted and closed ones are nam
 
   await browser.visit("keys/people/", /1 erased.*1\s+Bergen.*2\s+forgotten/s);
   assert.match((await download())[3], /^"people\/2","","","forgotten"/);
-  await browser.visit("keys/books/", /Read 2 entries.*left out: books\/2025\/.*2024\/1.*2026\/1/s);
+  await browser.visit("keys/books/", /Read 2 records.*left out: books\/2025\/.*2024\/1.*2026\/1/s);
   await browser.picture("clerk-closed");
   await browser.visit("keys/books/2025/", /left out: books\/2025\//);
   const text = await search(
     "berg",
-    /Searched \d+ entries, as.*1 encrypted, 1 erased.*left out: books\/2025/,
+    /Searched \d+ records, as.*1 encrypted, 1 erased.*left out: books\/2025/,
   );
   assert.deepEqual(text.match(/\S+(?=\s+city Berg)/g), [
     "books/2024/1",
@@ -558,7 +558,7 @@ test("no view is wider than a phone, and none has logged an error", async () => 
   const places = {
     "keys/claims/": /Read all/,
     "key/claims/C-1001": CHECKED,
-    "search/-1617": /Searched \d+ entries,/,
+    "search/-1617": /Searched \d+ records,/,
   };
   for (const [i, [place, pattern]] of Object.entries(places).entries()) {
     await browser.visit(place, pattern);

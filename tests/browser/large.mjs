@@ -71,7 +71,7 @@ test("100,000 entries are read, sorted, filtered, downloaded and searched", asyn
   await step(t, "sort texts", () => browser.click("customer"), /Customer 9\s.*\n.*Customer 10\s/);
   await browser.click("amount");
   await step(t, "sort numbers", () => browser.click("amount"), /99999\.50.*\n.*99998\.50/);
-  await step(t, "download", () => browser.click("Download CSV"), /Saved 100,000 entries/);
+  await step(t, "download", () => browser.click("Download CSV"), /Saved 100,000 records/);
   const isSaved = (file) => file.endsWith(".csv");
   const name = await until("the file", () => readdirSync(browser.downloads).find(isSaved));
   const rows = readFileSync(join(browser.downloads, name), "utf8").split("\r\n").slice(1, -1);
@@ -81,7 +81,7 @@ test("100,000 entries are read, sorted, filtered, downloaded and searched", asyn
   await step(t, "filter", () => browser.press("paid"), /of 25,000 that match/);
   await browser.picture("large-table");
   const search = () => browser.visit("search/199999", /Searched/);
-  await step(t, "search", search, /Searched all 100,000 entries.*claims\/199999/s);
+  await step(t, "search", search, /Searched all 100,000 records.*claims\/199999/s);
 });
 
 test("a document of 1 GiB is read in small pieces", async (t) => {

@@ -130,7 +130,7 @@ export function agreementFacts(it, present = [], lacksTerms = false, nowMs = Dat
   ]);
   const command = (/** @type {string} */ verb) =>
     el("div", {}, el("code", {}, `consortium agreement ${verb} ${it.id}`));
-  const compared = "Highlighted fields differ from the entry's current value";
+  const compared = "Highlighted fields differ from the record's current value";
   const { transaction } = it.update ?? it;
   const isPartly = transaction.do.length > KEYS_COMPARED;
   return [

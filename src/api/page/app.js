@@ -42,7 +42,7 @@ const VIEWS = new Map([
 /** Each item of the menu opens the first of its views, and is marked on all of them. */
 const MENU = {
   Spaces: ["spaces", "space"],
-  Entries: ["keys", "key"],
+  Records: ["keys", "key"],
   Tables: ["tables", "table", "row"],
   Agreements: ["agreements", "agreement"],
   Verify: ["verify"],
@@ -52,7 +52,7 @@ const MENU = {
   Blocks: ["blocks", "block", "transaction"],
 };
 const ICONS = {
-  ...{ Spaces: "spaces", Entries: "list", Tables: "table", Agreements: "agreement" },
+  ...{ Spaces: "spaces", Records: "list", Tables: "table", Agreements: "agreement" },
   ...{ Verify: "shield", Overview: "pulse", Members: "people", Ballots: "ballot", Blocks: "block" },
 };
 const FIRST_FOR_OPERATORS = Object.keys(MENU).indexOf("Overview");

@@ -104,7 +104,7 @@ export function documentCheck(member, versions, { proved, hasNewest, isWhole }) 
     if (!match?.stamp) {
       const which = isWhole && versions.every((it) => !it.gap || it.gap === "deleted");
       const rest = which
-        ? "every retained version of this entry."
+        ? "every retained version of this record."
         : "the readable versions on this page.";
       return note("bad", "The file does not match.", name, ` differs from ${rest}`);
     }
@@ -129,7 +129,7 @@ export function documentCheck(member, versions, { proved, hasNewest, isWhole }) 
   };
   if (!member.signal.aborted) receiver = { signal: member.signal, check };
   const invitation =
-    "Drop your copy of the document here, or choose it, to check it against this entry.";
+    "Drop your copy of the document here, or choose it, to check it against this record.";
   return el("div", {}, output, picker(invitation, check));
 }
 
@@ -142,14 +142,14 @@ export function documentSearch(member, file, prefix) {
   /** @param {number} found @param {import("./scan.js").Scan} scan */
   const lead = (found, { phase, proved, gaps }) => {
     if (found > 0) {
-      const who = "It is the current document of the entries below. Check who signed them.";
+      const who = "It is the current document of the records below. Check who signed them.";
       return verdictOfDocument(member, proved ?? null, true, who);
     }
     const why =
       "It is not a proof or disclosure file either. To compare it with earlier versions of a " +
-      "document, open that entry and drop the file there.";
-    const how = gaps.has("encrypted") && " For an encrypted entry, use: consortium verify --file";
-    const none = "None of the searched entries records this file.";
+      "document, open that record and drop the file there.";
+    const how = gaps.has("encrypted") && " For an encrypted record, use: consortium verify --file";
+    const none = "None of the searched records has this file.";
     return phase === "done" && note("bad", none, why, how);
   };
   const isWanted = () => !member.signal.aborted;

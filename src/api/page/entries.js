@@ -37,10 +37,10 @@ export function lacking({ genesis: { application } }, title) {
 export function spaceFacts(space) {
   const { entries, history } = show.rulesOf(space);
   return facts({
-    Space: link(to("space", space.prefix), show.data(space.prefix)),
+    Space: link(to("space", space.prefix), show.prefix(space.prefix)),
     Owner: show.listed(space.owner.split(",")),
     Writers: show.listed(space.writers),
-    Entries: entries,
+    Records: entries,
     History: history,
     Values: space.forgettable ? "can be erased by the owner" : "cannot be erased",
   });
@@ -49,7 +49,7 @@ export function spaceFacts(space) {
 /** @param {import("./answers.js").Closing[]} closings */
 export function closingsTable(closings) {
   const rows = closings.map(({ prefix, phase, closedBy, copies }) => [
-    show.data(prefix, show.BRIEF),
+    show.prefix(prefix, show.BRIEF),
     tag(phase === "closed" ? "plain" : "open", phase),
     show.time(closedBy.time),
     copies.map(({ member, location }) =>
@@ -96,7 +96,7 @@ export async function spaces(member, { options }) {
   );
   const rows = page.spaces.map((space, i) => {
     const { entries, history } = show.rulesOf(space);
-    const prefix = link(to("keys", space.prefix), show.data(space.prefix, show.BRIEF));
+    const prefix = link(to("keys", space.prefix), show.prefix(space.prefix, show.BRIEF));
     const rule = [
       entries,
       space.forgettable && " ",
@@ -109,15 +109,15 @@ export async function spaces(member, { options }) {
   });
   const none = page.proved
     ? "There are no spaces yet. A member can create one with: consortium space create PREFIX"
-    : "Your credentials cover no space. Enter your prefix under Entries.";
+    : "Your credentials cover no space. Enter your prefix under Records.";
   return [
     heading("", "Spaces"),
     remark(
       "A space is a key prefix with an owner and writers. ",
-      "Open a space to see its entries as a table.",
+      "Open a space to see its records as a table.",
     ),
     verdictIfProved(member, page.proved, "spaces"),
-    table(["Prefix", "Owner", "Writers", "Entries", "History", "Details"], rows, none),
+    table(["Prefix", "Owner", "Writers", "Records", "History", "Details"], rows, none),
     pager({
       "First page": from.length > 0 && to("spaces"),
       "Next page": page.next !== null && to("spaces", "", { from: page.next }),

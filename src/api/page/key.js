@@ -111,9 +111,9 @@ function history(member, key, page, versions, hasNewest) {
 
 /** @type {View} */
 export async function key(member, { subject, options }) {
-  const title = heading("Entry", show.data(subject));
+  const title = heading("Record", show.data(subject));
   const { application } = member.genesis;
-  if (!hasKeys(application)) return lacking(member, "Entry");
+  if (!hasKeys(application)) return lacking(member, "Record");
   if (application === "kv") {
     const why = remark("This ledger runs kv, which keeps no history.");
     return [title, ...(await valueAlone(member, subject)), why];
@@ -139,7 +139,7 @@ export async function key(member, { subject, options }) {
     documentCheck(member, versions, { proved: page.proved, hasNewest, isWhole }),
     pager({
       ...tableLinks(subject),
-      "All entries of this space": space && to("keys", space.prefix),
+      "All records of this space": space && to("keys", space.prefix),
     }),
     el("h2", {}, "History"),
     hasOwnProof && checked,

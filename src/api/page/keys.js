@@ -38,7 +38,7 @@ function readingFor({ genesis: { chain } }, { subject, options }) {
 
 /** @type {View} */
 export async function keys(member, place) {
-  if (member.genesis.application !== "records") return lacking(member, "Entries");
+  if (member.genesis.application !== "records") return lacking(member, "Records");
   const { subject } = place;
   const { space, proved } = await spaceOf(member, subject);
   member.signal.throwIfAborted();
@@ -64,7 +64,7 @@ export async function keys(member, place) {
     el(
       "div",
       { class: "title" },
-      subject.length > 0 ? heading(kind, show.data(subject)) : heading("", "All entries"),
+      subject.length > 0 ? heading(kind, show.prefix(subject)) : heading("", "All records"),
       space && proved && pager({ "Writers, rules and usage": to("space", space.prefix) }),
     ),
     (!isSpace || isDenied) && asking({ ...field, value: typed(subject) }, "List", list),

@@ -72,7 +72,7 @@ export function about() {
         "tables, agreements, spaces with their rules and readers, and the files that you verify. " +
         "Your browser starts at the founders' " +
         "keys, follows every change of the committee, verifies a quorum's signatures, and shows " +
-        "the data from the Merkle proof. A member cannot omit an entry from a checked list.",
+        "the data from the Merkle proof. A member cannot omit a record from a checked list.",
       "Not checked":
         "The overview, the members' health, replication lag, ballots, usage, blocks, a client's " +
         "transactions and search results are shown as this member reports them. " +

@@ -146,12 +146,12 @@ export class Scan {
 }
 
 /** @param {number} amount */
-export const entries = (amount) => `${show.number(amount)} ${amount === 1 ? "entry" : "entries"}`;
+export const entries = (amount) => `${show.number(amount)} ${amount === 1 ? "record" : "records"}`;
 
 /** @param {Uint8Array[]} all @returns {Content} */
 function named(all) {
   const shown = all.slice(0, PREFIXES_NAMED);
-  const names = shown.flatMap((it, i) => [i > 0 && ", ", show.data(it, show.BRIEF)]);
+  const names = shown.flatMap((it, i) => [i > 0 && ", ", show.prefix(it, show.BRIEF)]);
   return [...names, all.length > shown.length && ` and ${all.length - shown.length} more`];
 }
 

@@ -82,10 +82,10 @@ async function contentsOf(member, word, listed, nothing) {
   const lead = (found, { phase }) => {
     const until = phase === "done" ? "" : " so far";
     if (found > 0) return el("p", {}, `Found ${show.number(found)}${until}.`);
-    return phase === "done" && (nothing || remark("No other entry contains this."));
+    return phase === "done" && (nothing || remark("No other record contains this."));
   };
   const results = await finder(member, { prefix: bytes(""), isWanted, pattern, lead });
-  return section(listed ? "Other entries that contain it" : "Entries that contain it", results);
+  return section(listed ? "Other records that contain it" : "Records that contain it", results);
 }
 
 /** @type {(digits: string | null) => (digest: unknown) => boolean} */

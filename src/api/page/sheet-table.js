@@ -33,7 +33,7 @@ export class SheetTable {
   #body = el("tbody", {});
   element = el(
     "div",
-    { class: "grid sheet card", role: "region", "aria-label": "Entries" },
+    { class: "grid sheet card", role: "region", "aria-label": "Records" },
     el("table", {}, el("thead", {}, this.#head), this.#body),
   );
   /** @type {Map<string, HTMLElement>} */

@@ -194,8 +194,8 @@ export class SheetView {
     const hasComma = [...choice.filters.values()].some((it) => /\d,\d/.test(it));
     const hint = hasComma ? " Write numbers without commas, as in 1000.5." : "";
     const none = isFiltered
-      ? `No entry matches the filters.${hint}`
-      : "There are no entries to show.";
+      ? `No record matches the filters.${hint}`
+      : "There are no records to show.";
     const matching = isFiltered ? " that match" : "";
     this.#range.textContent = items.length > 0 ? rows + show.number(total) + matching : none;
     this.#clear.hidden = !isFiltered;
@@ -232,7 +232,7 @@ export class SheetView {
           link(this.#address({}), "First part"),
         ),
       isPast &&
-        remark("This shows the entries as of block ", show.blockLink(Number(scan.height)), "."),
+        remark("This shows the records as of block ", show.blockLink(Number(scan.height)), "."),
     ]);
     renew(this.#notes, [
       hasOtherFields &&

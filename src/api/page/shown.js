@@ -17,6 +17,7 @@ import { describeUpdate } from "./updates.js";
 export const BRIEF = 80;
 /** Each invisible character becomes an element, so a value with more of them is shown in hex. */
 const UNSEEN_MAX = 1000;
+const FIELD_SPACE = /^_private\/([^/]+)\/_fields\/(lasting|erasable)\/([^/]+)\/(.*)$/s;
 
 /** @param {string} word */
 const sign = (word) => el("span", { class: "sign" }, word);
@@ -55,6 +56,19 @@ export function data(given, most = Infinity, kept = "") {
     written === null && sign("hex"),
     words(characters.slice(0, most).join(""), kept),
     characters.length > most && sign(`… ${count(given.length, "byte")}`),
+  );
+}
+
+/** A prefix, or what it holds if it is one of private fields. @param {Uint8Array} given */
+export function prefix(given, most = Infinity) {
+  const [, writer, kind, parties, records] = FIELD_SPACE.exec(text(given) ?? "") ?? [];
+  if (!writer) return data(given, most);
+  return el(
+    "span",
+    {},
+    sign(kind === "erasable" ? "erasable fields" : "private fields"),
+    records && [" of ", data(bytes(records), most)],
+    [" by ", words(writer), " for ", words(parties.replaceAll(",", ", "))],
   );
 }
 
@@ -123,7 +137,7 @@ export function time(when) {
 
 /** Who signed: by name where it has one. @param {{client: string, signer?: string | null}} by */
 export function signer({ client, signer: name }) {
-  if (/^0+$/.test(client)) return soft("the members' vote");
+  if (/^0+$/.test(client)) return soft("a ballot");
   // A version that an agreement wrote names all parties, and the key is only the proposer's.
   if (name?.includes(",")) {
     const links = name.split(",").map((it) => link(to("client", it), words(it)));
@@ -165,7 +179,7 @@ export function summary(operation) {
   const newer = isDigits && describeOperation(unhex(operation));
   if (newer) {
     const about = newer.prefix ?? newer.transaction?.do[0]?.key;
-    return [newer.name.replaceAll("_", " "), about && " ", about && data(about, BRIEF)];
+    return [newer.name.replaceAll("_", " "), about && " ", about && prefix(about, BRIEF)];
   }
   const isUpdate = typeof operation === "string" && /^3[459][0-9a-f]+$/.test(operation);
   const found = isUpdate && operation.length % 2 === 0 && describeUpdate(unhex(operation));

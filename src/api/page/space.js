@@ -75,7 +75,7 @@ export function readersTable({ readers, epoch, hidesNames }) {
 
 /** @param {ProvedPage | null} list It is null if the whole space is closed. */
 function contents(list) {
-  if (!list) return "The entries of this space have moved to archives.";
+  if (!list) return "The records of this space have moved to archives.";
   const { entries, next } = list;
   const total = entries.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
   const least = next === null ? "" : "at least ";
@@ -134,11 +134,11 @@ export async function space(member, { subject, options }) {
       ? to("space", prefix, { before: set.time })
       : to("space", prefix, { at: set.height - 1 }));
   return [
-    heading(readers ? "Confidential space" : "Space", show.data(prefix)),
+    heading(readers ? "Confidential space" : "Space", show.prefix(prefix)),
     verdict(member, page, "space"),
     spaceFacts(found),
     pager({
-      "Show its entries": to("keys", prefix),
+      "Show its records": to("keys", prefix),
       "Shared tables": startsWith(prefix, bytes("_tables/")) && to("tables"),
     }),
     el(

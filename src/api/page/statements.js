@@ -27,10 +27,10 @@ const KEY_CHARACTERS = 200;
 /** A browser needs seconds to lay out a longer table. */
 const VERSIONS_SHOWN_MAX = 2000;
 const REMOVED_KEYS =
-  "A key that a vote or a retention limit has removed entirely would not appear.";
+  "A key that a ballot or a retention limit has removed entirely would not appear.";
 const CLAIMED_NAME =
   " The name of the key is hidden from the ledger, so it is only the signer's claim." +
-  " Another entry may claim the same name, even in a write-once space.";
+  " Another record may claim the same name, even in a write-once space.";
 
 /**
  * A template for a part of a sentence. Bytes in it are shown as a key.

@@ -130,14 +130,14 @@ function fields(operation) {
     typeof most === "number" && (most ? show.number(most) : "no limit");
   return {
     Key: key instanceof Uint8Array && show.keyLink(key, Infinity),
-    Prefix: prefix && link(to("keys", prefix), show.data(prefix)),
+    Prefix: prefix && link(to("keys", prefix), show.prefix(prefix)),
     "Expected value": name === "cas" && (old ? show.whole(old) : soft("nothing")),
     Value: value && ((key && show.sealed(key, value)) || show.whole(value)),
     "New owner": owner && show.words(owner),
     Writers: names(operation.writers),
     "Writers added": names(operation.addWriters),
     "Writers removed": names(operation.removeWriters),
-    Entries: mode && show.rulesOf(operation).entries,
+    Records: mode && show.rulesOf(operation).entries,
     "Versions kept": bound(keepVersions),
     "Seconds kept": bound(keepSeconds),
     Values: operation.forgettable && "forgettable",

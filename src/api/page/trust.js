@@ -121,7 +121,7 @@ export function verdictOfDocument({ genesis, status }, proved, isCurrent, statem
   const isChecked = proved !== null && trusted === genesis.chain;
   const what = isCurrent ? "The file matches" : "The file matches only an earlier version";
   if (!isChecked) {
-    const how = proved ? " Enter the chain id to check the entry." : " The entry has no proof.";
+    const how = proved ? " Enter the chain id to check the record." : " The record has no proof.";
     return note("open", `${what}, according to this member.`, statement, how);
   }
   const warning = hasQuorum(status) ? proved.stale : staleness(proved.certified, NO_QUORUM);

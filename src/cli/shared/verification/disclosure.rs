@@ -12,7 +12,7 @@ use crate::client::confidential::{Disclosed, DisclosureFile};
 use crate::client::{ClientError, ProofFile, Proved};
 
 const CLAIMED_NAME: &str = " The name of the key is hidden from the ledger, so it is only the \
-    signer's claim. Another entry may claim the same name, even in a write-once space.";
+    signer's claim. Another record may claim the same name, even in a write-once space.";
 
 /// Fills `report` from the disclosure `file`, which was read from `path`.
 pub(crate) fn check(

@@ -20,7 +20,7 @@ pub(crate) const CHARS_MAX: usize = 80;
 
 /// The limit of every statement about the keys of the past.
 pub(crate) const REMOVED_KEYS: &str =
-    "A key that a vote or a retention limit has removed entirely would not appear.";
+    "A key that a ballot or a retention limit has removed entirely would not appear.";
 
 /// Returns the name of the founder whose identity key is `key`. The founder must still be a member
 /// after the committee changes in `steps`. Returns `None` for a member that joined later, because
@@ -253,7 +253,7 @@ pub(crate) fn signer(names: Option<&str>, key: &PublicKey) -> String {
         Some(Ok((proposer, others))) => {
             format!("{}, in agreement with {},", shown(proposer), shown(others))
         }
-        None if key.as_bytes() == &[0; 32] => "a vote of the members".into(),
+        None if key.as_bytes() == &[0; 32] => "a ballot of the members".into(),
         None => format!("the unnamed key {key}"),
     }
 }
@@ -307,7 +307,7 @@ mod tests {
         let key = SecretKey::from_seed([1; 32]).public();
         for (names, want) in [
             ("alice/billing", "alice/billing"),
-            ("a vote of the members", r#""a vote of the members""#),
+            ("a ballot of the members", r#""a ballot of the members""#),
             ("\u{430}lice", "\"\u{430}lice\" (spelled \\u{430}lice)"),
             ("eve,bob and al", r#"eve, in agreement with "bob and al","#),
         ] {

@@ -267,7 +267,7 @@ impl Write<'_> {
         // Otherwise a party could evade a rule unnoticed, by letting a key without a name sign too.
         if whole.signers.is_empty() {
             whole.signers.push(String::new());
-            losses.insert(0, "a signer that has no name, such as a vote");
+            losses.insert(0, "a signer that has no name, such as a ballot");
         }
 
         let likeliest = *losses.last()?;

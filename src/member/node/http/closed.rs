@@ -12,7 +12,9 @@ use bytes::Bytes;
 use consortium_api::{self as api, CLOSED_CODE, Problem, RecordsQuery, Refusal, first_key};
 use consortium_application::Reader;
 use consortium_application::records::closed::{ClosedError, Fetch, Source};
-use consortium_application::records::{CLOSING_WAIT_SECONDS, Closing, Phase, Query, Range};
+use consortium_application::records::{
+    CLOSING_WAIT_SECONDS, Closing, FieldSpace, Phase, Query, Range,
+};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_crypto::Digest;
@@ -169,9 +171,13 @@ pub(super) fn problem(parts: &Parts, key: &[u8]) -> Option<Problem> {
     let copies = copies.filter_map(|confirmation| confirmation.location.as_deref());
     let copies = Vec::from_iter(copies.take(LOCATIONS_MAX));
 
+    let (subject, prefix) = match FieldSpace::of(&closing.prefix) {
+        Some((_, records)) => ("private fields of the records", records),
+        None => ("keys", &closing.prefix[..]),
+    };
     let message = format!(
-        "the keys under {:?} are closed, and have moved to archives: {}",
-        String::from_utf8_lossy(&closing.prefix),
+        "the {subject} under {:?} are closed, and have moved to archives: {}",
+        String::from_utf8_lossy(prefix),
         copies.join(", ")
     );
     if !parts.books.is_configured() {
