@@ -57,7 +57,7 @@ pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
 pub use self::hazards::Hazard;
 pub use self::reader::has_single_consent;
-pub(crate) use self::reader::{each_page, rulebook};
+pub(crate) use self::reader::{each_page, is_dropped, rulebook};
 pub(crate) use self::records::writers;
 pub use self::records::{Unfinished, unfinished};
 use crate::effects::Effect;

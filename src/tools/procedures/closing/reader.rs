@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use consortium_api::UpgradeStatus;
-use consortium_application::records::{Closing, ClosingRequest, LIMIT_MAX, Query, Range, Space};
+use consortium_application::records::{
+    Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range, Space,
+};
 use consortium_blocks::Feature;
 use consortium_client::confidential::{Names, is_private};
 use consortium_client::{Api, AskError, Page};
@@ -28,6 +30,12 @@ pub(super) async fn closing(
     let query = Query::Closings(Range::of(prefix.clone())).limited(1);
     let mut page = first_page(ledger, query, report).await?;
     Ok((page.answer.closings.pop(), page.height))
+}
+
+/// Returns whether the members prove that they have begun to drop the records under `prefix`.
+pub(crate) async fn is_dropped(ledger: &Ledger, prefix: &Bytes) -> bool {
+    let found = closing(ledger, prefix, &mut drop).await;
+    matches!(found, Ok((Some(closing), _)) if closing.phase >= Phase::Dropping)
 }
 
 /// Like [`closing`], for a request that has not expired.

@@ -19,7 +19,9 @@ use super::decision::{is_bystander, is_duty};
 use super::report::{Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, Subject};
-use crate::closing::{Contents, is_voted, open_records, records_of, rulebook, unfinished, writers};
+use crate::closing::{
+    Contents, is_dropped, is_voted, open_records, records_of, rulebook, unfinished, writers,
+};
 use crate::ledger::Ledger;
 
 /// A request that waits for the member, or a sealed closing that waits for its copy.
@@ -72,6 +74,8 @@ impl<C: Connect> Keeper<C> {
                     self.submitter.send(ledger, &consent).await.err()
                 }
                 Ok(false) => None,
+                // With the others' copies, the members may have dropped the records meanwhile.
+                Err(_) if Box::pin(is_dropped(ledger, &prefix)).await => None,
                 Err(problem) => Some(problem),
             };
 

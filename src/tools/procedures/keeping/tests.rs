@@ -625,3 +625,27 @@ async fn a_job_answers_for_a_large_prefix_unless_its_company_has_written_there()
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn records_that_are_dropped_while_a_job_examines_them_are_no_problem() {
+    let members = &TestLedger::start(1).await;
+    let owner = Owner::with_spaces(members, Mode::default()).await;
+    owner.entries.write("plain/1", "paid").await.unwrap();
+    freeze(members, PLAIN.as_bytes()).await;
+
+    let ledger = members.connect();
+    let earlier = State::read(&ledger, &members.dir(0)).await.unwrap();
+    assert_eq!(earlier.unfinished[0].phase, Phase::Copying);
+    agree(members, 0, PLAIN.as_bytes()).await;
+    assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
+
+    let connect = Members {
+        own: ledger.clone(),
+        all: ledger.clone(),
+    };
+    let url = members.path("a").display().to_string();
+    let keeper = Keeper::new(&members.dir(0), &url, false, connect);
+    let mut keeper = keeper.unwrap().unwrap();
+    Box::pin(keeper.answer_closings(&ledger, &earlier, "member-0")).await;
+    assert!(keeper.problems().is_empty());
+}
