@@ -351,8 +351,13 @@ test("a certificate of the building project meets its rules, or is in breach", a
   });
 
   await run("disclose certificates/E1/2 --as sparks --proof alone.proof");
-  await run("disclose certificates/E1/2 --as sparks --with-inputs --proof met.proof");
-  await run("disclose certificates/E1/3 --as sparks --with-inputs --proof broken.proof");
+
+  // The totals now need both a closed book and open records.
+  await run("space close certificates/E1/1 --archive books --as mason");
+  await ledger.run("archive", "books", "--dir", "ledger/mason");
+  const options = "--as sparks --with-inputs --archive books";
+  await run(`disclose certificates/E1/2 ${options} --proof met.proof`);
+  await run(`disclose certificates/E1/3 ${options} --proof broken.proof`);
   await choose("genesis", GENESIS);
   await assertProof("alone.proof", /were not checked/);
   await assertProof("met.proof", /meets the private rules.*net_due\s+1185\.56/s);

@@ -8,6 +8,7 @@
 mod actions;
 mod agreements;
 mod bills;
+mod closed_totals;
 mod closing;
 mod computed;
 mod events;

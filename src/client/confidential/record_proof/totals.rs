@@ -2,8 +2,8 @@
 //!
 //! A listing proves which records the ledger has now, but a ballot may have removed one since the
 //! write. The members count every write and every removal by ballot in the group, so nothing is
-//! missing if the listing has a version for each count. A closing hides nothing, because its records
-//! stay in the Merkle tree: a page either has them from their book, or ends before them.
+//! missing if the listing has a version for each count. A closing hides nothing, because its
+//! records stay in the Merkle tree: a page either has them from their book, or ends before them.
 //!
 //! Invariants:
 //! - A total is known only if all its records are. Tested by
@@ -74,8 +74,8 @@ impl Evidence {
         Some((view_of_sum(total, before), view_of_sum(total, after)))
     }
 
-    /// Returns all versions under the prefix of `total`, and the time of the newest state that shows
-    /// some of them. Each closed book needs a page of its own.
+    /// Returns all versions under the prefix of `total`, and the time of the newest state that
+    /// shows some of them. Each closed book needs a page of its own.
     fn histories(
         &self,
         total: &PrivateTotal<'_>,

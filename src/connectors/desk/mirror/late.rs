@@ -1,8 +1,8 @@
 //! Reads records again that lacked an erasable value or the input of a rule.
 //!
 //! No transaction announces an upload, or that a member has begun to serve a book, so the desk asks
-//! again. Lists show the result at once. The feed has it with the next transaction, because a cursor
-//! counts transactions.
+//! again. Lists show the result at once. The feed has it with the next transaction, because a
+//! cursor counts transactions.
 //!
 //! Invariants:
 //! - A download that was under way cannot undo an erasure or a later write, because both replace

@@ -1,0 +1,151 @@
+//! Auditors, readers, writers and a running desk check a private total whose records are closed.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::world::{World, text};
+use crate::support::{Dev, Place, code, err};
+
+const RULEBOOK: &str = r#"
+edition = 2
+
+[spaces.orders]
+owner = "alice"
+fields.cap = { type = "integer", readers = ["alice"] }
+totals.billed.sum = "bills.net"
+rules.capped = 'billed <= cap'
+
+[spaces.bills]
+owner = "alice"
+key = "{order}/{year}/{number}"
+deletable = false
+fields.order.refers_to = "orders"
+fields.year = "integer"
+fields.number = "integer"
+fields.net = { type = "integer", readers = ["alice"] }
+"#;
+
+/// Starts one member, which serves the books in the empty directory `served`.
+fn start() -> World {
+    let place = Place::new();
+    place.done(&["init", "--names", "alice", "--dir", "ledger"]);
+    let path = place.path("ledger/alice/member.toml");
+    let settings = fs::read_to_string(&path).unwrap();
+    fs::write(path, format!("closed_books = '../../served'\n{settings}")).unwrap();
+    fs::create_dir(place.path("served")).unwrap();
+    fs::write(place.path("rulebook.toml"), RULEBOOK).unwrap();
+
+    let dev = Dev::start(&place, &[]);
+    let world = World { place, dev };
+    run(&world, "rulebook propose rulebook.toml");
+    run(&world, "desk setup");
+    world
+}
+
+fn run(world: &World, line: &str) -> String {
+    world.run("alice", &format!("{line} --as alice"))
+}
+
+#[track_caller]
+fn assert_fails(world: &World, line: &str, reason: &str) {
+    let mut command = world.command("alice", &format!("{line} --as alice"));
+    let output = command.output().unwrap();
+    assert_ne!(code(&output), 0, "{line}");
+    assert!(err(&output).contains(reason), "{line}: {}", err(&output));
+}
+
+fn bill(order: &str, year: u16, net: u8) -> String {
+    let record = json!({"order": order, "year": year, "number": 1, "net": net});
+    format!("submit put bills/{order}/{year}/1 {record}")
+}
+
+/// Returns what an auditor learns about the cap from the disclosure of `arguments`.
+fn audit(world: &World, arguments: &str) -> Value {
+    run(
+        world,
+        &format!("disclose {arguments} --with-inputs --proof file"),
+    );
+    let verify = [
+        "verify",
+        "--genesis",
+        "ledger/genesis.json",
+        "--proof",
+        "file",
+    ];
+    let report = world.place.json(&verify);
+    let rules = report["proof"]["record"]["rules"].as_array().unwrap();
+    let rule = rules.iter().find(|rule| rule["message"] == "capped");
+    rule.unwrap()["result"].clone()
+}
+
+#[tokio::test]
+async fn a_total_is_checked_from_closed_books() {
+    let world = &start();
+    for order in ["A", "B"] {
+        run(
+            world,
+            &format!(r#"submit put orders/{order} {{"cap":100}}"#),
+        );
+    }
+    for (order, year) in [
+        ("A", 2025),
+        ("A", 2026),
+        ("A", 2027),
+        ("B", 2025),
+        ("B", 2026),
+    ] {
+        run(world, &bill(order, year, 30));
+    }
+    for prefix in ["bills/A/2026/", "bills/B/", "orders/B"] {
+        run(world, &format!("space close {prefix} --archive books"));
+    }
+    world.run("alice", "archive books --dir ledger/alice");
+
+    // Without the book, nobody takes the other bills for the whole total.
+    assert_eq!(audit(world, "bills/A/2027/1"), "not_checked");
+    assert_fails(world, "get bills/A/2027/1", "closed_books");
+    assert_fails(world, &bill("A", 2028, 10), "closed_books");
+
+    for key in ["bills/A/2027/1", "bills/B/2026/1", "orders/B"] {
+        assert_eq!(
+            audit(world, &format!("{key} --archive books")),
+            "met",
+            "{key}"
+        );
+        run(world, &format!("get {key} --archive books"));
+    }
+
+    let desk = world.desk("alice", "");
+    let erp = desk.program("erp --write *");
+    let path = "/v1/spaces/bills/records?sort=-_key";
+    let list = erp.until(path, "/is_complete", true.into()).await;
+    assert!(text(&list["records"][0]["breach"]).starts_with("not checked"));
+    let sorted = erp.get("/v1/spaces/orders/records?sort=billed").await;
+    assert!(text(&sorted.unwrap_err()["message"]).contains("is a total"));
+
+    let member = world.place.api_address("ledger/alice");
+    let part = "_private/alice/_fields/lasting/alice/bills/B/1";
+    let request = erp
+        .http
+        .get(format!("http://{member}/v1/record?key={part}"));
+    let response = request.send().await.unwrap();
+    assert_eq!(response.status(), 410);
+    let body = response.text().await.unwrap();
+    assert!(
+        body.contains("bills/B/") && !body.contains("_fields/"),
+        "{body}"
+    );
+
+    fs::rename(world.place.path("books"), world.place.path("served")).unwrap();
+    consortium_testing::until_async("a checked record", async || {
+        let list = erp.get(path).await.unwrap();
+        let records = list["records"].as_array().unwrap();
+        let is_checked = records.iter().all(|record| record["breach"].is_null());
+        is_checked.then_some(())
+    })
+    .await;
+    assert_fails(world, &bill("A", 2028, 11), "is not met");
+    run(world, &bill("A", 2028, 10));
+    assert_eq!(audit(world, "bills/A/2028/1"), "met");
+}
