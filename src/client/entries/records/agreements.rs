@@ -132,7 +132,9 @@ impl Entries {
                 opening
                     .require_same_groups(key, &agreement.proposer)
                     .await?;
-                require_readable(key, record, &current.record)?;
+                opening
+                    .require_readable(key, record, &current.record)
+                    .await?;
             }
             writes.push((key.clone(), current.seen(), record.seen()));
         }
@@ -242,6 +244,32 @@ impl Opening {
         Ok(())
     }
 
+    /// Fails if `new` has a field for the reader's company that it cannot read. A field does not
+    /// count if it was already erased in `old`, or is hidden only by a part that the terms keep.
+    async fn require_readable(&self, key: &Bytes, new: &Record, old: &Record) -> Result<(), Error> {
+        let mut new_reasons = Vec::new();
+        for (group, reference) in &new.references {
+            if old.references.get(group) != Some(reference) {
+                let (part, _) = Box::pin(self.part(key, reference)).await?;
+                new_reasons.extend(part.err());
+            }
+        }
+
+        for (name, reason) in &new.hidden {
+            let is_unchanged = old.hidden.get(name) == Some(reason)
+                && (*reason == Hidden::Forgotten || !new_reasons.contains(reason));
+            if *reason != Hidden::NotParty && !is_unchanged {
+                return Err(Error::Record {
+                    key: key.clone(),
+                    field: Some(name.clone()),
+                    message: format!("{name} cannot be checked, because {reason}"),
+                    is_unchecked: true,
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Opens the records in a transaction that `signer` has sealed, with the parts that it has.
     async fn proposed(
         &self,
@@ -300,22 +328,4 @@ fn last_check_us(record: &Record, agreement: &Agreement) -> u64 {
         }
     }
     last_us
-}
-
-/// Fails if `new` has a field for the reader's company that it cannot read. A field that was
-/// already erased in `old` does not count.
-fn require_readable(key: &Bytes, new: &Record, old: &Record) -> Result<(), Error> {
-    for (name, reason) in &new.hidden {
-        let was_erased = *reason == Hidden::Forgotten && old.hidden.get(name) == Some(reason);
-        if *reason != Hidden::NotParty && !was_erased {
-            let message = format!("{name} cannot be checked, because {reason}");
-            return Err(Error::Record {
-                key: key.clone(),
-                field: Some(name.clone()),
-                message,
-                is_unchecked: true,
-            });
-        }
-    }
-    Ok(())
 }

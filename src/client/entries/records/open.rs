@@ -364,7 +364,7 @@ impl Opening {
     }
 
     /// Returns the fields of a part or the reason why they are hidden, and the block of its write.
-    async fn part(
+    pub(super) async fn part(
         &self,
         record_key: &[u8],
         reference: &PartReference,
