@@ -4,13 +4,15 @@ use std::io;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use libc::{c_char, c_int, c_long, c_void, iovec, mode_t, size_t, ssize_t};
+use libc::{c_char, c_int, c_long, c_uint, c_void, iovec, mode_t, size_t, ssize_t};
 
 use crate::clock::{pause, to_timespec};
 use crate::state::{Kernel, with_kernel};
 
 /// How often a thread tries again to lock a file.
 const LOCK_POLL: Duration = Duration::from_millis(1);
+/// The unit of `stx_blocks`.
+const BLOCK_BYTES: u64 = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -100,6 +102,24 @@ interpose! {
             }
         }
         real::writev(with_kernel(|kernel| kernel.redirect(fd)), parts, count)
+    }
+
+    // The space that a file takes depends on when and where the system writes it to the disk, and
+    // members report it in their status.
+    fn statx(
+        dir: c_int,
+        path: *const c_char,
+        flags: c_int,
+        mask: c_uint,
+        status: *mut libc::statx,
+    ) -> c_int {
+        let result = real::statx(dir, path, flags, mask, status);
+        if result == 0 {
+            let status = &mut *status;
+            let is_file = mode_t::from(status.stx_mode) & libc::S_IFMT == libc::S_IFREG;
+            status.stx_blocks = if is_file { status.stx_size.div_ceil(BLOCK_BYTES) } else { 0 };
+        }
+        result
     }
 
     // Simulated processes are killed, but their machines never lose power.

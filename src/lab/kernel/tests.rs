@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -36,6 +37,13 @@ fn a_block_keeps_its_bytes_and_alignment_when_it_changes_size() {
             crate::Allocator.dealloc(block, layout);
         }
     }
+}
+
+#[test]
+fn the_space_that_a_file_takes_depends_only_on_its_length() {
+    let sparse = tempfile::tempfile().unwrap();
+    sparse.set_len(100 * 512 + 1).unwrap();
+    assert_eq!(simulate(1, || sparse.metadata().unwrap().blocks()), 101);
 }
 
 #[test]
