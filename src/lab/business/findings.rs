@@ -29,6 +29,10 @@ pub(crate) enum Symptom {
     WrongAnswer,
     /// A total or a computed field differs from the model's, or a total has passed its limit.
     WrongFigure,
+    /// An import has written other lines than its file has, or has not waited for its partner.
+    WrongImport,
+    /// A reader or an auditor cannot check a private rule, although all its inputs exist.
+    Uncheckable,
     /// A reader marks an honest write as a breach.
     FalseBreach,
     FixedFieldChanged,
@@ -64,6 +68,8 @@ impl Symptom {
             Self::HiddenFieldShown => "hidden fields",
             Self::Returned => "erasure",
             Self::WrongFigure => "figures",
+            Self::WrongImport => "import",
+            Self::Uncheckable => "disclosure",
             Self::ValueLost
             | Self::FileLost
             | Self::WrongAnswer

@@ -82,6 +82,17 @@ pub(crate) struct ProposedBill {
     pub(crate) awaited: BTreeSet<Company>,
 }
 
+/// How the sums in a desk's list of bills compare with the model.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sums {
+    Exact,
+    /// The list says that it has no sum of the private costs.
+    LeftOut,
+    Wrong,
+    /// Even the public amounts differ, as they do until the desk has caught up.
+    OtherBills,
+}
+
 struct Bill {
     gross: i64,
     is_due: bool,
@@ -207,6 +218,37 @@ impl Bills {
             _ => 100,
         });
         amounts.sum()
+    }
+
+    /// Judges the sums in the `list` of a party's desk, which may lack the bills that it calls closed.
+    pub(crate) fn judge_sums(&self, list: &Value) -> Sums {
+        let texts = |name: &str| {
+            let all = list[name].as_array().into_iter().flatten();
+            Vec::from_iter(all.filter_map(Value::as_str))
+        };
+        let sum = |name: &str| cents(list["totals"][name].as_str()?.parse().ok().as_ref());
+
+        let closed = texts("closed_prefixes");
+        let mut gross = 0;
+        let mut cost = 0;
+        for (key, bill) in &self.present {
+            if !closed
+                .iter()
+                .any(|start| key[BILLS.len()..].starts_with(start))
+            {
+                gross += bill.gross;
+                cost += GROSS_AND_COST_CENTS - bill.gross;
+            }
+        }
+
+        if sum("gross") != Some(gross) {
+            return Sums::OtherBills;
+        }
+        match sum("cost") {
+            Some(shown) if shown == cost => Sums::Exact,
+            None if texts("totals_left_out").contains(&"cost") => Sums::LeftOut,
+            Some(_) | None => Sums::Wrong,
+        }
     }
 
     /// Returns what is wrong with the `figure` that a reader gets for the total `name`.

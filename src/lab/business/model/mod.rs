@@ -8,6 +8,7 @@
 
 pub(crate) mod bills;
 mod oracles;
+pub(crate) mod quotes;
 mod rulebook;
 mod writes;
 
@@ -33,6 +34,8 @@ pub(crate) struct Model {
     /// The records by their keys.
     pub(crate) records: BTreeMap<String, History>,
     pub(crate) bills: bills::Bills,
+    /// The quote that was imported last.
+    pub(crate) quote: Option<quotes::Quote>,
     values: Vec<Value>,
     events: Vec<Event>,
     pub(crate) findings: Vec<Finding>,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::bills;
+use super::{bills, quotes};
 use crate::plan::{Arguments, Company, Edit, Field, Flag, Readers, Space};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,6 +11,7 @@ pub(crate) struct Rulebook {
     pub(crate) is_second_edition: bool,
     pub(crate) has_totals: bool,
     pub(crate) has_counts: bool,
+    pub(crate) has_quotes: bool,
     pub(crate) spaces: BTreeMap<Space, Settings>,
     /// The private fields of `packs`.
     pub(super) private: BTreeMap<Field, Protection>,
@@ -63,6 +64,7 @@ impl Rulebook {
         self.edit(arguments);
         self.has_totals |= arguments.flags.contains(&Flag::Totals);
         self.has_counts |= self.has_totals && arguments.flags.contains(&Flag::Counts);
+        self.has_quotes |= arguments.flags.contains(&Flag::Quotes);
 
         // In edition 2, an erasable field cannot be fixed.
         self.is_second_edition |= arguments.flags.contains(&Flag::SecondEdition);
@@ -223,6 +225,9 @@ impl fmt::Display for Rulebook {
             }
         }
 
+        if self.has_quotes {
+            f.write_str(quotes::SPACE)?;
+        }
         if self.has_totals {
             f.write_str(bills::SPACES)?;
         }

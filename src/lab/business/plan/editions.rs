@@ -3,10 +3,19 @@
 use std::collections::BTreeSet;
 
 use super::swarm::Dice;
-use super::{Arguments, Company, Flag, Kind, Plan, Step, Via};
+use super::{Arguments, Company, Flag, Kind, Plan, Sheet, Step, Via};
 
 /// The probability of a step on bills before each other step.
 const BILL_PERCENT: u32 = 15;
+/// The probability that the story of a quote begins before a step.
+const QUOTE_PERCENT: u32 = 4;
+/// The possible numbers of other steps before the sequel of a step.
+const DISTANCES: [usize; 4] = [0, 3, 10, 20];
+/// The parties of bills and quotes, in both orders.
+const PARTIES: [(Company, Company); 2] = [
+    (Company::Alice, Company::Bob),
+    (Company::Bob, Company::Alice),
+];
 
 impl Step {
     /// Returns the companies that must accept the bill which this step proposes.
@@ -20,13 +29,17 @@ impl Step {
 
 impl Plan {
     /// Founds the ledger with edition 2, or for every third seed moves it there after some steps.
-    /// Every second seed also gets bills.
+    /// Every second seed also gets bills, and the others get quotes.
     pub(crate) fn use_second_edition(&mut self) {
         let mut dice = Dice::new(self.seed);
         let mut edition = Arguments::default();
         edition.flags.insert(Flag::SecondEdition);
         let has_totals = self.seed.is_multiple_of(2);
-        edition.flags.extend(has_totals.then_some(Flag::Totals));
+        edition.flags.insert(if has_totals {
+            Flag::Totals
+        } else {
+            Flag::Quotes
+        });
 
         let mut start = 0;
         if self.seed.is_multiple_of(3) {
@@ -63,6 +76,39 @@ impl Plan {
 
         if has_totals {
             self.add_bills(&mut dice, start);
+        } else {
+            self.add_quotes(&mut dice, start);
+        }
+    }
+
+    fn insert_later(&mut self, dice: &mut Dice, index: usize, step: Step) {
+        let later = self.steps.len().min(index + dice.pick(&DISTANCES));
+        self.steps.insert(later, step);
+    }
+
+    /// Scatters imports among the steps after `start`. A change and an erasure may follow each.
+    fn add_quotes(&mut self, dice: &mut Dice, start: usize) {
+        for index in (start + 1..self.steps.len()).rev() {
+            let Some(sheet) = dice.maybe(QUOTE_PERCENT, Sheet::ALL) else {
+                continue;
+            };
+            let (company, partner) = dice.pick(&PARTIES);
+
+            // The other shapes are usually refused.
+            if sheet <= Sheet::Subtotals {
+                for kind in [Kind::ForgetQuote, Kind::LowerQuote] {
+                    let sequel = Step::new(dice.pick(&[company, partner]), kind);
+                    self.insert_later(dice, index, sequel);
+                }
+            }
+
+            let mut step = Step::new(company, Kind::ImportQuote);
+            step.arguments.sheet = Some(sheet);
+            step.arguments.with = dice.maybe(40, &[partner]);
+            step.arguments
+                .flags
+                .extend(dice.maybe(40, &[Flag::SavedLayout]));
+            self.steps.insert(index, step);
         }
     }
 
@@ -78,13 +124,16 @@ impl Plan {
             Kind::Fee,
             Kind::DeleteFee,
             Kind::CloseBill,
+            Kind::HideBill,
+            Kind::DiscloseBill,
         ];
         for index in (start + 1..self.steps.len()).rev() {
             let Some(kind) = dice.maybe(BILL_PERCENT, &kinds) else {
                 continue;
             };
 
-            let mut step = Step::new(dice.pick(&[Company::Alice, Company::Bob]), kind);
+            let (company, partner) = dice.pick(&PARTIES);
+            let mut step = Step::new(company, kind);
             if matches!(kind, Kind::Bill | Kind::ProposeBill | Kind::Fee) {
                 step.arguments.count = Some(dice.pick(&[5, 20, 25, 39]));
             }
@@ -92,9 +141,14 @@ impl Plan {
                 // Other bills and events come between an agreement and its acceptances.
                 step.arguments.with = dice.maybe(40, &[Company::Carol]);
                 for party in step.parties_of_bill() {
-                    let later = self.steps.len().min(index + dice.pick(&[0, 3, 10, 20]));
-                    self.steps.insert(later, Step::new(party, Kind::AcceptBill));
+                    self.insert_later(dice, index, Step::new(party, Kind::AcceptBill));
                 }
+            }
+            if kind == Kind::CloseBill {
+                self.insert_later(dice, index, Step::new(company, Kind::DiscloseBill));
+            }
+            if kind == Kind::HideBill {
+                step.arguments.with = Some(partner);
             }
             if kind == Kind::Bill {
                 step.arguments

@@ -369,7 +369,12 @@ impl Generator {
             | Kind::AcceptBill
             | Kind::Fee
             | Kind::DeleteFee
-            | Kind::CloseBill => {
+            | Kind::CloseBill
+            | Kind::HideBill
+            | Kind::DiscloseBill
+            | Kind::ImportQuote
+            | Kind::LowerQuote
+            | Kind::ForgetQuote => {
                 unreachable!("`use_second_edition` adds these steps")
             }
         }

@@ -44,6 +44,7 @@ pub(crate) struct Arguments {
     pub(crate) with: Option<Company>,
     pub(crate) via: Option<Via>,
     pub(crate) slip: Option<Slip>,
+    pub(crate) sheet: Option<Sheet>,
     pub(crate) fault: Option<Fault>,
     pub(crate) span: Option<Span>,
     pub(crate) count: Option<u8>,
@@ -118,6 +119,7 @@ impl Arguments {
             "with" => self.with = Some(value.parse()?),
             "via" => self.via = Some(value.parse()?),
             "slip" => self.slip = Some(value.parse()?),
+            "sheet" => self.sheet = Some(value.parse()?),
             "fault" => self.fault = Some(value.parse()?),
             "for" => self.span = Some(value.parse()?),
             "count" => self.count = Some(value.parse().map_err(|_| "a count must be 0 to 255")?),
@@ -202,6 +204,7 @@ impl fmt::Display for Arguments {
         write_argument(f, "with=", self.with)?;
         write_argument(f, "via=", self.via)?;
         write_argument(f, "slip=", self.slip)?;
+        write_argument(f, "sheet=", self.sheet)?;
         write_argument(f, "fault=", self.fault)?;
         write_argument(f, "for=", self.span)?;
         write_argument(f, "count=", self.count)?;
@@ -227,7 +230,8 @@ mod tests {
     #[test]
     fn a_generated_plan_is_read_back_unchanged() {
         for seed in 0..50 {
-            let plan = generate::plan(seed, None, seed % 2 == 0);
+            let mut plan = generate::plan(seed, None, seed % 2 == 0);
+            plan.use_second_edition();
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
     }

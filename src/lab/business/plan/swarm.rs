@@ -85,7 +85,7 @@ pub(super) fn featured_kinds(seed: u64) -> Vec<Kind> {
         } else {
             (row + slope * column) % SIDE
         };
-        if line == seed % SIDE && !kind.is_for_bills() {
+        if line == seed % SIDE && !kind.needs_second_edition() {
             kinds.push(kind);
         }
     }
@@ -145,7 +145,7 @@ mod tests {
                 pairs.extend(kinds.iter().map(|second| (first, *second)));
             }
         }
-        let kinds = Kind::ALL.iter().filter(|kind| !kind.is_for_bills());
+        let kinds = Kind::ALL.iter().filter(|kind| !kind.needs_second_edition());
         assert_eq!(pairs.len(), kinds.count().pow(2));
     }
 }

@@ -166,6 +166,34 @@ words! {
         DeleteFee = "delete-fee",
         /// All companies close the first bill and the first fee.
         CloseBill = "close-bill",
+        /// Writes a bill while the desk of the party in `with` is not among its company's readers.
+        HideBill = "hide-bill",
+        /// Proves the private rules of the last bill to an auditor.
+        DiscloseBill = "disclose-bill",
+        /// Imports a `sheet` as the lines of a new quote. The company in `with` must accept it.
+        ImportQuote = "import-quote",
+        /// Lowers the private deposit of the last quote.
+        LowerQuote = "lower-quote",
+        /// Erases the contact of the last quote.
+        ForgetQuote = "forget-quote",
+    }
+}
+
+words! {
+    /// The shape of a quote's file. All shapes have the same lines.
+    Sheet {
+        Plain = "plain",
+        Total = "total",
+        Subtotals = "subtotals",
+        /// The total is not the sum of the lines.
+        TaxedTotal = "taxed-total",
+        /// Only its amount shows that the last row is a total.
+        UnnamedTotal = "unnamed-total",
+        TotalFirst = "total-first",
+        /// Sorting has moved some lines above the header.
+        AboveHeader = "above-header",
+        /// The first of two pages has a slightly different header.
+        TwoPages = "two-pages",
     }
 }
 
@@ -278,6 +306,10 @@ words! {
         Totals = "totals",
         /// That order also gets a count of its bills.
         Counts = "counts",
+        /// The rulebook also gets quotes, which need edition 2.
+        Quotes = "quotes",
+        /// A quote is read by a layout that was saved from another file.
+        SavedLayout = "saved-layout",
         Erasable = "erasable",
         Fixed = "fixed",
     }
@@ -288,8 +320,8 @@ impl Kind {
         self <= Self::CancelClosing
     }
 
-    /// Returns whether the step concerns bills, which only plans of edition 2 get.
-    pub(crate) fn is_for_bills(self) -> bool {
+    /// Returns whether the step concerns bills or quotes, which only plans of edition 2 get.
+    pub(crate) fn needs_second_edition(self) -> bool {
         self >= Self::Bill
     }
 
@@ -305,7 +337,7 @@ impl Kind {
             Self::Burst => space == Space::Stock,
             Self::Forget => space != Space::Stock,
             _ if (Self::Propose..=Self::Withdraw).contains(&self) => space != Space::People,
-            _ => !self.is_for_bills(),
+            _ => !self.needs_second_edition(),
         }
     }
 }

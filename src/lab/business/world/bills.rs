@@ -200,18 +200,19 @@ impl World {
             };
             self.report_bills(symptom, &format!("the payment of {key}: {outcome:?}"));
         }
-        self.check_tasks(company).await?;
+        self.check_bills_at_desk(company).await?;
         Ok(first)
     }
 
-    /// Requires the company's desk to list exactly the tasks that follow from the bills.
-    pub(super) async fn check_tasks(&mut self, company: Company) -> Result<()> {
+    /// Requires the company's desk to show exactly the tasks and sums that follow from the bills.
+    pub(super) async fn check_bills_at_desk(&mut self, company: Company) -> Result<()> {
         if !self.model.rulebook.has_totals {
             return Ok(());
         }
         let mut expected = Vec::new();
         if matches!(company, Company::Alice | Company::Bob) && self.has_order().await? {
             expected = self.model.bills.tasks();
+            self.check_sums(company).await?;
         }
 
         let patience = Patience::new(CATCH_UP_TIME, POLL_PAUSE);
@@ -288,7 +289,7 @@ impl World {
         self.ledger.client(Keystore::at(home(company)), APP)
     }
 
-    fn report_bills(&mut self, symptom: Symptom, detail: &str) {
+    pub(super) fn report_bills(&mut self, symptom: Symptom, detail: &str) {
         self.model
             .report(symptom, ORDER, &Origin::default(), detail);
     }

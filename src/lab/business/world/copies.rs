@@ -73,7 +73,7 @@ impl World {
 
             if program == Program::Desk && differences.is_empty() {
                 self.check_hidden_fields(company, records).await?;
-                self.check_tasks(company).await?;
+                self.check_bills_at_desk(company).await?;
             }
             for difference in differences {
                 self.report_difference(company, program, &difference);

@@ -9,14 +9,17 @@ mod bills;
 mod closing;
 mod copies;
 mod desk;
+mod disclosure;
 mod hidden_fields;
 mod ledger;
 mod library;
 mod life;
 mod observer;
 mod programs;
+mod quotes;
 mod requests;
 mod stalls;
+mod sums;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -228,6 +231,10 @@ impl World {
             Kind::AcceptBill => self.accept_bill(step).await?,
             Kind::Fee | Kind::DeleteFee => self.change_fee(step).await?,
             Kind::CloseBill => self.close_bill().await?,
+            Kind::HideBill => self.hide_bill(step).await?,
+            Kind::DiscloseBill => self.disclose_bill(step.company).await?,
+            Kind::ImportQuote => self.import_quote(step).await?,
+            Kind::LowerQuote | Kind::ForgetQuote => self.change_quote(step).await?,
         };
 
         if self.settings.is_verbose {
