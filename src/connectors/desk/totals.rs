@@ -27,7 +27,11 @@ fn numeric_fields(space: &Space) -> impl Iterator<Item = &Field> {
 /// Returns whether the company may read `field` in `row`, but the desk could not get its value.
 fn is_missing(row: &Row, field: &Field) -> bool {
     row.hidden_fields.iter().any(|hidden| {
-        hidden.name == field.name && matches!(hidden.reason, Hidden::NoKey | Hidden::Unavailable)
+        hidden.name == field.name
+            && matches!(
+                hidden.reason,
+                Hidden::NoKey | Hidden::Unavailable | Hidden::Unreadable
+            )
     })
 }
 

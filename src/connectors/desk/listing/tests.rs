@@ -96,6 +96,7 @@ fn a_sum_is_left_out_if_it_would_lack_one_of_the_companys_own_values() {
         (Hidden::Forgotten, Some("5")),
         (Hidden::NoKey, None),
         (Hidden::Unavailable, None),
+        (Hidden::Unreadable, None),
     ] {
         let mut other = Row::with_fields(Json::parse(b"{}").unwrap());
         other.hidden_fields.push(HiddenField::new("net", reason));
