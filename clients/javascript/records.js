@@ -152,19 +152,22 @@ function unlessUnborn(walk, entry, { oldest, forgotten, newest }) {
 export function eachRow(walk, kind, { prefix, from, limit }, each) {
   const wanted = join([kind, prefix]);
   let [last, count] = [/** @type {Uint8Array | null} */ (null), 0];
+  const start = compare(from, prefix) > 0 ? from : prefix;
+  let first = null;
   try {
-    for (const row of walk.scan(join([kind, compare(from, prefix) > 0 ? from : prefix]))) {
+    for (const row of walk.scan(join([kind, start]))) {
       if (!startsWith(row.key, wanted)) break;
       const key = row.key.subarray(1);
       if (count >= limit) return key;
+      if (same(kind, ENTRY) && compare(key, start) > 0) first ??= key;
       count = each(key, row.body);
       last = key;
     }
     return null;
   } catch (error) {
-    // Where the proof has no more pages the answer ends, after one row at least.
-    if (!(error instanceof ProofError) || !last) throw error;
-    return join([last, [0]]);
+    // Where the proof has no more pages the answer ends, provided that it has advanced.
+    if (!(error instanceof ProofError) || !(last ?? first)) throw error;
+    return last ? join([last, [0]]) : first;
   }
 }
 

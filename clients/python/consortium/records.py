@@ -433,21 +433,25 @@ class Reads:
         self, kind: bytes, item: Callable[[bytes, bytes], object], prefix: bytes | None = None
     ) -> Next:
         start = self.query.start if isinstance(self.query.start, bytes) else b""
-        prefix, last = kind + (prefix or self.query.key), None
+        prefix = kind + (prefix or self.query.key)
+        lowest = max(kind + start, prefix)
+        resume: bytes | None = None
         try:
-            for row, body in self.tree.scan(max(kind + start, prefix)):
+            for row, body in self.tree.scan(lowest):
                 if not row.startswith(prefix):
                     break
                 if len(self.items) + self.omitted >= self.query.limit:
                     return row[1:]
+                if kind == b"e" and resume is None and row > lowest:
+                    resume = row[1:]
                 if found := item(row[1:], body):
                     self.items.append(found)
-                last = row[1:]
+                resume = row[1:] + b"\0"
         except Missing:
-            # A member ends a page early if its proof gets too long, but never before one row.
-            if last is None:
+            # A member ends a page early at the size limit or at a closed key, but it must advance.
+            if resume is None:
                 raise
-            return last + b"\0"
+            return resume
         return None
 
     def listed(self, key: bytes, body: bytes) -> Entry | None:

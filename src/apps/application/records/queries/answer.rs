@@ -3,7 +3,7 @@
 //!
 //! Results are paginated without gaps: a response contains every matching item before the start of
 //! the next response. A response ends early if a tree page is missing, for example because the
-//! proof reached its size limit. Every response must cover at least one row.
+//! proof reached its size limit. Every response must cover a row or advance to one.
 
 use bytes::Bytes;
 
@@ -22,8 +22,8 @@ use crate::records::encoding::rows::{
 use crate::records::encoding::space::Space;
 use crate::tree::{Missing, Walk};
 
-/// Returns the page of results for `query`. Fails if the first row is malformed, or if a tree page
-/// that is needed to read that row is missing.
+/// Returns the page of results for `query`. Fails if a malformed row or a missing tree page keeps
+/// it from advancing at all.
 pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     let past = Past::new(walk, query)?;
     let mut page = Answer::default();

@@ -18,6 +18,7 @@ pub(crate) fn each_row(
     let prefix = rows::row(kind, &range.prefix);
     let from = rows::row(kind, &range.from).max(prefix.clone());
 
+    let mut first = None;
     let mut last = None;
     let mut next = None;
     let mut count = 0;
@@ -32,13 +33,21 @@ pub(crate) fn each_row(
             return Ok(false);
         }
 
+        if kind == ENTRY && last.is_none() && row[..] > from[..] {
+            first = Some(key.clone());
+        }
         count = each(key.clone(), body)?;
         last = Some(key);
         Ok(true)
     });
 
     if scanned.is_err() {
-        next = Some([&last.ok_or(Missing)?[..], &[0]].concat().into());
+        // A key that equals a closed prefix keeps its row, but not its earlier versions. The next
+        // page then starts at that key, so that it is read from the book.
+        next = Some(match last {
+            Some(last) => [&last[..], &[0]].concat().into(),
+            None => first.ok_or(Missing)?,
+        });
     }
     Ok(next.map(Next::Key))
 }

@@ -349,6 +349,25 @@ fn the_content_digest_is_what_the_reference_says() {
 }
 
 #[test]
+fn a_listing_of_the_past_advances_to_a_key_that_equals_a_closed_prefix() {
+    let mut ledger = filled(Records::new(), 1, json!({}));
+    let query = Query::List(Range::of("a/"), Some(Moment::Height(2)));
+    let expected = ledger.ask(query.clone());
+    let archive = ledger.close_and_confirm("a/old/0");
+    ledger.reach(b"a/old/0", Phase::Closed);
+
+    let source = ledger.source();
+    let first = source.answer(&query, &|_| None).expect("it needs no book");
+    assert!(first.entries.is_empty());
+    assert_eq!(first.next, Some(Next::Key("a/old/0".into())));
+
+    let rest = query.after(&first).expect("the listing continues");
+    assert!(source.prove(&rest, &|_| None).is_err());
+    let (found, _) = proved(&source, &ledger.root(), &rest, &archive);
+    assert_eq!(found.entries, expected.entries);
+}
+
+#[test]
 fn the_largest_record_fits_into_a_row() {
     let name = "m".repeat(consortium_blocks::NAME_BYTES_MAX);
     let mut ledger = filled(Records::new(), 1, json!({}));
