@@ -21,7 +21,14 @@ const GROSS_AND_COST_CENTS: i64 = 5_000;
 const BILLABLE_CENTS: i64 = 5_000;
 const RETENTION_PER_MILLE: i64 = 25;
 
-/// The spaces of the flag `totals`. They end with `orders`, so that [`COUNT`] can follow.
+/// The space of the fees without the field `amount`, whose type can change.
+pub(super) const FEE_SPACE: &str = "\
+[spaces.fees]
+owner = 'alice'
+writers = ['alice', 'bob', 'carol', 'dave']
+fields.order = { refers_to = 'orders' }
+";
+/// The other spaces of the flag `totals`. They end with `orders`, so that [`COUNT`] can follow.
 pub(super) const SPACES: &str = "\
 [spaces.bills]
 owner = 'alice'
@@ -39,11 +46,6 @@ fields.status = { one_of = ['due', 'paid'], default = 'due' }
 amount = 'gross'
 actions.pay = { by = ['order.payer', 'order.payee'], when = 'status == \"due\"', \
     sets.status = 'paid' }
-[spaces.fees]
-owner = 'alice'
-writers = ['alice', 'bob', 'carol', 'dave']
-fields.order = { refers_to = 'orders' }
-fields.amount = 'integer'
 [spaces.orders]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
@@ -66,6 +68,8 @@ pub(super) const COUNT: &str = "totals.due = { count = 'bills', where = { status
 pub(crate) struct Bills {
     /// The number of bills that have been sent.
     sent: i64,
+    /// The limit of the costs, if a step has changed it.
+    pub(crate) budget_cents: Option<i64>,
     /// The gross amount of every key that has ever been seen.
     ever: BTreeMap<String, i64>,
     /// The present bills by their keys.
@@ -147,6 +151,11 @@ impl Bills {
         Some(key.clone())
     }
 
+    pub(crate) fn paid_key(&self) -> Option<String> {
+        let (key, _) = self.present.iter().rfind(|(_, bill)| !bill.is_due)?;
+        Some(key.clone())
+    }
+
     /// Returns the sorted tasks of either party, in the form of [`task_in`].
     pub(crate) fn tasks(&self) -> Vec<(String, Option<i64>)> {
         let due = self.present.iter().filter(|(_, bill)| bill.is_due);
@@ -186,6 +195,10 @@ impl Bills {
                 faults.push(format!("{key} has the wrong figures {record:?}"));
             }
 
+            if number.as_i64() > Some(self.sent) {
+                faults.push(format!("{key} skips numbers that no bill has used"));
+            }
+
             let earlier = self.ever.insert(key.clone(), gross);
             if earlier.is_some_and(|earlier| earlier != gross || !before.contains(key)) {
                 faults.push(format!("the number of {key} was given twice"));
@@ -196,8 +209,9 @@ impl Bills {
         }
         self.stored = stored;
 
-        for name in ["billed", "costs"] {
-            if self.recount(name) > LIMIT_CENTS {
+        let budget = self.budget_cents.unwrap_or(LIMIT_CENTS);
+        for (name, limit) in [("billed", LIMIT_CENTS), ("costs", budget)] {
+            if self.recount(name) > limit {
                 faults.push(format!("the total {name} has passed its limit"));
             }
         }
@@ -220,7 +234,7 @@ impl Bills {
         amounts.sum()
     }
 
-    /// Judges the sums in the `list` of a party's desk, which may lack the bills that it calls closed.
+    /// Judges the sums in the `list` of a party's desk, without the bills that it calls closed.
     pub(crate) fn judge_sums(&self, list: &Value) -> Sums {
         let texts = |name: &str| {
             let all = list[name].as_array().into_iter().flatten();

@@ -11,6 +11,7 @@ pub(crate) struct Rulebook {
     pub(crate) is_second_edition: bool,
     pub(crate) has_totals: bool,
     pub(crate) has_counts: bool,
+    has_whole_fees: bool,
     pub(crate) has_quotes: bool,
     pub(crate) spaces: BTreeMap<Space, Settings>,
     /// The private fields of `packs`.
@@ -64,6 +65,7 @@ impl Rulebook {
         self.edit(arguments);
         self.has_totals |= arguments.flags.contains(&Flag::Totals);
         self.has_counts |= self.has_totals && arguments.flags.contains(&Flag::Counts);
+        self.has_whole_fees |= self.has_totals && arguments.flags.contains(&Flag::WholeFees);
         self.has_quotes |= arguments.flags.contains(&Flag::Quotes);
 
         // In edition 2, an erasable field cannot be fixed.
@@ -229,6 +231,12 @@ impl fmt::Display for Rulebook {
             f.write_str(quotes::SPACE)?;
         }
         if self.has_totals {
+            f.write_str(bills::FEE_SPACE)?;
+            let places = u8::from(!self.has_whole_fees);
+            writeln!(
+                f,
+                "fields.amount = {{ type = 'decimal', places = {places} }}"
+            )?;
             f.write_str(bills::SPACES)?;
         }
         if self.has_counts {

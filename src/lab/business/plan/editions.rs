@@ -6,7 +6,7 @@ use super::swarm::Dice;
 use super::{Arguments, Company, Flag, Kind, Plan, Sheet, Step, Via};
 
 /// The probability of a step on bills before each other step.
-const BILL_PERCENT: u32 = 15;
+const BILL_PERCENT: u32 = 20;
 /// The probability that the story of a quote begins before a step.
 const QUOTE_PERCENT: u32 = 4;
 /// The possible numbers of other steps before the sequel of a step.
@@ -117,6 +117,8 @@ impl Plan {
         let kinds = [
             Kind::Bill,
             Kind::Bill,
+            Kind::Bill,
+            Kind::PayBill,
             Kind::PayBill,
             Kind::ProposeBill,
             Kind::ProposeBill,
@@ -126,6 +128,9 @@ impl Plan {
             Kind::CloseBill,
             Kind::HideBill,
             Kind::DiscloseBill,
+            Kind::SetBudget,
+            Kind::MistypeNumber,
+            Kind::Revise,
         ];
         for index in (start + 1..self.steps.len()).rev() {
             let Some(kind) = dice.maybe(BILL_PERCENT, &kinds) else {
@@ -147,7 +152,20 @@ impl Plan {
             if kind == Kind::CloseBill {
                 self.insert_later(dice, index, Step::new(company, Kind::DiscloseBill));
             }
-            if kind == Kind::HideBill {
+            if kind == Kind::PayBill
+                && let Some(anybody) = dice.maybe(40, Company::ALL)
+            {
+                self.insert_later(dice, index, Step::new(anybody, Kind::ReopenBill));
+            }
+            if kind == Kind::SetBudget {
+                step.arguments.count = Some(dice.pick(&[40, 70, 100]));
+            }
+            if kind == Kind::Revise {
+                step.arguments
+                    .flags
+                    .extend([Flag::WholeFees, Flag::Everybody]);
+            }
+            if matches!(kind, Kind::HideBill | Kind::MistypeNumber) {
                 step.arguments.with = Some(partner);
             }
             if kind == Kind::Bill {

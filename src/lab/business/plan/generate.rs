@@ -371,6 +371,9 @@ impl Generator {
             | Kind::DeleteFee
             | Kind::CloseBill
             | Kind::HideBill
+            | Kind::ReopenBill
+            | Kind::SetBudget
+            | Kind::MistypeNumber
             | Kind::DiscloseBill
             | Kind::ImportQuote
             | Kind::LowerQuote

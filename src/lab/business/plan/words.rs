@@ -161,13 +161,19 @@ words! {
         ProposeBill = "propose-bill",
         /// Accepts the oldest proposed bill that waits for the company.
         AcceptBill = "accept-bill",
-        /// Writes a fee of `count`, which a public total adds up. Unlike a bill, it can be deleted.
+        /// Writes a fee of half of `count`, for a public total. Unlike a bill, it can be deleted.
         Fee = "fee",
         DeleteFee = "delete-fee",
         /// All companies close the first bill and the first fee.
         CloseBill = "close-bill",
         /// Writes a bill while the desk of the party in `with` is not among its company's readers.
         HideBill = "hide-bill",
+        /// Makes a paid bill due again.
+        ReopenBill = "reopen-bill",
+        /// Sets the order's private limit of the costs to `count`.
+        SetBudget = "set-budget",
+        /// Proposes a bill with a huge number to the company in `with`, which rejects it.
+        MistypeNumber = "mistype-number",
         /// Proves the private rules of the last bill to an auditor.
         DiscloseBill = "disclose-bill",
         /// Imports a `sheet` as the lines of a new quote. The company in `with` must accept it.
@@ -306,6 +312,8 @@ words! {
         Totals = "totals",
         /// That order also gets a count of its bills.
         Counts = "counts",
+        /// The fees lose their decimal place.
+        WholeFees = "whole-fees",
         /// The rulebook also gets quotes, which need edition 2.
         Quotes = "quotes",
         /// A quote is read by a layout that was saved from another file.

@@ -26,6 +26,7 @@ impl World {
         }
 
         self.check_bills().await?;
+        self.check_breaches().await?;
         for &company in Company::ALL {
             let records = self.check_lists(company).await?;
             self.check_histories(company).await?;

@@ -20,11 +20,11 @@ use crate::model::bills::{self, BILLS, FEES, ORDER, ProposedBill};
 use crate::plan::{Company, Flag, Kind, Step, Via};
 
 /// The approximate gross amount of a bill whose step has no `count`.
-const GROSS_UNITS: u8 = 20;
+pub(super) const GROSS_UNITS: u8 = 20;
 
 impl World {
     /// Writes the order if it is missing. Returns the step's outcome if there can be none.
-    async fn prepare_order(&mut self, step: &Step) -> Result<Option<Outcome>> {
+    pub(super) async fn prepare_order(&mut self, step: &Step) -> Result<Option<Outcome>> {
         if !self.model.rulebook.has_totals {
             return Ok(Some(Outcome::Skipped));
         }
@@ -35,6 +35,7 @@ impl World {
             if written.is_err() {
                 return Ok(Some(outcome_of(written)));
             }
+            self.model.bills.budget_cents = None;
         }
         Ok(None)
     }
@@ -134,7 +135,8 @@ impl World {
         }
 
         let line = if step.kind == Kind::Fee {
-            let fee = json!({"order": "1", "amount": step.arguments.count.unwrap_or(GROSS_UNITS)});
+            let amount = f64::from(step.arguments.count.unwrap_or(GROSS_UNITS)) / 2.0;
+            let fee = format!(r#"{{"order":"1","amount":{amount}}}"#);
             format!("submit put {} {fee}", self.model.bills.next_fee_key())
         } else if let Some((key, _)) = self.model.bills.stored_under(FEES).last() {
             format!("submit del {key}")
@@ -185,8 +187,12 @@ impl World {
         self.prepare(company, Via::Desk).await?;
         let desk = self.offices[&company].desk();
 
-        // A bill that is due has never been changed.
-        let request = json!({"key": key.strip_prefix(BILLS), "version": 1});
+        let version = self
+            .observer
+            .newest(key)
+            .await?
+            .map_or(1, |newest| newest.version);
+        let request = json!({"key": key.strip_prefix(BILLS), "version": version});
         let first = desk.perform("bills/actions/pay", &request).await?.outcome;
         let second = desk.perform("bills/actions/pay", &request).await?.outcome;
 
@@ -276,6 +282,24 @@ impl World {
 
         for fault in faults {
             self.report_bills(Symptom::WrongFigure, &fault);
+        }
+        Ok(())
+    }
+
+    /// Requires that a party can list the bills and the order, and finds no breach among them.
+    pub(super) async fn check_breaches(&mut self) -> Result<()> {
+        if !self.model.rulebook.has_totals {
+            return Ok(());
+        }
+
+        for prefix in [BILLS, ORDER] {
+            let mut listing = self.observer.readers[&Company::Alice].list(prefix).await?;
+            while let Some(entry) = listing.next().await? {
+                if let Some(breach) = entry.breach.filter(|breach| !breach.is_unchecked) {
+                    let detail = format!("{:?} has the breach: {breach}", entry.key);
+                    self.report_bills(Symptom::FalseBreach, &detail);
+                }
+            }
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ mod hidden_fields;
 mod ledger;
 mod library;
 mod life;
+mod limits;
 mod observer;
 mod programs;
 mod quotes;
@@ -232,6 +233,9 @@ impl World {
             Kind::Fee | Kind::DeleteFee => self.change_fee(step).await?,
             Kind::CloseBill => self.close_bill().await?,
             Kind::HideBill => self.hide_bill(step).await?,
+            Kind::ReopenBill => self.reopen_bill(step.company).await?,
+            Kind::SetBudget => self.set_budget(step).await?,
+            Kind::MistypeNumber => self.mistype_number(step).await?,
             Kind::DiscloseBill => self.disclose_bill(step.company).await?,
             Kind::ImportQuote => self.import_quote(step).await?,
             Kind::LowerQuote | Kind::ForgetQuote => self.change_quote(step).await?,
