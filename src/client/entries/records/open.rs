@@ -620,6 +620,9 @@ pub(super) fn state_of(content: &Content, is_party: bool) -> Result<Object, Hidd
                 Hidden::NotParty
             } else if is_no_reader || matches!(**error, ConfidentialError::NoGrant { .. }) {
                 Hidden::NoKey
+            } else if matches!(**error, ConfidentialError::NoSpace { .. }) {
+                // A closed part outlasts a ballot that removes its space. That is no breach.
+                Hidden::Unavailable
             } else {
                 Hidden::Unreadable
             }
