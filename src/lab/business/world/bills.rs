@@ -20,11 +20,11 @@ use crate::model::bills::{self, BILLS, FEES, ORDER, ProposedBill};
 use crate::plan::{Company, Flag, Kind, Step, Via};
 
 /// The approximate gross amount of a bill whose step has no `count`.
-const GROSS_UNITS: u8 = 20;
+pub(super) const GROSS_UNITS: u8 = 20;
 
 impl World {
     /// Writes the order if it is missing. Returns the step's outcome if there can be none.
-    async fn prepare_order(&mut self, step: &Step) -> Result<Option<Outcome>> {
+    pub(super) async fn prepare_order(&mut self, step: &Step) -> Result<Option<Outcome>> {
         if !self.model.rulebook.has_totals {
             return Ok(Some(Outcome::Skipped));
         }
@@ -35,6 +35,7 @@ impl World {
             if written.is_err() {
                 return Ok(Some(outcome_of(written)));
             }
+            self.model.bills.budget_cents = None;
         }
         Ok(None)
     }
@@ -134,7 +135,8 @@ impl World {
         }
 
         let line = if step.kind == Kind::Fee {
-            let fee = json!({"order": "1", "amount": step.arguments.count.unwrap_or(GROSS_UNITS)});
+            let amount = f64::from(step.arguments.count.unwrap_or(GROSS_UNITS)) / 2.0;
+            let fee = format!(r#"{{"order":"1","amount":{amount}}}"#);
             format!("submit put {} {fee}", self.model.bills.next_fee_key())
         } else if let Some((key, _)) = self.model.bills.stored_under(FEES).last() {
             format!("submit del {key}")
@@ -185,8 +187,12 @@ impl World {
         self.prepare(company, Via::Desk).await?;
         let desk = self.offices[&company].desk();
 
-        // A bill that is due has never been changed.
-        let request = json!({"key": key.strip_prefix(BILLS), "version": 1});
+        let version = self
+            .observer
+            .newest(key)
+            .await?
+            .map_or(1, |newest| newest.version);
+        let request = json!({"key": key.strip_prefix(BILLS), "version": version});
         let first = desk.perform("bills/actions/pay", &request).await?.outcome;
         let second = desk.perform("bills/actions/pay", &request).await?.outcome;
 
@@ -200,18 +206,19 @@ impl World {
             };
             self.report_bills(symptom, &format!("the payment of {key}: {outcome:?}"));
         }
-        self.check_tasks(company).await?;
+        self.check_bills_at_desk(company).await?;
         Ok(first)
     }
 
-    /// Requires the company's desk to list exactly the tasks that follow from the bills.
-    pub(super) async fn check_tasks(&mut self, company: Company) -> Result<()> {
+    /// Requires the company's desk to show exactly the tasks and sums that follow from the bills.
+    pub(super) async fn check_bills_at_desk(&mut self, company: Company) -> Result<()> {
         if !self.model.rulebook.has_totals {
             return Ok(());
         }
         let mut expected = Vec::new();
         if matches!(company, Company::Alice | Company::Bob) && self.has_order().await? {
             expected = self.model.bills.tasks();
+            self.check_sums(company).await?;
         }
 
         let patience = Patience::new(CATCH_UP_TIME, POLL_PAUSE);
@@ -279,6 +286,24 @@ impl World {
         Ok(())
     }
 
+    /// Requires that a party can list the bills and the order, and finds no breach among them.
+    pub(super) async fn check_breaches(&mut self) -> Result<()> {
+        if !self.model.rulebook.has_totals {
+            return Ok(());
+        }
+
+        for prefix in [BILLS, ORDER] {
+            let mut listing = self.observer.readers[&Company::Alice].list(prefix).await?;
+            while let Some(entry) = listing.next().await? {
+                if let Some(breach) = entry.breach.filter(|breach| !breach.is_unchecked) {
+                    let detail = format!("{:?} has the breach: {breach}", entry.key);
+                    self.report_bills(Symptom::FalseBreach, &detail);
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn has_order(&self) -> Result<bool> {
         let newest = self.observer.newest(ORDER).await?;
         Ok(newest.is_some_and(|newest| !newest.is_absent))
@@ -288,7 +313,7 @@ impl World {
         self.ledger.client(Keystore::at(home(company)), APP)
     }
 
-    fn report_bills(&mut self, symptom: Symptom, detail: &str) {
+    pub(super) fn report_bills(&mut self, symptom: Symptom, detail: &str) {
         self.model
             .report(symptom, ORDER, &Origin::default(), detail);
     }
