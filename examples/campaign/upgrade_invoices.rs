@@ -40,12 +40,18 @@ const TOTAL: &str = r#"totals.invoices = { count = "invoices" }"#;
 struct Program {
     path: PathBuf,
     dir: PathBuf,
+    /// The addresses of all members, separated by commas.
+    apis: String,
 }
 
 impl Program {
     /// Runs a command as `member`, and returns its output or its error. No argument has a space.
     fn run(&self, member: usize, line: &str) -> Result<Value, String> {
-        let line = format!("{line} --as member-{member} --dir ledger --timeout 120 -o json");
+        let line = format!(
+            "{line} --as member-{member} --dir ledger/member-{member} --api {} \
+             --genesis ledger/genesis.json --timeout 120 -o json",
+            self.apis
+        );
         let mut command = Command::new(fs::canonicalize(&self.path).expect("the program exists"));
         command.args(line.split(' ')).current_dir(&self.dir);
         command.env("CONSORTIUM_HOME", self.dir.join(format!("home-{member}")));
@@ -130,6 +136,7 @@ impl Invoices {
         let [old, program] = [old, members.program.as_path()].map(|path| Program {
             path: path.into(),
             dir: dir.into(),
+            apis: members.apis().join(","),
         });
         members.has_other_writers = true;
         members.start_all();
@@ -165,8 +172,8 @@ impl Invoices {
         self.wait_for_progress(members);
     }
 
-    /// Asserts that both parties read every acknowledged invoice, that it was written once, and
-    /// that the total has counted it. Returns the numbers of invoices.
+    /// Asserts that every acknowledged invoice was written once and counted, and that exactly its
+    /// two parties read its private fields. Returns the numbers of invoices.
     pub(crate) fn finish(mut self, members: &Members) -> Value {
         self.wait_for_progress(members);
         self.acknowledged.extend(self.writer.stop());
@@ -174,9 +181,10 @@ impl Invoices {
         let totals = self.program.run(0, "get orders/1 --totals");
         let totals = totals.expect("edition 2 is in effect");
         let counted = &totals["totals"]["invoices"];
-        for party in [0, 1] {
-            let listed = self.program.run(party, "list invoices/ --reveal");
-            let listed = listed.expect("a party lists the invoices");
+        let public = json!({"order": "1"});
+        for member in 0..members.count() {
+            let listed = self.program.run(member, "list invoices/ --reveal");
+            let listed = listed.expect("the member lists the invoices");
 
             let mut found = BTreeMap::new();
             for entry in listed["entries"].as_array().expect("a list") {
@@ -188,7 +196,8 @@ impl Invoices {
 
             assert_eq!(*counted, found.len().to_string(), "{totals}");
             for (key, invoice) in &self.acknowledged {
-                assert_eq!(found.get(key.as_str()), Some(invoice), "{key}");
+                let visible = if member < 2 { invoice } else { &public };
+                assert_eq!(found.get(key.as_str()), Some(visible), "{key}");
             }
         }
         json!({"acknowledged": self.acknowledged.len(), "counted": counted})
