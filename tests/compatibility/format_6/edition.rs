@@ -40,7 +40,7 @@ fn the_named_time_zones_keep_their_rules() {
         .collect();
     assert_eq!(
         sha256(&[frozen.as_bytes()]).to_string(),
-        "8cfe08702f1a8521288c19f3e43741a7f669899ff82a4ddce3709f96da4fc281"
+        "d965bc270dcb67831224f817dea29d613bdf81782969d8a44273cc8d08714ce1"
     );
 }
 

@@ -14,7 +14,10 @@ const VALUES: &str = "18 1e37 '2027-01-31' timestamp(1800009000)";
 #[test]
 fn every_operator_has_the_same_result_and_cost_for_every_type() {
     let [forms, values] = [FORMS, VALUES].map(|all| Vec::from_iter(all.split_whitespace()));
-    assert_eq!(fingerprint(Third, &forms, &values), "PRINT0");
+    assert_eq!(
+        fingerprint(Third, &forms, &values),
+        "efc7818f481c7438ed7334d34306f463"
+    );
 }
 
 #[test]

@@ -248,7 +248,7 @@ fn a_block_does_16_mib_of_work_for_a_new_total() {
     assert_eq!(get(&mut chain, &total).bytes, r#"{"total":68}"#);
     Proposal::new("s/", &[]).adopt(&mut chain, 2);
     assert_eq!(get(&mut chain, &total).code, ABSENT);
-    chain.has_fingerprint("PRINT1");
+    chain.has_fingerprint("d4a9e94bea655abc8f3043037e55b669");
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn a_write_and_a_removal_under_64_totals_have_their_work_and_charges() {
 
     assert_eq!(chain.run("vote", on_prefix(REMOVE_ACCOUNT, "")).code, 0);
     assert_eq!(chain.rows(b'e'), entries);
-    chain.has_fingerprint("PRINT2");
+    chain.has_fingerprint("f4e1457d50348bef02dce75add50b229");
 }
 
 #[test]
@@ -287,5 +287,5 @@ fn an_erasure_has_its_work_and_outlasts_its_ledger() {
 
     chain.succeed();
     assert_eq!(chain.run("bob", write).code, Code::Erased as u16);
-    chain.has_fingerprint("PRINT3");
+    chain.has_fingerprint("71a356d39ead7a95714f69025c3b0fbd");
 }
