@@ -6,12 +6,14 @@
 //! Repeating the request cannot help, so an operation does not ask that member again. But a denial
 //! says nothing about the request or about the other members, and a faulty member can send one at
 //! will. It therefore neither counts as a rejection nor shortens the wait for other members. An
-//! operation fails with a denial only when every member has denied it.
+//! operation fails with a denial only when every member has denied it. The exception is a read
+//! that the caller can do without, for which see [`exceeds_scopes`].
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_api::Problem;
+use consortium_committee::Sizes;
 use consortium_keyfiles::obstacles;
 use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
@@ -20,6 +22,8 @@ use crate::{AskError, ClientError};
 
 const UNAUTHENTICATED: &str = "unauthenticated";
 const FORBIDDEN: &str = "forbidden";
+/// The code of a temporary failure in which all but a few members have responded with `forbidden`.
+const MOSTLY_FORBIDDEN: &str = "mostly_forbidden";
 const PROXY_UNAUTHORIZED: &str = "proxy_unauthorized";
 const PROXY_FORBIDDEN: &str = "proxy_forbidden";
 const PROXY_TOO_LARGE: &str = "proxy_too_large";
@@ -61,7 +65,7 @@ impl AskError {
     /// Returns whether enough members refused a query or its proof because of the token's scopes.
     #[doc(hidden)]
     pub fn is_beyond_scopes(&self) -> bool {
-        self.is_proof_withheld() || self.has_code(FORBIDDEN)
+        self.is_proof_withheld() || self.has_code(FORBIDDEN) || self.has_code(MOSTLY_FORBIDDEN)
     }
 
     /// Returns the error of a request that all members failed, given one error for each member.
@@ -99,6 +103,21 @@ pub(crate) fn is_denial(problem: &Problem) -> bool {
         TLS_FAILED,
     ];
     codes.contains(&&*problem.code)
+}
+
+/// Returns whether the only ones of the `listed` members that have not forbidden a read could all
+/// be faulty. A write with a narrow token then goes on without that read, such as that of the
+/// rulebook, because one member that is down could otherwise stop it.
+pub(crate) fn exceeds_scopes(errors: &[AskError], listed: usize) -> bool {
+    let forbidden = errors.iter().filter(|error| error.has_code(FORBIDDEN));
+    forbidden.count() + Sizes::of(listed.max(1)).f >= listed
+}
+
+/// Marks the `error` of a read that [`exceeds_scopes`]. It stays temporary, because the token of a
+/// missing member may have wider scopes.
+pub(crate) fn mostly_forbidden(error: &AskError) -> AskError {
+    let help = "use credentials with wider scopes, or wait for the members that are missing";
+    AskError::Problem(Problem::new(503, MOSTLY_FORBIDDEN, error.to_string(), help))
 }
 
 /// The denials that one operation has received, at most one from each member.

@@ -91,6 +91,12 @@ impl Topic {
         self
     }
 
+    /// Ends the last of the members that [`Topic::of`] was given.
+    pub(crate) fn without_last_member(mut self) -> Self {
+        drop(self.members.pop().expect("a member"));
+        self
+    }
+
     /// Replaces a ledger of one member with its successor, and moves the old one to `old`.
     pub(crate) fn restore(self, old: &str) -> Self {
         const DIR: &str = "ledger/member-0";

@@ -19,7 +19,7 @@ use consortium_crypto::Digest;
 
 use super::{Attestations, Freshest, Need, Proved};
 use crate::connect::challenge::Attested;
-use crate::connect::denial::Denials;
+use crate::connect::denial::{Denials, exceeds_scopes, mostly_forbidden};
 use crate::connect::gather::{Next, Patience, SLOW_FACTOR};
 use crate::{AskError, StaleReason, TrustRoot};
 
@@ -191,6 +191,7 @@ impl<'a, T: Proved> Round<'a, T> {
         let is_pointless = is_hopeless || self.missing <= self.older;
         let patience = match need {
             Need::Required if is_rejected => Patience::Brief,
+            Need::Required if exceeds_scopes(&self.errors, self.listed) => Patience::Long,
             Need::Required if answers == 0 => Patience::Full,
             Need::Required => Patience::Long,
             Need::Desired | Need::Nothing if is_pointless => Patience::Brief,
@@ -202,6 +203,7 @@ impl<'a, T: Proved> Round<'a, T> {
     /// Returns the newest answer with its mark, or else the members' errors.
     pub(super) fn finish(mut self) -> Result<(T, Verdict), Vec<AskError>> {
         let mut errors = std::mem::take(&mut self.errors);
+        let is_beyond_scopes = exceeds_scopes(&errors, self.listed);
         let mut denials = Denials::default();
         errors.retain(|error| !denials.note(error));
 
@@ -239,7 +241,10 @@ impl<'a, T: Proved> Round<'a, T> {
             AskError::Broken(_) => 4,
         });
         let mut errors = errors.into_iter();
-        let first = denials.conclude(self.listed, errors.next());
+        let mut first = denials.conclude(self.listed, errors.next());
+        if is_beyond_scopes && !first.is_access_denied() {
+            first = mostly_forbidden(&first);
+        }
         Err([first].into_iter().chain(errors).collect())
     }
 

@@ -43,7 +43,7 @@ impl Declared {
         let start = Instant::now();
         match Box::pin(source.admission()).await {
             Ok(admission) => self.admission = admission,
-            Err(error) if error.is_proof_withheld() || error.is_beyond_scopes() => {
+            Err(error) if error.is_beyond_scopes() => {
                 self.is_withheld = true;
             }
             Err(error) => return Err(error),

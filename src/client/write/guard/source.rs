@@ -419,7 +419,7 @@ impl MemberAnswers {
                     breaks += 1;
                     breaks < BREAKS_MAX
                 }
-                AskError::Problem(problem) if problem.passes() => true,
+                AskError::Problem(problem) if problem.passes() && !error.is_beyond_scopes() => true,
                 AskError::Problem(_) => return Err(error),
                 AskError::Silent | AskError::Malformed(_) => false,
             };

@@ -17,11 +17,14 @@ use crate::client::topic::{Topic, rows};
 fn all_clients_behave_alike() {
     let place = found("alice,bob,carol,dave");
     let members = start_all(&place, "alice,bob,carol,dave");
-    Topic::of(place, members).check(rows![
-        a_key_has_its_scopes_at_every_member_until_it_is_revoked,
-        no_token_follows_a_false_greeting,
-        one_member_alone_cannot_vouch_for_the_committee,
-    ]);
+    Topic::of(place, members)
+        .then(rows![
+            a_key_has_its_scopes_at_every_member_until_it_is_revoked,
+            no_token_follows_a_false_greeting,
+            one_member_alone_cannot_vouch_for_the_committee,
+        ])
+        .without_last_member()
+        .check(rows![a_key_with_a_prefix_writes_while_a_member_is_down]);
 }
 
 /// Gives the client a key that `member` has named, with access to the client's own prefix.
@@ -65,6 +68,15 @@ fn a_key_has_its_scopes_at_every_member_until_it_is_revoked(scene: &mut Scene<'_
     });
     let denied = failure_at(scene, &url(place, "bob"));
     assert!(denied.contains("revoked"), "{denied}");
+}
+
+/// The key may not read the rulebook, and the missing member cannot say so too.
+fn a_key_with_a_prefix_writes_while_a_member_is_down(scene: &mut Scene<'_>) {
+    let key = scene.key("2");
+    sign_up(scene, "bob");
+    scene.connect_only_to(url(scene.place, "bob"));
+    scene.ok(&put(&key, r#"{"paid": true}"#));
+    assert_eq!(scene.ok(&read("get", &key)), r#"{"paid": true}"#);
 }
 
 fn no_token_follows_a_false_greeting(scene: &mut Scene<'_>) {
