@@ -7,6 +7,7 @@ mod counting;
 mod derived;
 mod following;
 mod guards;
+mod limits;
 mod page_rules;
 mod plans;
 mod proofs;

@@ -16,6 +16,7 @@ use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::evidence::{Evidence, Lack};
+pub(crate) use self::totals::{VERSIONS_MAX, has_counter};
 use super::DisclosureFile;
 use super::disclosure::Fields as DisclosureFields;
 use crate::error::unproved;

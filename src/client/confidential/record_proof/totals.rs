@@ -21,7 +21,7 @@ use super::{STATES_MAX, ShownRecord};
 use crate::Page;
 
 /// The most versions under the prefix of one total, which bounds the work that a file can cause.
-const VERSIONS_MAX: usize = 4096;
+pub(crate) const VERSIONS_MAX: usize = 4096;
 
 impl Evidence {
     /// Returns `total` before and after the write, and adds its other records to `context`.
@@ -140,7 +140,7 @@ impl Evidence {
     }
 }
 
-fn has_counter(book: &Rulebook, counter: &Total) -> bool {
+pub(crate) fn has_counter(book: &Rulebook, counter: &Total) -> bool {
     let declarations = book.declarations();
     declarations.is_some_and(|declared| declared.totals().contains(counter))
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Agreement, FieldSet, Operation, Stamp, Transaction, Update, record_of_part,
+    Agreement, FieldSet, Mode, Operation, Stamp, Transaction, Update, record_of_part,
 };
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
-use consortium_rulebook::Mismatch;
+use consortium_rulebook::{Mismatch, Rulebook};
 
 use super::may_have_parts;
 use super::open::{Opening, Record, read_boxed};
 use super::rulebooks::FUTURE;
-use super::rules::Pending;
+use super::rules::{Pending, Seen, affects_limit};
 use crate::entries::reader::{Fetching, Stored};
 use crate::entries::{Entries, Error, Hidden, HiddenField};
 
@@ -126,6 +126,12 @@ impl Entries {
         };
 
         let mut writes = opening.effects_of_sets(&book, sets).await?;
+        let mut limited = Vec::new();
+        for (key, old, new) in &writes {
+            if affects_some_limit(&book, key, old, new) {
+                limited.push((key.clone(), opening.current(key, None).await?.record));
+            }
+        }
         for (key, record) in &records {
             let current = opening.current(key, None).await?;
             let is_rewritten = record.references != current.record.references;
@@ -136,6 +142,9 @@ impl Entries {
                 opening
                     .require_readable(key, record, &current.record)
                     .await?;
+            }
+            if is_rewritten || affects_some_limit(&book, key, &current.seen(), &record.seen()) {
+                limited.push((key.clone(), record.clone()));
             }
             writes.push((key.clone(), current.seen(), record.seen()));
         }
@@ -148,7 +157,7 @@ impl Entries {
         opening
             .check_pending(&mut pending, writes, opened, &signers)
             .await?;
-        for (key, record) in &records {
+        for (key, record) in &limited {
             opening
                 .guard_unseen_totals(key, record, agreement, &pending)
                 .await?;
@@ -177,8 +186,7 @@ impl Entries {
 
 impl Opening {
     /// Keeps a party that cannot read a private total from executing terms whose limits were
-    /// checked against an earlier one. That party can see only whether the total's counter has
-    /// moved.
+    /// checked against an earlier one. That party can see only whether their inputs were written.
     async fn guard_unseen_totals(
         &self,
         key: &Bytes,
@@ -186,21 +194,12 @@ impl Opening {
         agreement: &Agreement,
         pending: &Pending<'_>,
     ) -> Result<(), Error> {
-        let totals = pending.book.spaces().iter().flat_map(|space| &space.totals);
-        for declared in totals {
-            let counter = declared.counter();
-            let is_unseen = declared
-                .inputs
-                .iter()
-                .any(|name| record.hidden.contains_key(name));
-            let group = counter.contribution(key, &record.fields.to_json());
-            let (Some((group, _)), true) = (group, is_unseen) else {
+        for (name, input) in unseen_inputs(pending.book, key, record) {
+            if pending.changes.contains_key(&input) {
                 continue;
-            };
-
-            let counter_key = Bytes::from([counter.key_prefix().as_bytes(), &group].concat());
-            let entry = read_boxed(&self.ledger, counter_key.clone()).await?;
-            pending.rely_on(entry.version.map(|version| (counter_key, version)));
+            }
+            let entry = read_boxed(&self.ledger, input.clone()).await?;
+            pending.rely_on(entry.version.map(|version| (input, version)));
 
             // The caller's copy can be older than a reader's acceptance. The agreement is read
             // after the counter, so a reader that signs later checks at least this version of the
@@ -210,9 +209,9 @@ impl Opening {
 
             if entry.time_us >= Some(last_check_us(record, latest)) {
                 let message = format!(
-                    "the total {} has changed since a reader has signed, and this key cannot check \
-                     it. Have the terms proposed again, and let a reader accept last",
-                    declared.name
+                    "the total {name} or its limit has changed since a reader has signed, and this \
+                     key cannot check it. Have the terms proposed again, and let a reader accept \
+                     last"
                 );
                 return Err(Error::record(key, Mismatch::new(None, message)));
             }
@@ -314,6 +313,45 @@ impl Opening {
     }
 }
 
+fn affects_some_limit(book: &Rulebook, key: &[u8], old: &Seen, new: &Seen) -> bool {
+    let space = book.space_of(key);
+    let mut rules = space.into_iter().flat_map(|space| &space.private_rules);
+    rules.any(|rule| affects_limit(rule, old, new))
+}
+
+/// Returns the keys on which the limits of `record` depend, if it hides an amount or a limit. Each
+/// comes with the name of its total.
+fn unseen_inputs<'b>(book: &'b Rulebook, key: &[u8], record: &Record) -> Vec<(&'b str, Bytes)> {
+    let json = record.fields.to_json();
+    let is_hidden = |name: &str| record.hidden.contains_key(name);
+
+    let mut inputs = Vec::new();
+    for space in book.spaces() {
+        let limits = Vec::from_iter(space.private_rules.iter().filter(|rule| rule.reads_total()));
+        for total in space.totals.iter().filter(|total| total.is_private) {
+            let counter = total.counter();
+            let mut add = |prefix: &[u8], group: &[u8]| {
+                inputs.push((total.name.as_str(), Bytes::from([prefix, group].concat())));
+            };
+
+            if let Some((group, _)) = counter.contribution(key, &json)
+                && total.inputs.iter().any(|name| is_hidden(name))
+            {
+                add(counter.key_prefix().as_bytes(), &group);
+                if !limits.is_empty() && space.settings.mode != Mode::Once {
+                    add(&space.prefix, &group);
+                }
+            }
+            if let Some(group) = key.strip_prefix(&space.prefix[..])
+                && limits.iter().any(|rule| rule.used_fields().any(is_hidden))
+            {
+                add(counter.key_prefix().as_bytes(), group);
+            }
+        }
+    }
+    inputs
+}
+
 /// Returns when a reader of `record` has last signed `agreement`. It is the end of time if one
 /// has yet to sign.
 fn last_check_us(record: &Record, agreement: &Agreement) -> u64 {
@@ -322,7 +360,15 @@ fn last_check_us(record: &Record, agreement: &Agreement) -> u64 {
         references.all(|reference| reference.space.parties.contains(company))
     };
 
-    let mut last_us = agreement.proposer.time_us;
+    // A proposer that can read none of the private fields has checked nothing.
+    let signer = agreement.proposer.signer.as_deref().unwrap_or_default();
+    let company = signer.split('/').next().unwrap_or_default();
+    let mut references = record.references.values();
+    let mut last_us = 0;
+    if references.any(|reference| reference.space.companies().contains(company)) {
+        last_us = agreement.proposer.time_us;
+    }
+
     for party in &agreement.parties {
         if party.who.member().is_some_and(is_reader) {
             let accepted = party.acceptance.as_ref();

@@ -21,6 +21,7 @@ use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{Mode, Moment};
 use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Space, Verdict, View};
 
+use super::object::Object;
 use super::open::{Depth, Opening, read_boxed, state_of};
 use crate::entries::reader::Fetching;
 use crate::entries::{Content, Entries, Entry, Error, Hidden, Unreadable};
@@ -30,6 +31,7 @@ use crate::lock;
 pub(super) const OTHERS_MAX: usize = 256;
 
 pub(super) const CLOSED: &str = "a closed record that is not served (see the setting closed_books)";
+const REMOVED: &str = "a record that may have been removed since";
 pub(super) const NOT_RETAINED: &str = "an earlier version that is no longer available";
 
 /// A key's value as far as the reader can see it, with the reasons for what it lacks.
@@ -228,6 +230,22 @@ pub(super) fn needs_old(rule: &PrivateRule) -> bool {
             && (words.any(|word| word == "old") || rule.expression.contains("written(key)"))
 }
 
+/// Returns whether `rule` reads a total, and uses a field that visibly differs in `old` and `new`.
+pub(super) fn affects_limit(rule: &PrivateRule, old: &Seen, new: &Seen) -> bool {
+    let (Seen::Value { json, hidden, .. }, Some(new)) = (old, new.json()) else {
+        return false;
+    };
+    if !rule.reads_total() {
+        return false;
+    }
+
+    let old = Object::parse(json).unwrap_or_default();
+    let new = Object::parse(new).unwrap_or_default();
+    rule.used_fields().any(|name| {
+        rule.uses_field(name) && !hidden.contains_key(name) && old.get(name) != new.get(name)
+    })
+}
+
 impl Write<'_> {
     fn to_private(&self) -> PrivateWrite {
         let mut write = PrivateWrite::default();
@@ -406,6 +424,11 @@ impl Opening {
             }
 
             if let Some(Verdict::Broken(broken)) = verdict {
+                if Box::pin(self.may_lack_input(rule, write, &seen)).await? {
+                    let message = format!("rule \"{}\" needs {REMOVED}", rule.message);
+                    unchecked.get_or_insert(Mismatch::new(broken.field, message));
+                    continue;
+                }
                 let message = format!("rule \"{}\" is not met", broken.message);
                 return Ok(Some(Finding::Broken(Mismatch::new(broken.field, message))));
             }
@@ -419,7 +442,11 @@ impl Opening {
 
             // Passing a limit would block the writes of all its readers, so a signer must check it.
             let is_alone = matches!(write.state, State::Pending(_)) && write.signers.len() == 1;
-            if verdict.is_none() && is_alone && rule.reads_total() && !seen.others.is_empty() {
+            let has_read_limit = rule.reads_total() && !seen.others.is_empty();
+            if verdict.is_none()
+                && is_alone
+                && (has_read_limit || affects_limit(rule, write.old, write.new))
+            {
                 let message = format!(
                     "rule \"{}\" needs values that this key cannot read, so propose the write to a \
                      company that can",
@@ -429,6 +456,31 @@ impl Opening {
             }
         }
         Ok(unchecked.map(Finding::Unchecked))
+    }
+
+    /// Returns whether the writer may have seen a record that `seen` lacks. A ballot removes a
+    /// record with its history, so even a read of the past no longer finds it.
+    async fn may_lack_input(
+        &self,
+        rule: &PrivateRule,
+        write: &Write<'_>,
+        seen: &PrivateWrite,
+    ) -> Result<bool, Error> {
+        if matches!(write.state, State::Pending(_)) {
+            return Ok(false);
+        }
+
+        for (key, (_, after)) in &seen.others {
+            let is_lacking = match write.book.private_total(key) {
+                Some(total) => !self.has_all_writes(&total).await?,
+                // Such a rule follows references, whose records the ledger has required.
+                None => rule.is_derived && matches!(after, View::Absent),
+            };
+            if is_lacking {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the values of `key` before and after the write.

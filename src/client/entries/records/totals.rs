@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use consortium_application::records::Moment;
 use consortium_application::records::unstable::{ZERO_TOTAL, incomplete_key_of};
+use consortium_application::records::{Moment, Query};
 use consortium_rulebook::{Mismatch, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal};
 use futures_util::future::BoxFuture;
 
 use super::object::Object;
-use super::open::{Depth, Opening, read_boxed};
+use super::open::{Depth, Opening, block_of, read_boxed};
 use super::rules::{CLOSED, Seen, loss_of};
+use crate::confidential::record_proof::{VERSIONS_MAX, has_counter};
 use crate::entries::reader::Fetching;
 use crate::entries::{Entries, Error};
 use crate::lock;
@@ -186,6 +187,37 @@ impl Opening {
                 records.insert(entry.key.clone(), Seen::of(&entry));
             }
             Ok(Ok(records))
+        })
+    }
+
+    /// Returns whether the ledger still has a version for each write that it has counted for
+    /// `total`. It counts a removal too.
+    pub(super) fn has_all_writes<'a>(
+        &'a self,
+        total: &'a PrivateTotal<'a>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let counter = total.declared.counter();
+            let counted = read_boxed(&self.ledger, total.counter_key.clone()).await?;
+            let count = counted.value()?.and_then(|json| counter.from_value(json));
+            let mut missing = count.unwrap_or(0);
+
+            let source = self.ledger.source_of(&total.prefix).await?;
+            let query = Query::histories(total.prefix.clone(), None);
+            let mut listing = source.listing(query).await?;
+            for _ in 0..VERSIONS_MAX {
+                let Some(version) = listing.next().await? else {
+                    break;
+                };
+                if version.time_us <= counted.time_us
+                    && let Some(block) = block_of(&version)
+                    && let Some(book) = self.governing(&version.key, block).await?
+                    && has_counter(&book, &counter)
+                {
+                    missing -= 1;
+                }
+            }
+            Ok(missing <= 0)
         })
     }
 
