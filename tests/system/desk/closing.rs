@@ -187,7 +187,12 @@ async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_as
         owner = 'alice'
         writers = ['alice', 'bob']
         fields.paid = 'boolean'
-        finished.paid = true",
+        finished.paid = true
+        fields.order = { refers_to = 'orders', optional = true }
+        actions.pay = { by = ['bob'], when = '!paid', sets = { paid = true } }
+        [spaces.orders]
+        owner = 'alice'
+        fields.title = 'text'",
     );
     for (key, is_paid, company) in [
         ("a", true, "bob"),
@@ -200,6 +205,14 @@ async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_as
             &format!("submit put bills/{key}/1 {bill} --as {company}"),
         );
     }
+
+    world.run(
+        "alice",
+        r#"submit put orders/1 {"title":"Pipes"} --as alice"#,
+    );
+    world.run("alice", "submit set bills/b/1 order=1 --as alice");
+    let mut early = world.command("alice", "space close orders/");
+    assert_error(&err(&early.output().unwrap()), "not_finished: bills/b/1");
 
     // A client that is no reader of private fields cannot answer for its company, but a desk can.
     operate(world, "alice", "space close bills/a/");
@@ -214,6 +227,9 @@ async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_as
     let decline = format!("/v1/closings/{}/decline", text(&inbox["closings"][0]["id"]));
     erp.post(&decline, &json!({})).await.unwrap();
     assert_eq!(erp.get("/v1/inbox").await.unwrap()["closings"], json!([]));
+
+    let unpaid = "/v1/spaces/bills/record?key=b/1";
+    erp.until(unpaid, "/actions/0/name", "pay".into()).await;
 
     // An owner's program can freeze an unfinished record, but no job copies it.
     let client = client_of(world, "alice");
@@ -232,6 +248,7 @@ async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_as
         });
     }
     assert_eq!(closings(world)[0]["phase"], "copying");
+    erp.until(unpaid, "/actions", json!([])).await;
     operate(world, "alice", "space close bills/b/ --cancel");
 
     let settings = world.place.path("ledger/bob/member.toml");

@@ -111,6 +111,10 @@ impl Desk {
         space: &Space,
         book: &Book,
     ) -> Result<Vec<OpenAction>, Problem> {
+        if self.mirror.is_frozen(&row.key) {
+            return Ok(Vec::new());
+        }
+
         let mut open = Vec::new();
         for action in &space.actions {
             if caller.see_action(action, book).is_ok()

@@ -163,6 +163,7 @@ impl Desk {
         }
 
         drop(snapshot);
+        all.retain(|task| !self.mirror.is_frozen(&task.key));
         self.confirm_tasks(all, action, scan).await
     }
 

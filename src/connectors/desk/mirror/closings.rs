@@ -4,7 +4,7 @@
 //! has begun to serve its book. The desk therefore asks. Its own feed reports nothing, because the
 //! records are unchanged, and a program that has stored them should keep them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -27,8 +27,19 @@ const PAUSE_PER_CLOSING: Duration = Duration::from_millis(10);
 #[derive(Default)]
 pub(super) struct Closings {
     phases: BTreeMap<Bytes, Phase>,
+    /// The prefixes of the closings in any phase.
+    frozen: BTreeSet<Bytes>,
     /// The number of transactions in the state that was asked.
     sequence: u64,
+}
+
+impl Mirror {
+    /// Returns whether a closing had frozen `key` at the last review.
+    pub(crate) fn is_frozen(&self, key: &Bytes) -> bool {
+        let copy = self.read();
+        let nearest = copy.frozen.range::<Bytes, _>(..=key).next_back();
+        nearest.is_some_and(|prefix| key.starts_with(prefix))
+    }
 }
 
 impl Closings {
@@ -48,8 +59,9 @@ impl Closings {
         let mut next = Some(Box::pin(client.closings("")).await?);
         while let Some(page) = next {
             for closing in &page.answer.closings {
+                let prefix = Bytes::copy_from_slice(&closing.prefix);
+                found.frozen.insert(prefix.clone());
                 if meaning(News::Closing(closing.phase)) == Meaning::Closed {
-                    let prefix = Bytes::copy_from_slice(&closing.prefix);
                     found.phases.insert(prefix, closing.phase);
                 }
             }
@@ -60,6 +72,7 @@ impl Closings {
     }
 
     pub(super) async fn follow(mut self, mirror: &Mirror, client: &Client) -> Infallible {
+        mirror.write().frozen = std::mem::take(&mut self.frozen);
         let mut retried_at = Instant::now();
         let mut round = 0;
         loop {
@@ -94,6 +107,7 @@ impl Closings {
             .until(|copy| copy.next_sequence >= found.sequence)
             .await;
         self.sequence = found.sequence;
+        mirror.write().frozen = found.frozen;
 
         for (prefix, phase) in found.phases {
             if self.phases.get(&prefix) == Some(&phase) {

@@ -37,6 +37,8 @@ pub(crate) enum Item {
 
 #[derive(Default)]
 pub(crate) struct LocalCopy {
+    /// The prefixes of all closings, which do not overlap.
+    pub(super) frozen: BTreeSet<Bytes>,
     pub(crate) book: Arc<Book>,
     pub(crate) tables: BTreeMap<String, Table>,
     /// The spaces that are being listed or wait for that.

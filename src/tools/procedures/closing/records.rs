@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_application::records::{Query, Range};
-use consortium_rulebook::Rulebook;
+use consortium_client::entries::{self, Content, Entries};
+use consortium_rulebook::{Kind, Rulebook, Space};
+use serde_json::Value;
 
 use super::{AccessError, each_page};
 use crate::effects::account_of;
@@ -19,12 +21,73 @@ pub struct Unfinished {
     pub condition: String,
 }
 
+/// Finds unfinished records under `prefix`, or else ones that refer to a record there. Those might
+/// never be finished, because their rules cannot read a closed record.
 pub async fn unfinished(
     ledger: &Ledger,
     book: Option<&Rulebook>,
     prefix: &Bytes,
 ) -> Result<Option<Unfinished>, AccessError> {
-    let Some(finished) = book.and_then(|book| book.space_of(prefix)?.finished.as_ref()) else {
+    let Some((book, space)) = book.and_then(|book| Some((book, book.space_of(prefix)?))) else {
+        return Ok(None);
+    };
+    if let Some(found) = unfinished_under(ledger, space, prefix).await? {
+        return Ok(Some(found));
+    }
+
+    let entries = ledger.asks().entries(ledger.trust()?).withholding();
+    for source in book.spaces() {
+        let found = Box::pin(unfinished_referrers(&entries, source, space, prefix)).await;
+        if let Some(found) = found.map_err(|error| AccessError::Rulebook(Box::new(error)))? {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+async fn unfinished_referrers(
+    entries: &Entries,
+    source: &Space,
+    target: &Space,
+    prefix: &[u8],
+) -> Result<Option<Unfinished>, entries::Error> {
+    let mut references = Vec::from_iter(&source.fields);
+    references.retain(
+        |field| matches!(&field.kind, Kind::Reference { space, .. } if *space == target.name),
+    );
+    let (Some(finished), false) = (&source.finished, references.is_empty()) else {
+        return Ok(None);
+    };
+
+    let start = &prefix[target.prefix.len()..];
+    let mut found = None;
+    let mut listing = entries.list(&source.prefix).await?;
+    while let Some(entry) = listing.next().await? {
+        let Content::Value(json) = &entry.content else {
+            continue;
+        };
+        let record: Value = serde_json::from_slice(json).unwrap_or_default();
+        let mut keys = references
+            .iter()
+            .filter_map(|field| record[&field.name].as_str());
+        if keys.any(|key| key.as_bytes().starts_with(start)) && !finished.is_met_by(json) {
+            let all = found.get_or_insert_with(|| Unfinished {
+                count: 0,
+                first_key: String::from_utf8_lossy(&entry.key).into_owned(),
+                condition: format!("{finished}, and until then needs the record that it refers to"),
+            });
+            all.count += 1;
+        }
+    }
+    Ok(found)
+}
+
+async fn unfinished_under(
+    ledger: &Ledger,
+    space: &Space,
+    prefix: &Bytes,
+) -> Result<Option<Unfinished>, AccessError> {
+    let Some(finished) = &space.finished else {
         return Ok(None);
     };
 

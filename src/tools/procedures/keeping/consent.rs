@@ -89,7 +89,12 @@ impl<C: Connect> Keeper<C> {
     fn questions(&self, state: &State, member: &str) -> Vec<Question> {
         let mut questions = Vec::new();
         for request in &state.requests {
-            if request.awaited.iter().any(|name| name == member) {
+            // Only another consent makes the ledger notice that the awaited writers have left.
+            let is_stalled = !request
+                .awaited
+                .iter()
+                .any(|name| state.voters.contains(name));
+            if is_stalled || request.awaited.iter().any(|name| name == member) {
                 questions.push(Question {
                     prefix: request.prefix.clone(),
                     asked_by: request.requested_by.clone(),
