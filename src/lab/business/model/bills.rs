@@ -76,6 +76,8 @@ pub(crate) struct Bills {
     present: BTreeMap<String, Bill>,
     /// The bills and fees as they were last seen, including the closed ones.
     pub(crate) stored: BTreeMap<String, Object>,
+    /// The prefixes of the closings, whose bills can no longer change.
+    pub(crate) frozen: Vec<String>,
     /// The agreements that no acceptance has failed for, oldest first.
     pub(crate) proposed: Vec<ProposedBill>,
 }
@@ -145,20 +147,25 @@ impl Bills {
         all.filter(|bill| bill.gross == gross).count()
     }
 
+    fn changeable(&self) -> impl Iterator<Item = (&String, &Bill)> {
+        let all = self.present.iter();
+        all.filter(|(key, _)| !self.frozen.iter().any(|prefix| key.starts_with(prefix)))
+    }
+
     /// Returns the key of a bill that is due.
     pub(crate) fn due_key(&self) -> Option<String> {
-        let (key, _) = self.present.iter().find(|(_, bill)| bill.is_due)?;
+        let (key, _) = self.changeable().find(|(_, bill)| bill.is_due)?;
         Some(key.clone())
     }
 
     pub(crate) fn paid_key(&self) -> Option<String> {
-        let (key, _) = self.present.iter().rfind(|(_, bill)| !bill.is_due)?;
+        let (key, _) = self.changeable().find(|(_, bill)| !bill.is_due)?;
         Some(key.clone())
     }
 
     /// Returns the sorted tasks of either party, in the form of [`task_in`].
     pub(crate) fn tasks(&self) -> Vec<(String, Option<i64>)> {
-        let due = self.present.iter().filter(|(_, bill)| bill.is_due);
+        let due = self.changeable().filter(|(_, bill)| bill.is_due);
         let mut tasks = Vec::from_iter(due.map(|(key, bill)| (key.clone(), Some(bill.gross))));
         if self.recount("billed") < BILLABLE_CENTS {
             tasks.push((ORDER.into(), None));

@@ -261,6 +261,7 @@ impl World {
                 stored.extend(closed.map(|(key, record)| (key.clone(), record.clone())));
             }
         }
+        self.model.bills.frozen = self.closings_under(BILLS).await?;
         let mut faults = self.model.bills.observe(stored);
 
         if self.has_order().await? {

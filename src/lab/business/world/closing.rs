@@ -58,6 +58,18 @@ impl World {
         Ok(Outcome::Done)
     }
 
+    /// Returns the prefixes of the closings that have begun under `prefix`.
+    pub(super) async fn closings_under(&self, prefix: &'static str) -> Result<Vec<String>> {
+        let trust = TrustRoot::of(&self.ledger.genesis)?;
+        let query = Query::Closings(Range::of(prefix));
+        let page = self.ledger.members()?.query(query, &trust).await?;
+
+        let closings = page.answer.closings.iter();
+        Ok(closings
+            .map(|closing| String::from_utf8_lossy(&closing.prefix).into())
+            .collect())
+    }
+
     /// Returns whether the records, their documents and their lasting private fields are closed.
     async fn is_all_closed(&self, prefix: &str) -> Result<bool> {
         let members = self.ledger.members()?;
