@@ -185,10 +185,6 @@ fn waiting_in(inbox: &Inbox) -> Vec<Waiting> {
             due_s: item.due_s,
         });
     }
-    for closing in inbox.closings.iter().filter(|closing| closing.may_decide) {
-        let id = closing.id;
-        waiting.push(Waiting { id, due_s: None });
-    }
     for task in &inbox.tasks {
         let id = sha256(&[task.title.as_bytes(), task.command.as_bytes()]);
         waiting.push(Waiting { id, due_s: None });
