@@ -7,11 +7,12 @@ use crate::number::{self, is_digits};
 
 pub(crate) const MINUS_SIGNS: [char; 3] = ['-', '−', '–'];
 /// Only known currencies are removed, so that `5 MIO` or `12 PCS` is an error.
-const CURRENCIES: &str = "$ € £ ¥ ￥ ₹ ₽ ₺ ₴ ₩ ₪ ₫ ฿ ₱ ₦ ₸ 円 元 원 R R$ US$ A$ C$ CA$ AU$ NZ$ HK$ \
-    S$ kr kr. Fr. SFr. zł Kč Ft lei лв лв. руб руб. грн Rp RM Rs Rs. TL KM AED ARS AUD BAM BDT BGN \
-    BHD BRL CAD CHF CLP CNY COP CZK DKK EGP EUR GBP HKD HUF IDR ILS INR ISK JPY KES KRW KWD KZT \
-    MAD MKD MXN MYR NGN NOK NZD PEN PHP PKR PLN QAR RMB RON RSD RUB SAR SEK SGD THB TRY TWD TZS \
-    UAH USD VND ZAR";
+/// Each code is followed by its symbols.
+const CURRENCIES: &str = "AED,ARS $,AUD $ A$ AU$,BAM KM,BDT,BGN лв лв.,BHD,BRL R$,CAD $ C$ CA$,\
+    CHF Fr. SFr.,CLP $,CNY ¥ ￥ 元 RMB,COP $,CZK Kč,DKK kr kr.,EGP,EUR €,GBP £,HKD $ HK$,HUF Ft,\
+    IDR Rp,ILS ₪,INR ₹ Rs Rs.,ISK kr,JPY ¥ ￥ 円,KES,KRW ₩ 원,KWD,KZT ₸,MAD,MKD,MXN $,MYR RM,NGN ₦,\
+    NOK kr,NZD $ NZ$,PEN,PHP ₱,PKR Rs,PLN zł,QAR,RON lei,RSD,RUB ₽ руб руб.,SAR,SEK kr,SGD $ S$,\
+    THB ฿,TRY ₺ TL,TWD $ 元,TZS,UAH ₴ грн,USD $ US$,VND ₫,ZAR R";
 
 /// A cell that may be a number with a sign and a currency.
 pub(crate) struct Amount<'a> {
@@ -120,7 +121,23 @@ pub(crate) fn unit_code(unit: &str) -> &str {
 }
 
 pub(crate) fn is_currency(word: &str) -> bool {
-    crate::words::is_listed(CURRENCIES, word)
+    CURRENCIES.split([',', ' ']).any(|listed| listed == word)
+}
+
+/// Returns whether a cell's `unit` can mean the `declared` one, as `$` can mean `CAD` or `USD/h`.
+pub(crate) fn can_mean(unit: &str, declared: &str) -> bool {
+    let numerator = declared
+        .split_once('/')
+        .map_or(declared, |(start, _)| start);
+    let has = |names: &str, unit| {
+        names
+            .split(' ')
+            .any(|name| unit_code(name) == unit_code(unit))
+    };
+    unit == unit_code(declared)
+        || CURRENCIES
+            .split(',')
+            .any(|names| has(names, unit) && has(names, numerator))
 }
 
 /// Returns whether `cell` is an amount in some locale.

@@ -10,13 +10,16 @@ use serde_with::{DeserializeFromStr, SerializeDisplay};
 use crate::amount::{self, Amount, unit_code};
 use crate::date::{self, Date, Form, Order};
 use crate::declared::column_kind;
-use crate::error::Problem;
+use crate::error::{Problem, shown};
 use crate::layout::ColumnLayout;
 use crate::options::Options;
 use crate::row::{Origin, Row, field_name, tidy};
 use crate::survey::Survey;
 use crate::time::{OffsetChanges, Time, UtcOffset};
 use crate::{json, number, words};
+
+/// The unit of a number that a workbook formats as a percentage.
+const PERCENTAGE: &str = "% as a fraction";
 
 /// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SerializeDisplay, DeserializeFromStr)]
@@ -80,7 +83,9 @@ pub(crate) struct Column {
     /// Its part of the layout, with what the locale decides.
     pub(crate) layout: ColumnLayout,
     form: Form,
-    offset: UtcOffset,
+    /// The unit that the rulebook gives its field.
+    declared_unit: Option<String>,
+    offset: Option<UtcOffset>,
     offset_changes: OffsetChanges,
 }
 
@@ -97,6 +102,7 @@ impl Column {
             layout.order = layout.order.or(locale.order);
         }
 
+        let declared_unit = declared.and_then(|field| field.unit.clone());
         let declared = declared.map(|field| &field.kind);
         let kind = layout
             .kind
@@ -125,7 +131,8 @@ impl Column {
                 is_stated: is_stated && kind == Kind::Date,
             },
             layout,
-            offset: options.utc_offset.unwrap_or_default(),
+            declared_unit,
+            offset: options.offset(),
             offset_changes: options.offset_changes.clone(),
         }
     }
@@ -188,6 +195,14 @@ impl Column {
         // Zero is the same in every unit.
         if origin.is_number() && cell != "0" {
             match label {
+                // A workbook stores 20% as 0.2.
+                Some(label)
+                    if label.unit == PERCENTAGE && self.declared_unit.as_deref() == Some("%") =>
+                {
+                    let percent = number::parse(&format!("{cell}e+2"), '.');
+                    let percent = percent.ok_or_else(|| self.wrong(&cell, "a percentage"))?;
+                    return Ok(percent.json.into());
+                }
                 Some(label) => self.check_unit(&label.text, &label.unit)?,
                 None => self.check_unit(&cell, "")?,
             }
@@ -197,6 +212,19 @@ impl Column {
 
     fn check_unit(&self, cell: &str, unit: &str) -> Result<(), Problem> {
         let unit = unit_code(unit);
+        if let Some(declared) = &self.declared_unit
+            && !unit.is_empty()
+        {
+            if amount::can_mean(unit, declared) {
+                return Ok(());
+            }
+            return Err(Problem::Mismatch {
+                column: self.name.clone(),
+                what: shown(cell),
+                expected: format!("{} must be in {declared}", self.name),
+            });
+        }
+
         let expected = self.layout.unit.as_deref().map(unit_code);
         if expected == Some(unit) || unit.is_empty() && !self.layout.needs_unit {
             return Ok(());
@@ -284,15 +312,18 @@ impl Column {
             .time
             .as_ref()
             .map_or("00:00", |time| time.clock.as_str());
-        let offset = self
-            .offset_changes
-            .at(&date.day, clock)
-            .unwrap_or(self.offset);
+        let offset = self.offset_changes.at(&date.day, clock).or(self.offset);
+        let local_offset = || {
+            offset.ok_or_else(|| Problem::LocalTime {
+                column: self.name.clone(),
+                cell: cell.into(),
+            })
+        };
 
         // A workbook stores midnight like a day without a time.
         let is_among_times = origin == Origin::Date && self.layout.has_times;
         if self.needs_time.unwrap_or(is_among_times) && date.time.is_none() {
-            return Ok(format!("{}T00:00:00{offset}", date.day));
+            return Ok(format!("{}T00:00:00{}", date.day, local_offset()?));
         }
 
         // Programs without a type for days write them as midnight.
@@ -304,10 +335,10 @@ impl Column {
         }
 
         let is_local = date.time.as_ref().is_some_and(|time| time.offset.is_none());
-        if is_local && self.offset_changes.skips(&date.day, clock, offset) {
+        if is_local && self.offset_changes.skips(&date.day, clock, local_offset()?) {
             return Err(self.wrong(cell, "a time that exists, because the clocks go forward"));
         }
-        Ok(date.to_text(offset))
+        Ok(date.to_text(offset.unwrap_or_default()))
     }
 
     fn date<'a>(&self, cell: &'a str) -> Result<Date<'a>, Problem> {

@@ -12,13 +12,21 @@ use crate::error::{Error, Problem, shown};
 use crate::options::Options;
 use crate::reader::{Entry, Outcome};
 use crate::row::field_name;
-use crate::{json, number};
+use crate::{UtcOffset, json, number};
 
 impl Options {
     /// Returns the space that contains the prefix, if the rulebook declares its fields.
     pub(crate) fn typed_space(&self) -> Option<&Space> {
         let space = self.rulebook.as_ref()?.space_of(self.prefix.as_bytes());
         space.filter(|space| !space.fields.is_empty())
+    }
+
+    /// Returns the offset of times without one. UTC is no default if the rulebook has another zone.
+    pub(crate) fn offset(&self) -> Option<UtcOffset> {
+        match self.rulebook.as_ref().and_then(|book| book.time_zone()) {
+            None | Some("UTC") => Some(self.utc_offset.unwrap_or_default()),
+            Some(_) => self.utc_offset,
+        }
     }
 
     /// Returns the template that gives the keys, unless the user has chosen their columns.

@@ -120,6 +120,13 @@ pub enum Problem {
     Control { column: String },
     #[error("this looks like a row of totals")]
     Totals,
+    #[error("this could be either data or a row of totals")]
+    DoubtfulTotals,
+    #[error(
+        "{} has no offset, and the rulebook's time zone is not UTC",
+        shown(cell)
+    )]
+    LocalTime { column: String, cell: String },
     #[error(
         "the key {} in the column {} is a whole number with a fraction",
         shown(cell),
@@ -221,6 +228,7 @@ impl Problem {
         | Self::UnstatedType { column, .. }
         | Self::Ambiguous { column, .. }
         | Self::WrongType { column, .. }
+        | Self::LocalTime { column, .. }
         | Self::Rounded { column, .. }
         | Self::Mismatch { column, .. }) = self
         else {
@@ -349,9 +357,14 @@ impl Problem {
                 "format the column as text in the spreadsheet, and enter its digits again".into()
             }
             Self::Totals => {
-                "add --totals skip to leave it out, or --totals keep to import it. If it is not \
-                 clearly a total, only --skip-like LINE leaves it out"
+                "add --totals skip to leave it out, or --totals keep to import it".into()
+            }
+            Self::DoubtfulTotals => {
+                "name each total with --skip-like LINE, and import the rest with --totals keep"
                     .into()
+            }
+            Self::LocalTime { .. } => {
+                "add an offset such as +01:00 to each time, or give --utc-offset for all".into()
             }
             Self::Incomplete => {
                 "remove the row, or export it again with --fields as a reader of its space".into()
@@ -400,7 +413,8 @@ impl Problem {
             }
             Self::RepeatedColumn { .. } => "rename or delete one of the columns",
             Self::UnnamedColumn { .. } => "give the column a heading, or delete it",
-            Self::Totals => "skip the row, or choose to import totals",
+            Self::LocalTime { .. } => "add an offset such as +01:00 to each time",
+            Self::Totals | Self::DoubtfulTotals => "skip the row, or choose to import totals",
             Self::MergedNumber { .. } => "unmerge the cells",
             Self::FailedFormula { .. } | Self::FloatKey { .. } => "correct the cell",
             Self::WrongType { .. } | Self::ExportedNumber { .. } => {

@@ -19,8 +19,8 @@ use crate::totals::{Detector, Verdict};
 
 /// Bounds the memory for the lines and the patterns of totals.
 const TOTALS_MAX: usize = 1 << 20;
-/// How many skipped lines a note lists.
-const LISTED_LINES_MAX: usize = 20;
+/// How many skipped rows the notes show.
+const LISTED_LINES_MAX: usize = 200;
 /// This is enough to recognise a column by one of its cells.
 const EXAMPLE_CHARS_MAX: usize = 60;
 
@@ -34,7 +34,7 @@ pub(crate) struct Findings {
     pub(crate) total_lines: Vec<u64>,
     /// The patterns of the further rows that the user has asked to skip.
     pub(crate) patterns: BTreeSet<Vec<String>>,
-    first_skipped_lines: Vec<String>,
+    skipped_notes: Vec<String>,
     skipped_count: usize,
 }
 
@@ -72,7 +72,11 @@ impl Findings {
                 detector.end_section();
                 found.skipped_count += 1;
                 if found.skipped_count <= LISTED_LINES_MAX {
-                    found.first_skipped_lines.push(row.line.to_string());
+                    let cells = row.cells().filter(|cell| !cell.is_empty());
+                    let text = shown(&Vec::from_iter(cells).join(" | "));
+                    found
+                        .skipped_notes
+                        .push(format!("line {} is skipped: {text}", row.line));
                 }
             } else if is_wanted {
                 detector.end_section();
@@ -185,7 +189,7 @@ impl Findings {
                 Vec::from_iter(fields.map(|column| format!("{}={}", column.name, column.kind)));
             notes.push(format!("the types are {}", types.join(",")));
         }
-        if has_date(|survey| survey.has_local_time) {
+        if options.offset().is_some() && has_date(|survey| survey.has_local_time) {
             let note = match (options.utc_offset, options.has_no_flags) {
                 (None, false) => {
                     Some("times are read as UTC. If they are local times, add --utc-offset")
@@ -200,12 +204,9 @@ impl Findings {
             notes.push("years of two digits are read as 1970 to 2049".into());
         }
 
-        if self.skipped_count > 0 {
-            let mut lines = self.first_skipped_lines.join(", ");
-            if let Some(others @ 1..) = self.skipped_count.checked_sub(LISTED_LINES_MAX) {
-                lines += &format!(" and {others} more");
-            }
-            notes.push(format!("the layout skips these lines: {lines}"));
+        notes.extend_from_slice(&self.skipped_notes);
+        if let Some(others @ 1..) = self.skipped_count.checked_sub(LISTED_LINES_MAX) {
+            notes.push(format!("{others} more lines are skipped"));
         }
     }
 

@@ -8,7 +8,7 @@ use crate::error::{Error, Problem};
 use crate::export::{Export, FIELD};
 use crate::header::Header;
 use crate::lines::Lines;
-use crate::options::{KEY_JOINT, Options};
+use crate::options::{KEY_JOINT, Options, Totals};
 use crate::preview::{Content, Preview, Source};
 use crate::propose::Findings;
 use crate::record::{self, Record};
@@ -279,6 +279,9 @@ impl Ordinary {
             return Ok(None);
         }
         if self.total_lines.binary_search(&row.line).is_ok() {
+            if options.totals == Some(Totals::Skip) {
+                return Err(at_row(Problem::DoubtfulTotals));
+            }
             return Err(at_row(Problem::Totals));
         }
         header.check_width(row, &columns.numbered).map_err(at_row)?;

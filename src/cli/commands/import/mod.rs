@@ -82,7 +82,8 @@ pub(crate) struct ImportArgs {
     /// How the file writes numbers and dates, such as en-US or de-DE.
     #[arg(long)]
     locale: Option<Locale>,
-    /// The offset of the file's times, such as +01:00 [default: UTC].
+    /// The offset of the file's times, such as +01:00 [default: UTC, unless the rulebook has a
+    /// time zone].
     #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
     utc_offset: Option<UtcOffset>,
     /// What to do with a row that looks like a total of other rows [default: stop].

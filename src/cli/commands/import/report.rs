@@ -191,8 +191,8 @@ impl<'a> Report<'a> {
             }
             Problem::Repeated { entry, first_line } => {
                 let what = format!("the key is repeated from line {first_line}");
-                let next = "remove one of the rows, or give --key-column one or more columns that \
-                            tell the rows apart";
+                let next = "state a different key or number in each row, remove one of them, or \
+                            give --key-column one or more columns that tell the rows apart";
                 self.at_row(&entry, Failure::usage(ErrorName::DuplicateKey, what, next))
             }
         }

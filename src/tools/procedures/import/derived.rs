@@ -50,7 +50,9 @@ impl Judge {
             return Ok(None);
         };
 
-        let put = Transaction::default().put(row.key.clone(), row.value.clone());
+        // A stated figure can depend on earlier rows, so it is checked later, together with them.
+        let inputs = self.without_computed(&row.key, row.value.clone(), &[]);
+        let put = Transaction::default().put(row.key.clone(), inputs);
         let write = Update::new(put, Vec::new());
         let key = match Box::pin(derived_records(&self.entries, &write)).await {
             Ok(mut records) => match records.pop() {

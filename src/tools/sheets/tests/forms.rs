@@ -250,7 +250,7 @@ fn a_row_of_totals_is_noticed_and_can_be_skipped_or_kept() {
 
         let skipping = format!("{words} totals=skip");
         assert_eq!(read(file(row), &skipping).len(), entries.len() - 1);
-        assert!(notes(file(row), &skipping).ends_with("skips these lines: 4"));
+        assert!(notes(file(row), &skipping).contains("line 4 is skipped: "));
     }
 
     for (row, words) in [

@@ -86,8 +86,14 @@ fn rows_become_the_lines_of_one_record_only_if_all_are_valid() {
 fn a_line_is_skipped_only_if_it_adds_up_and_kept_only_if_nothing_suggests_a_total() {
     let rulebook = RULEBOOK.replace(r#"{ one_of = ["m", "nr"] }"#, r#""text""#);
     for (rows, lines_count) in [
-        ("A;500\nTotal due;500", Some(1)),
-        ("A;1\nB;2\nSub-total;3\nC;4\nTotal west;4\nTotal;7", Some(3)),
+        ("A;500\nTotal;500", Some(1)),
+        ("A;500\nTotal station;500", None),
+        ("Deposit;500\nBalance;500", None),
+        ("A;200\nB;300\nProvisional sum;500", None),
+        (
+            "A;1\nB;2\nSub-total;3\nC;4\nD;1\nTotal west;5\nTotal;8",
+            Some(4),
+        ),
         ("A;5\nB;5\nC;10\nD;1", Some(4)),
         ("A;10\nB;20\nTotal incl. VAT;36", None),
         ("A;10\nB;20\nAmount due;30", None),

@@ -4,6 +4,7 @@ pub(crate) mod declared;
 mod forms;
 mod layouts;
 mod random;
+mod rulebook;
 
 use std::io::Cursor;
 
