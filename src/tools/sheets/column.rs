@@ -214,10 +214,8 @@ impl Column {
         let unit = unit_code(unit);
         if let Some(declared) = &self.declared_unit
             && !unit.is_empty()
+            && !amount::can_mean(unit, declared)
         {
-            if amount::can_mean(unit, declared) {
-                return Ok(());
-            }
             return Err(Problem::Mismatch {
                 column: self.name.clone(),
                 what: shown(cell),

@@ -51,7 +51,8 @@ pub(super) const SKIP_LIKE: Parameter = optional(
 .of::<u64>();
 pub(super) const UTC_OFFSET: Parameter = optional(
     "utc_offset",
-    "The offset of the file's times that have none, such as `+01:00`. The default is UTC.",
+    "The offset of the file's times that have none, such as `+01:00`. The default is UTC, unless \
+     the rulebook has a time zone.",
 );
 pub(super) const OFFSET_CHANGES: Parameter = optional(
     "offset_changes",
