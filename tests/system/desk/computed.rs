@@ -178,8 +178,9 @@ async fn a_repeated_import_takes_no_further_numbers(world: &World, erp: &Caller)
         assert!(output.status.success(), "{}", err(&output));
         assert_eq!(totals(), "certified  290.00\nissued     3");
     }
-    let refused = err(&import("order,gross,retention\nB,20,1\nB,200,9\n", ""));
+    let refused = err(&import("order,gross,retention\nB,200,9\nB,20,7\n", ""));
     assert!(refused.contains("retention must be 10.00"), "{refused}");
+    assert!(refused.contains("depends on earlier rows"), "{refused}");
 
     let line = r#"submit put certificates/ {"order":"B","gross":1} --as alice -o json"#;
     let answer: Value = serde_json::from_str(&world.run("alice", line)).unwrap();

@@ -161,20 +161,15 @@ impl Importer<'_> {
                     continue;
                 }
                 Err(error) => {
-                    // Halving would compute a running figure without the rows before it.
-                    if let Error::Entries(entries::Error::WrongValue { key, field, .. }) = &error
-                        && let Some(index) = part.iter().position(|row| *key == row.entry.key)
+                    // A trial lacks the earlier rows, so it could advise a wrong running figure.
+                    let message = if step == Step::Try
+                        && part[0].offset > 0
+                        && let Error::Entries(entries::Error::WrongValue { field, .. }) = &error
                     {
-                        let message = if step == Step::Try && part[0].offset > 0 {
-                            format!("{field} is wrong or depends on earlier rows, so leave it out")
-                        } else {
-                            refusal_of_row(error)?
-                        };
-                        part[index].result = Some(Err(Obstacle::Refused(message)));
-                        break;
-                    }
-
-                    let message = refusal_of_row(error)?;
+                        format!("{field} is wrong or depends on earlier rows, so leave it out")
+                    } else {
+                        refusal_of_row(error)?
+                    };
                     let [row] = part else {
                         ranges.extend(halves(range));
                         continue;

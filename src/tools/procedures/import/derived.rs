@@ -50,7 +50,7 @@ impl Judge {
             return Ok(None);
         };
 
-        // A stated figure can depend on earlier rows, so it is checked later, together with them.
+        // A stated figure can depend on earlier rows, so only the later steps judge it.
         let inputs = self.without_computed(&row.key, row.value.clone(), &[]);
         let put = Transaction::default().put(row.key.clone(), inputs);
         let write = Update::new(put, Vec::new());
