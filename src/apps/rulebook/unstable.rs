@@ -1,12 +1,13 @@
 //! Helpers for our own crates, which can change in any release.
 
 use bytes::Bytes;
+use consortium_application::records::unstable::Measure;
 use consortium_rules::{Record, RuleSet};
 
 use crate::book::Rulebook;
 use crate::compile::RuleKind;
-use crate::derive::SpaceTotal;
 use crate::derive::rules::formula_message;
+use crate::derive::{Fields, SpaceTotal, is_same};
 use crate::field::{Field, Kind};
 use crate::private::PrivateRule;
 use crate::space::Space;
@@ -58,6 +59,23 @@ pub fn counting_rules(total: &SpaceTotal, source: &Space) -> RuleSet {
         }
     }
     rules
+}
+
+/// Returns what the `record` at `key` adds to the private `total`, or `None` if its amount is
+/// missing or has another type. No plan can rule that out, because the values are encrypted.
+pub fn share_in(total: &SpaceTotal, key: &[u8], record: &[u8]) -> Option<i128> {
+    let Some((_, units)) = total.total.contribution(key, record) else {
+        return Some(0);
+    };
+    let (Measure::Sum { field, .. }, 0) = (&total.total.measure, units) else {
+        return Some(units);
+    };
+
+    let is_zero = match Fields::parse(record).filled(field) {
+        Some(amount) => is_same(Some(amount), Some("0")),
+        None => total.is_amount_optional,
+    };
+    is_zero.then_some(0)
 }
 
 /// Returns whether every value of `old` also has the type of `new`.

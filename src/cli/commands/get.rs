@@ -64,7 +64,8 @@ async fn totals(common: &Common, args: &GetArgs) -> Result<(), Failure> {
     if totals.iter().any(|(_, value)| value.is_none()) {
         say(
             "note: a total is missing while the members still count it, or if it is private and \
-             --as MEMBER or --key NAME names no reader of all its records",
+             --as MEMBER or --key NAME names no reader of all its records. It also needs their \
+             books if they are closed, and amounts that fit their type",
         );
     }
     Ok(())

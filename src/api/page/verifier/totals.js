@@ -111,9 +111,9 @@ function shareOf(record, { reference, condition, summed }, group) {
   if (!meetsCondition || record.get(reference.name) !== group) return new Decimal(0);
   if (!summed) return new Decimal(1);
 
-  // An amount that lacks its type counts as zero.
   const amount = record.get(summed.name);
-  if (!(amount instanceof Decimal)) return new Decimal(0);
+  if ((amount ?? null) === null && summed.settings.optional) return new Decimal(0);
+  if (!(amount instanceof Decimal)) return unknown();
   const units = new Decimal(amount.units, amount.places - Number(summed.settings.places ?? 0));
-  return units.places === 0 ? amount : new Decimal(0);
+  return units.places === 0 ? amount : unknown();
 }

@@ -54,6 +54,8 @@ pub struct SpaceTotal {
     pub inputs: Vec<String>,
     /// The record's fields and the companies that can read a private total.
     pub readers: Vec<String>,
+    /// Whether a record may lack the field that is added up.
+    pub(crate) is_amount_optional: bool,
 }
 
 impl SpaceTotal {

@@ -69,6 +69,7 @@ pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<
         reference,
         inputs,
         readers: Vec::new(),
+        is_amount_optional: summed.is_some_and(|field| field.is_optional),
     })
 }
 

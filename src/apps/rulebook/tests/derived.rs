@@ -346,6 +346,30 @@ fn a_record_from_before_its_reference_can_join_a_total_with_a_limit() {
 }
 
 #[test]
+fn an_amount_that_does_not_fit_is_unknown_instead_of_zero() {
+    for (is_optional, fields, expected) in [
+        (false, r#""x":9.5"#, Some(95)),
+        (false, r#""x":0.000"#, Some(0)),
+        (false, r#""x":9.55"#, None),
+        (false, r#""x":"9""#, None),
+        (false, r#""y":9"#, None),
+        (true, r#""y":9"#, Some(0)),
+        (true, r#""x":null"#, Some(0)),
+        (true, r#""x":1e30"#, None),
+    ] {
+        let book = parse(&with_orders(&format!(
+            "fields.x = {{ type = 'decimal', places = 1, optional = {is_optional} }}
+            [spaces.orders.totals]
+            t.sum = 's.x'"
+        )));
+        let total = &book.space("orders").totals[0];
+        let record = format!(r#"{{"order":"A",{fields}}}"#);
+        let share = crate::unstable::share_in(total, b"s/1", record.as_bytes());
+        assert_eq!(share, expected, "{record}");
+    }
+}
+
+#[test]
 fn check_refuses_a_formula_that_always_fails() {
     let rest = "fields.day = 'date'\nfields.due = { type = 'date', computed = 'day + 14' }";
     let problems = parse(&with_orders(rest)).check().problems;

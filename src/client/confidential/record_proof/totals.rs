@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 use consortium_application::records::unstable::{Measure, Total};
 use consortium_application::records::{Entry, LIMIT_MAX, Query, Version};
+use consortium_rulebook::unstable::share_in;
 use consortium_rulebook::{PrivateTotal, Rulebook, View};
 
 use super::evidence::{Evidence, Lack, newest_at};
@@ -154,7 +155,8 @@ fn is_in_group(total: &PrivateTotal<'_>, entry: &Entry) -> bool {
     found.is_some_and(|(group, _)| group == total.group)
 }
 
-/// Returns what `record` adds to `total`, or `None` if a field that decides that is not shown.
+/// Returns what `record` adds to `total`, or `None` if a field that decides that is not shown or
+/// does not fit.
 fn share(total: &PrivateTotal<'_>, record: &ShownRecord) -> Option<i128> {
     let Some(json) = &record.value else {
         return Some(0);
@@ -166,9 +168,10 @@ fn share(total: &PrivateTotal<'_>, record: &ShownRecord) -> Option<i128> {
 
     let declared = total.declared;
     let found = declared.total.contribution(&record.key, json);
-    let units = found
-        .filter(|(group, _)| *group == total.group)
-        .map(|(_, units)| units);
+    let units = match found {
+        Some((group, _)) if group == total.group => Some(share_in(declared, &record.key, json)?),
+        Some(_) | None => None,
+    };
 
     // The amount of a record that does not meet the condition can stay secret.
     let mut needed = declared.inputs.clone();

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use consortium_application::records::unstable::{ZERO_TOTAL, incomplete_key_of};
 use consortium_application::records::{Moment, Query};
+use consortium_rulebook::unstable::share_in;
 use consortium_rulebook::{Mismatch, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal};
 use futures_util::future::BoxFuture;
 
@@ -23,6 +24,7 @@ use crate::entries::reader::Fetching;
 use crate::entries::{Entries, Error};
 use crate::lock;
 
+const MISFIT: &str = "an amount that is missing or does not fit its type, in a record of a total";
 const TOO_MANY: &str = "a private total of more than 256 records";
 
 /// The records under the prefix of one private total, or what keeps a reader from listing them.
@@ -120,8 +122,10 @@ impl Group {
             if let Some(reason) = declared.inputs.iter().find_map(|name| hidden.get(name)) {
                 return loss_of(*reason).map_or(Seen::Unknown, Seen::Lost);
             }
-            let contribution = declared.total.contribution(key, json);
-            sum += contribution.map_or(0, |(_, units)| units);
+            let Some(units) = share_in(declared, key, json) else {
+                return Seen::Lost(MISFIT);
+            };
+            sum += units;
         }
         Seen::plain(&declared.total.to_value(sum))
     }

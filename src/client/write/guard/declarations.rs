@@ -104,7 +104,9 @@ fn help(admission: &Admission, key: &[u8], reason: &Undeclared) -> String {
                                      `confidential`"
             .into(),
         Undeclared::Field => {
-            let fields = declared.fields_of(key).unwrap_or_default().join(", ");
+            let mut fields = declared.fields_of(key).unwrap_or_default().to_vec();
+            fields.retain(|name| name != DERIVED_MARK);
+            let fields = fields.join(", ");
             format!("correct the key, or use only the fields {fields}, with their types")
         }
         Undeclared::Space | Undeclared::Proposed { .. } | _ => {

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
+use consortium_rulebook::unstable::share_in;
 use consortium_rulebook::{Action, Availability, Deadline, Space, SpaceTotal};
 use tokio::sync::Mutex;
 
@@ -88,10 +89,7 @@ impl Recount<'_> {
 
     fn add_up(&self) -> HashMap<Vec<u8>, Option<i128>> {
         let SpaceTotal {
-            total,
-            reference,
-            inputs,
-            ..
+            reference, inputs, ..
         } = self.declared;
         let mut groups = HashMap::new();
         for row in self.source.iter().flat_map(|section| &section.rows) {
@@ -110,10 +108,9 @@ impl Recount<'_> {
                 .any(|field| inputs.contains(&field.name))
             {
                 *sum = None;
-            } else if let (Some(sum), Some((_, units))) =
-                (sum, total.contribution(&row.key, record.as_bytes()))
-            {
-                *sum += units;
+            } else if let Some(before) = *sum {
+                let share = share_in(self.declared, &row.key, record.as_bytes());
+                *sum = share.map(|units| before + units);
             }
         }
         groups
