@@ -18,7 +18,7 @@ use crate::client::entries::{Entry, Hidden, HiddenField};
 const NOT_PARTY: &str = "not_party";
 /// The advice for that reason. It is a note of its own, so that a listing prints it only once.
 const IF_NEW_READER: &str = "note: if a later rulebook has made this company a reader of a hidden \
-    field, a party must write that field again";
+    field, a party must write that field again or disclose it";
 
 /// The notes about a record besides its value. They are empty for an ordinary entry.
 #[derive(Clone, Debug, Default, Serialize)]

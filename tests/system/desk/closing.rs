@@ -114,13 +114,16 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
     clerk.write(&[change]).await.unwrap();
 
     // Only private totals and their limits read the variations.
-    let preview = "space close variations/ --dry-run --as mason -o json";
+    let preview = "space close variations/ --dry-run --force --as mason -o json";
     let effect = world.run("mason", preview).replace([' ', '\n'], "");
     let (_, reading) = effect.split_once("\"reading_spaces\"").unwrap();
     assert!(
         reading.contains("certificates/") && reading.contains("orders/"),
         "{effect}"
     );
+
+    let mistyped = world.command("mason", "space close defects/2062/").output();
+    assert_error(&err(&mistyped.unwrap()), "closing_unsafe");
 
     set_status(world, "mason", 1, "closed");
     let early = world.command("mason", CLOSE).output().unwrap();

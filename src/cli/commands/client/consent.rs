@@ -97,7 +97,8 @@ impl ConsentArgs {
         }
         say(format!(
             "next: send the line above to that member's operator, who runs `consortium client add \
-             {} LINE --reads PREFIXES --writes PREFIXES --dir MEMBER_DIR`",
+             {} LINE --reads PREFIXES --writes PREFIXES --dir MEMBER_DIR`, or for a desk \
+             `consortium desk setup LINE`",
             word(name.as_ref())
         ));
         Ok(())

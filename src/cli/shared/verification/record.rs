@@ -196,7 +196,7 @@ fn sentences(proved: &ProvedRecord) -> Vec<String> {
         ([], count) => format!(
             "No breach of rulebook {number} is shown, but the file lacks what is needed to check \
              {count} of its private rules. A reader can add that with `disclose --with-inputs`, \
-             unless it has been erased or closed."
+             unless it has been erased."
         ),
         _ => format!(
             "This version is in BREACH of rulebook {number}, because it breaks {}.",

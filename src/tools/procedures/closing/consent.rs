@@ -5,6 +5,7 @@ use consortium_api::{Submitted, Wait as Until};
 use consortium_application::records::{Code, Operation};
 use consortium_crypto::SecretKey;
 use consortium_membership::register::{Act, Done};
+use consortium_rulebook::Edition;
 
 use super::{
     AccessError, Close, Error, Event, Hazard, Member, OpenBallot, Signers, hazards, is_voted,
@@ -17,11 +18,13 @@ use crate::rejection::{Denial, judge};
 use crate::votes;
 
 impl<S: Signers> Close<'_, S> {
-    /// Reports the effect of the closing, and finds out whether this ledger's format makes it safe.
+    /// Reports the effect of the closing, and finds out whether it is safe.
     pub(super) async fn review(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
         let effect = effects::of_closing(self.ledger, &self.state.options.prefix).await?;
         if !self.state.has_agreed_closings {
             self.state.hazards = self.hazards(&effect, report).await?;
+        } else if self.would_close_nothing(&effect).await? {
+            self.state.hazards = vec![Hazard::NoRecords];
         }
         report(Event::Effect(Box::new(effect)));
 
@@ -32,6 +35,19 @@ impl<S: Signers> Close<'_, S> {
             }
         }
         Ok(())
+    }
+
+    /// Scripts from before edition 2 may close empty periods, so those ledgers are exempt.
+    async fn would_close_nothing(&self, effect: &Effect) -> Result<bool, AccessError> {
+        let has_begun = self.state.closing.is_some() || self.state.request.is_some();
+        if has_begun || effect.entries.total() > 0 || !effect.has_all_entries() {
+            return Ok(false);
+        }
+
+        let book = reader::rulebook(self.ledger).await?;
+        Ok(book.is_some_and(|book| {
+            book.edition() > Edition::First && book.space_of(&self.state.options.prefix).is_some()
+        }))
     }
 
     async fn hazards(

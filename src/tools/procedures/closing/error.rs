@@ -32,7 +32,7 @@ pub enum Error<E> {
     OverlapsRequest { prefix: Bytes, other: Bytes },
     #[error("only the owner can begin a closing")]
     NotOwner { owner: Who },
-    #[error("this ledger's format cannot close the prefix safely")]
+    #[error("the prefix cannot be closed safely")]
     Unsafe { hazards: Vec<Hazard> },
     #[error("this ledger's format cannot cancel a closing")]
     NotCancellable,

@@ -1,6 +1,6 @@
-//! Finds what makes a closing unsafe on a ledger of format 4.
+//! Finds what makes a closing unsafe, although the ledger would accept it.
 //!
-//! That format freezes a prefix without asking its other writers, cannot cancel a closing, and
+//! Format 4 freezes a prefix without asking its other writers, cannot cancel a closing, and
 //! forgets when a closed key was written. The format is frozen, so the procedure refuses such
 //! closings instead.
 
@@ -16,6 +16,8 @@ pub enum Hazard {
     UnknownWriters,
     /// A rule about erasure reads `written`, which becomes the time of the closing.
     ErasureRule,
+    /// The prefix has no records, so it is probably mistyped, and no partner would be asked.
+    NoRecords,
 }
 
 /// Returns the hazard for the members, other than the owners and `signers`, that write to `space`.

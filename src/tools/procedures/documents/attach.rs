@@ -78,6 +78,14 @@ impl<'a> Attachments<'a> {
             let place = match store {
                 Some(url) => Place::Store(url),
                 None if metadata.len() > LEDGER_DOCUMENT_BYTES_MAX => return Err(Error::TooLarge),
+                // A document is closed and erased by the key of its record.
+                None if space.has_derived_fields()
+                    && keys.iter().any(|key| key[..] == space.prefix[..]) =>
+                {
+                    let reason = "its record has no key yet: give the whole key, or write the \
+                                  record first and attach the file with `set`";
+                    return Err(cannot_attach(field, reason));
+                }
                 None => {
                     let destination = Destination::of(space, &keys)?;
                     destination.check(entries).await?;

@@ -227,6 +227,10 @@ fn lone_writer(space: &Space, group: &Group) -> Option<Sentence> {
     let fields = group.reader_fields.iter().map(|name| format!("new.{name}"));
     // A company that only reads, such as a regulator, should not have to sign every write.
     let is_writer = |name: &&String| {
+        // If fields name the writers, the ledger's list has every company.
+        if !space.writer_fields.is_empty() {
+            return space.owner.accounts().any(|owner| owner == *name);
+        }
         let mut writers = space.settings.writers.iter();
         writers.any(|who| *who == Who::Everybody || who.member() == Some(name.as_str()))
     };

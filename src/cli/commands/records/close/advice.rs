@@ -62,6 +62,11 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             "check the prefix, and repeat this command after the owner has run it. The owner signs \
              with --as or --key, and any member can propose the closing with --vote",
         ),
+        Error::Unsafe { hazards } if hazards == [Hazard::NoRecords] => Failure::refused(
+            ErrorName::ClosingUnsafe,
+            format!("nothing was closed, because {}", of_hazard(&hazards[0])),
+            "check the prefix, or add --force if it is right",
+        ),
         Error::Unsafe { hazards } => Failure::refused(
             ErrorName::ClosingUnsafe,
             format!(
@@ -226,7 +231,7 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
     }
 }
 
-/// Returns a clause that says why a closing is unsafe on a ledger of format 4.
+/// Returns a clause that says why a closing is unsafe.
 pub(super) fn of_hazard(hazard: &Hazard) -> String {
     match hazard {
         Hazard::OtherWriters(members) => format!(
@@ -239,6 +244,7 @@ pub(super) fn of_hazard(hazard: &Hazard) -> String {
         Hazard::ErasureRule => "a rule about erasure reads `written`, which becomes the time of \
             the closing, so that the owner may erase values that the rule protects now"
             .into(),
+        Hazard::NoRecords => "the prefix has no records, and could never get any".into(),
     }
 }
 

@@ -68,7 +68,7 @@ pub(crate) struct CloseArgs {
     /// Cancel the closing before its records are dropped, or decline the request for it.
     #[arg(long, conflicts_with_all = ["no_copy", "dry_run"])]
     cancel: bool,
-    /// Proceed even if the ledger's format is too old to close this prefix safely.
+    /// Proceed even if the prefix is empty, or the ledger's format is too old to close it safely.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -435,10 +435,7 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
                 }
                 self.effect = Some(effect);
             }
-            Event::Hazard(hazard) => say(format!(
-                "warning: before format 5, {}",
-                advice::of_hazard(&hazard)
-            )),
+            Event::Hazard(hazard) => say(format!("warning: {}", advice::of_hazard(&hazard))),
             Event::ArchiveNotNoted { dir, error } => say(format!(
                 "warning: cannot note the archive in {}: {error}. The `archive` job will look \
                  after this copy only if it writes to the same archive",
