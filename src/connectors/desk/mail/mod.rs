@@ -12,17 +12,19 @@ mod subscriptions;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_crypto::sha256;
+use lettre::Message;
 use serde::de::IgnoredAny;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::message::Letter;
 use self::schedule::{History, Waiting};
 use self::settings::Subscription;
-use self::smtp::{Refusal, Server};
+use self::smtp::{RESPONSE_TIME_MAX, Refusal, Server};
 use crate::access::files::SUBSCRIPTIONS;
 use crate::api::Inbox;
 use crate::desk::Desk;
@@ -79,21 +81,24 @@ pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str
 
 impl Mailer<'_> {
     async fn round(&mut self) -> Result<(), Problem> {
+        let mut outcome = Ok(());
         if self
             .reached_at
             .is_none_or(|time| time.elapsed() > PAUSE_MAX)
         {
-            self.connect().await?.close().await;
+            match self.connect().await {
+                Ok(connection) => connection.close().await,
+                Err(problem) => outcome = Err(problem),
+            }
         }
 
-        let mut outcome = Ok(());
+        // The inboxes are read even during an outage, because an item can leave and return.
         let mut ids = BTreeSet::new();
         let mut refused = 0;
         for (_, subscription) in self.desk.files.all::<Subscription>(SUBSCRIPTIONS)? {
             ids.insert(subscription.history_id());
             match self.notify(&subscription).await {
                 Ok(history) => refused += u64::from(history.refusal.is_some()),
-                Err(problem) if self.reached_at.is_none() => return Err(problem),
                 Err(problem) => outcome = Err(problem),
             }
         }
@@ -111,6 +116,18 @@ impl Mailer<'_> {
         let connection = self.server.connect().await;
         self.reached_at = connection.is_ok().then(Instant::now);
         connection.map_err(|reason| Code::Unavailable.because(reason))
+    }
+
+    /// Reports a slow server at once, because the round may not end for a long time.
+    async fn send(&self, connection: smtp::Connection, message: &Message) -> Result<(), Refusal> {
+        let mut sending = pin!(self.server.send(connection, message));
+        if let Ok(sent) = timeout(RESPONSE_TIME_MAX, &mut sending).await {
+            return sent;
+        }
+
+        tracing::warn!("the mail server has not accepted a message within a minute");
+        self.health.readings().is_mail_failing = true;
+        sending.await
     }
 
     /// Sends the message that is due, and returns what the person has been told.
@@ -141,8 +158,16 @@ impl Mailer<'_> {
         present.extend(waiting.iter().map(|item| item.id));
         let lacks_items = inbox.items_left_out > 0 || !inbox.problems.is_empty();
         history.retain(&present, inbox.is_complete && !lacks_items);
+        history.note_versions(inbox.items.iter().map(|item| (item.id, item.version)));
+        if history != saved {
+            desk.store
+                .put(Shelf::Mail, &id, &history, HISTORY_LIFETIME)
+                .await?;
+        }
 
-        if let Some(notices) = history.next(&waiting, choice, now_s()) {
+        if self.reached_at.is_some()
+            && let Some(notices) = history.next(&waiting, choice, now_s())
+        {
             let connection = self.connect().await?;
             desk.confirm(&caller)?;
 
@@ -154,7 +179,7 @@ impl Mailer<'_> {
                 notices: &notices,
             };
             let sent = match letter.message(subscription.address()) {
-                Ok(message) => match self.server.send(connection, &message).await {
+                Ok(message) => match self.send(connection, &message).await {
                     Ok(()) => Ok(()),
                     Err(Refusal::Address(reason)) => Err(reason),
                     Err(Refusal::Server(reason)) => return Err(Code::Unavailable.because(reason)),
@@ -166,9 +191,6 @@ impl Mailer<'_> {
                 Err(reason) => tracing::warn!(identity.person, reason, "an email was refused"),
             }
             history.record(sent.map(|()| notices), now_s());
-        }
-
-        if history != saved {
             desk.store
                 .put(Shelf::Mail, &id, &history, HISTORY_LIFETIME)
                 .await?;

@@ -30,6 +30,8 @@ pub(super) type Notices = BTreeMap<Digest, Option<i64>>;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct History {
     told: Notices,
+    /// The version of each item's record when it was last in the inbox.
+    versions: BTreeMap<Digest, u64>,
     attempted_s: u64,
     /// Why the address was refused at the last attempt.
     pub(super) refusal: Option<String>,
@@ -40,6 +42,18 @@ impl History {
     pub(super) fn retain(&mut self, present: &BTreeSet<Digest>, is_complete: bool) {
         if is_complete || self.told.len() > REMEMBERED_MAX {
             self.told.retain(|id, _| present.contains(id));
+        }
+    }
+
+    /// Forgets the tasks whose records have changed twice since they were last seen, because those
+    /// may have been done and opened again.
+    pub(super) fn note_versions(&mut self, present: impl IntoIterator<Item = (Digest, u64)>) {
+        self.versions.retain(|id, _| self.told.contains_key(id));
+        for (id, version) in present {
+            let seen = self.versions.insert(id, version);
+            if seen.is_some_and(|seen| version > seen + 1) {
+                self.told.remove(&id);
+            }
         }
     }
 
@@ -192,6 +206,20 @@ mod tests {
             }
         }
         reminders
+    }
+
+    #[test]
+    fn a_task_that_may_have_been_reopened_unseen_is_announced_again() {
+        let id = Digest::ZERO;
+        let mut history = History::default();
+        for (version, is_announced) in [(1, true), (1, false), (2, false), (4, true), (5, false)] {
+            history.note_versions([]);
+            history.note_versions([(id, version)]);
+            let waiting = [Waiting { id, due_s: None }];
+            let notices = history.next(&waiting, &EmailChoice::default(), START_S);
+            assert_eq!(notices.is_some(), is_announced, "version {version}");
+            history.record(Ok(notices.unwrap_or_default()), 0);
+        }
     }
 
     #[test]

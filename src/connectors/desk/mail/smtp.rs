@@ -21,11 +21,14 @@ use tokio::time::timeout;
 
 use super::settings::{MailConfig, Tls};
 
-/// A server may scan a message before it responds, and giving up early would send it twice.
-const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
+pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
+/// A server may scan a message before it responds, and giving up early would send it twice. This is
+/// the time that RFC 5321 allows.
+const ACCEPT_TIME_MAX: Duration = Duration::from_mins(10);
 const QUIT_TIME_MAX: Duration = Duration::from_secs(2);
-/// The enhanced status code for an unknown mailbox (RFC 3463), which `lettre` leaves in the text.
-const NO_MAILBOX: &str = "): 5.1.1";
+/// The enhanced status codes for an unknown, a disabled and a full mailbox (RFC 3463), which
+/// `lettre` leaves in the text.
+const MAILBOX_CODES: [&str; 4] = ["): 5.1.1", "): 5.2.1 ", "): 5.2.2 ", "): 4.2.2 "];
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -73,7 +76,7 @@ impl<'a> Server<'a> {
     ) -> Result<(), Refusal> {
         let envelope = message.envelope();
         let bytes = message.formatted();
-        let sent = timeout(RESPONSE_TIME_MAX, connection.0.send(envelope, &bytes)).await;
+        let sent = timeout(ACCEPT_TIME_MAX, connection.0.send(envelope, &bytes)).await;
         connection.close().await;
         let error = match sent {
             Ok(Ok(_)) => return Ok(()),
@@ -83,7 +86,7 @@ impl<'a> Server<'a> {
 
         // The library itself refuses an address whose letters the server does not support.
         let reason = error.to_string();
-        if error.is_client() || reason.contains(NO_MAILBOX) {
+        if error.is_client() || MAILBOX_CODES.iter().any(|code| reason.contains(code)) {
             return Err(Refusal::Address(reason));
         }
         let probe = Box::pin(self.refuses_only(&envelope.to()[0]));
