@@ -31,6 +31,14 @@ impl Proxies {
 
     pub(crate) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let mut warnings = Vec::new();
+        // The library for object stores has its own variables, but uses our connections.
+        for cloud in ["AWS", "AZURE", "GOOGLE"] {
+            let name = format!("{cloud}_PROXY_URL");
+            if variable(&name).is_some_and(|address| !address.is_empty()) {
+                warnings.push(format!("{name} is ignored, so set HTTPS_PROXY instead"));
+            }
+        }
+
         let mut value = |name: &str| {
             let lowercase = name.to_lowercase();
             let read = |name: &str| variable(name).unwrap_or_default().trim().to_owned();

@@ -124,3 +124,25 @@ fn a_continuous_archive_stamps_by_itself() {
         (report["time_stamps"]["trusted"] == 1).then_some(())
     });
 }
+
+#[test]
+fn a_member_warns_before_its_stamps_lapse_until_stamping_is_turned_off() {
+    let place = Place::new();
+    let _dev = Dev::with_members(&place, 1, &[]);
+    let authority = Authority::new(Profile {
+        issuer_days: 3,
+        ..Profile::default()
+    });
+    assert_eq!(run(&place, "--dir ledger submit put order/17 paid").0, 0);
+
+    for (options, warning) in [
+        (options(&place, &authority).as_str(), Some("lapse")),
+        ("", Some("--timestamp-url")),
+        ("--timestamp-url off", None),
+    ] {
+        let (exit, _, messages) = run(&place, &format!("{ARCHIVE} {options}"));
+        assert_eq!(exit, 0, "{messages}");
+        assert!(messages.contains(warning.unwrap_or_default()), "{messages}");
+        assert_eq!(is_warned(&place), warning.is_some(), "{options}");
+    }
+}

@@ -123,7 +123,7 @@ struct Monitor {
 }
 
 impl Monitor {
-    fn start(dir: &Path, url: &str, is_stamped: bool) -> Self {
+    fn start(dir: &Path, url: &str, has_ended_stamps: bool) -> Self {
         // A directory is the same job from whichever working directory it is named.
         let name = match std::path::absolute(url) {
             Ok(path) if !url.contains(":/") => path.display().to_string(),
@@ -140,7 +140,7 @@ impl Monitor {
         job.problem(books_problem.clone());
 
         let mut gauges = last.gauges;
-        if !is_stamped {
+        if has_ended_stamps {
             gauges.remove(STAMP_DEADLINE);
         }
         for (gauge, value) in &gauges {
@@ -231,11 +231,17 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
     };
 
     let authority = args.stamps.authority()?;
-    let mut monitor = Monitor::start(dir, &args.url, authority.is_some());
+    let mut monitor = Monitor::start(dir, &args.url, args.stamps.is_off());
     let mut keeping = Keeping::new(common, dir, args, monitor.books_problem.take());
     let mut archiver = open(dir, args, &mut retries, &mut keeping, &monitor.job)?;
 
     let deadline = monitor.stamp_deadline_seconds;
+    if deadline.is_some() && authority.is_none() {
+        say(
+            "warning: this archive has had time stamps, but gets no more. Give --timestamp-url \
+             with the authority, or with `off` if that is intended",
+        );
+    }
     let mut stamping = authority
         .map(|authority| Stamping::open(dir, &args.url, authority, args.follow, deadline))
         .transpose()?;

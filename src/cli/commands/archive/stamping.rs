@@ -24,7 +24,7 @@ const WORK_TIME_MAX: Duration = Duration::from_mins(30);
 
 #[derive(Debug, Args)]
 pub(crate) struct StampArgs {
-    /// Have this RFC 3161 authority stamp the chain every hour.
+    /// Have this RFC 3161 authority stamp the chain every hour, or `off` to stop that.
     #[arg(long, value_name = "URL", env = "CONSORTIUM_ARCHIVE_TIMESTAMP_URL")]
     timestamp_url: Option<String>,
     /// Store only stamps that this root certificate vouches for.
@@ -34,11 +34,19 @@ pub(crate) struct StampArgs {
 }
 
 impl StampArgs {
+    /// Returns whether the operator has ended the stamping. A missing option may be an accident.
+    pub(super) fn is_off(&self) -> bool {
+        self.timestamp_url.as_deref() == Some("off")
+    }
+
     /// Returns the authority that the options name, without contacting it.
     pub(super) fn authority(&self) -> Result<Option<Authority>, Failure> {
         let Some(url) = &self.timestamp_url else {
             return Ok(None);
         };
+        if self.is_off() {
+            return Ok(None);
+        }
         let roots = match &self.timestamp_ca {
             Some(path) => Some(read_roots(path)?),
             None => None,
@@ -152,13 +160,21 @@ impl Stamping {
         } else {
             STAMP_INTERVAL + FINISHED_MAX
         };
-        self.set_deadline(newest.time_seconds + allowed.as_secs(), job);
+        let due_seconds = newest.time_seconds + allowed.as_secs();
+        self.set_deadline(due_seconds.min(newest.renewal_seconds()), job);
 
+        let problem = (newest.renewal_seconds() <= now_seconds).then(|| {
+            format!(
+                "the time stamps lapse at {}, when a certificate of the authority expires. Change \
+                 the authority unless it gets a new one before then",
+                write_time(newest.expiry_seconds)
+            )
+        });
         self.report = StampReport {
             object: Some(newest.object),
             height: Some(newest.height),
             time: Some(write_time(newest.time_seconds)),
-            problem: None,
+            problem,
         };
     }
 

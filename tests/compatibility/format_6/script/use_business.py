@@ -51,7 +51,7 @@ def records(ledger: Recorder) -> None:
 
     (ledger.folder / "scan.txt").write_text("secret-scan\n")
     bill = 'submit --as bob put bills/ {"order":"A","net":%s,"contact":"secret-contact"}'
-    ledger.command(bill % "50000.99" + " --attach scan=scan.txt")
+    ledger.command(bill.replace("bills/", "bills/A/1") % "50000.99" + " --attach scan=scan.txt")
     ledger.command(bill % "30000.02")
     ledger.command("submit --as alice set bills/A/1 status=paid")
     ledger.command("forget bills/A/2 --as alice")

@@ -82,6 +82,7 @@ mod tests {
     fn failures_and_retry_after_lengthen_the_pause_until_a_stamp_is_stored() {
         let stamped = |has_backlog| {
             Ok(Newest {
+                expiry_seconds: u64::MAX,
                 object: String::new(),
                 height: Height(1),
                 time_seconds: 0,

@@ -27,6 +27,8 @@ use crate::archive::{ArchiveError, Archiver};
 
 /// The time between two stamps. An idle ledger is stamped too, so that its stamps are renewed.
 pub const STAMP_INTERVAL: Duration = Duration::from_hours(1);
+/// The time that an operator gets to find another authority before all stamps lapse.
+const RENEWAL_TIME: Duration = Duration::from_hours(14 * 24);
 /// The most extents that are read for one stamp, which is about 2 GiB. More are a backlog.
 const EXTENTS_MAX: usize = 256;
 /// How many of its newest stamps a writer reads to find one that it can continue from.
@@ -53,8 +55,17 @@ pub struct Newest {
     pub height: Height,
     /// The time in its token, in seconds since the Unix epoch.
     pub time_seconds: u64,
+    /// When the first certificate of its chain expires, in the same unit.
+    pub expiry_seconds: u64,
     /// Whether older blocks are waiting for the next stamp, which should follow at once.
     pub has_backlog: bool,
+}
+
+impl Newest {
+    /// Returns the time by which a stamp with newer certificates should exist.
+    pub fn renewal_seconds(&self) -> u64 {
+        self.expiry_seconds.saturating_sub(RENEWAL_TIME.as_secs())
+    }
 }
 
 /// The blocks for one statement.
@@ -121,7 +132,7 @@ impl Stamper {
             let age_seconds = now_seconds.saturating_sub(stamp.token.time_seconds());
             let is_wanted_now = has_backlog || !self.is_continuous && height < self.tip.height;
             if age_seconds < STAMP_INTERVAL.as_secs() && !is_wanted_now {
-                return Ok(newest(&stamps, stamp, false));
+                return Ok(self.newest(&stamps, stamp, false));
             }
             if height > self.tip.height {
                 let object = stamps.object(&stamp.id);
@@ -162,7 +173,18 @@ impl Stamper {
             statement,
         };
         stamps.write(&stamp)?;
-        Ok(newest(&stamps, &stamp, selection.has_backlog))
+        Ok(self.newest(&stamps, &stamp, selection.has_backlog))
+    }
+
+    fn newest(&self, stamps: &Stamps<'_>, stamp: &Stamp, has_backlog: bool) -> Newest {
+        let trusted = self.authority.check(&stamp.token);
+        Newest {
+            object: stamps.object(&stamp.id),
+            height: Height(stamp.statement.height),
+            time_seconds: stamp.token.time_seconds(),
+            expiry_seconds: trusted.map_or(0, |trusted| trusted.expiry_seconds),
+            has_backlog,
+        }
     }
 
     fn is_trusted(&self, stamp: &Stamp) -> bool {
@@ -262,13 +284,4 @@ fn newest_part(blocks: &Blocks<'_>, span: Span) -> Span {
 
     let first = span.first.max(start);
     Span { first, ..span }
-}
-
-fn newest(stamps: &Stamps<'_>, stamp: &Stamp, has_backlog: bool) -> Newest {
-    Newest {
-        object: stamps.object(&stamp.id),
-        height: Height(stamp.statement.height),
-        time_seconds: stamp.token.time_seconds(),
-        has_backlog,
-    }
 }
