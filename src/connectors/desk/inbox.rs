@@ -123,7 +123,6 @@ impl Desk {
         Some(InboxItem {
             id: task_id(action, &task.key),
             kind: ItemKind::Task,
-            version: row.version,
             title: action.label.clone(),
             space: Some(space.name.clone()),
             key: Some(short_key(space, &task.key)),

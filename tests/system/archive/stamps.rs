@@ -143,6 +143,8 @@ fn a_member_warns_before_its_stamps_lapse_until_stamping_is_turned_off() {
         let (exit, _, messages) = run(&place, &format!("{ARCHIVE} {options}"));
         assert_eq!(exit, 0, "{messages}");
         assert!(messages.contains(warning.unwrap_or_default()), "{messages}");
-        assert_eq!(is_warned(&place), warning.is_some(), "{options}");
+        place.until(options, || {
+            (is_warned(&place) == warning.is_some()).then_some(())
+        });
     }
 }

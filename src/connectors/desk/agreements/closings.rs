@@ -84,7 +84,6 @@ impl Waiting {
             space: Some(shown.space.clone()),
             key: None,
             action: None,
-            version: 0,
             proposal: None,
             parties: BTreeSet::from_iter(partner.map(str::to_owned)),
             amount: None,

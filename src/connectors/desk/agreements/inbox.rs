@@ -358,7 +358,6 @@ fn item_of(summary: &AgreementSummary, agreement: &Agreement, book: &Book) -> In
         space: None,
         key: None,
         action: None,
-        version: 0,
         proposal: None,
         parties: summary.parties.clone(),
         amount: summary.amount.clone(),

@@ -81,9 +81,6 @@ pub(crate) struct InboxItem {
     pub(crate) due_date: Option<String>,
     #[serde(skip)]
     pub(crate) due_s: Option<i64>,
-    /// The version of a task's record, or else 0.
-    #[serde(skip)]
-    pub(crate) version: u64,
     /// Why it would fail now, or the right that the caller lacks for a task.
     pub(crate) obstacle: Option<String>,
     /// Whether the caller can perform or approve it.

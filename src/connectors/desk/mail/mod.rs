@@ -47,6 +47,8 @@ struct Mailer<'a> {
     server: Server<'a>,
     /// When the server was last reached, unless it has failed since.
     reached_at: Option<Instant>,
+    /// Whether a round has just succeeded, so that little can have happened unseen.
+    is_watching: bool,
 }
 
 pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str) -> Infallible {
@@ -59,6 +61,7 @@ pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str
         origin,
         server: Server::new(config),
         reached_at: None,
+        is_watching: false,
     };
 
     let mut pause = Duration::ZERO;
@@ -66,6 +69,7 @@ pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str
         let start = Instant::now();
         let outcome = Box::pin(mailer.round()).await;
         health.readings().is_mail_failing = outcome.is_err();
+        mailer.is_watching = outcome.is_ok();
 
         pause = match outcome {
             Ok(()) => start.elapsed() * PAUSE_FACTOR,
@@ -157,8 +161,12 @@ impl Mailer<'_> {
         let mut present = BTreeSet::from_iter(inbox.items.iter().map(|item| item.id));
         present.extend(waiting.iter().map(|item| item.id));
         let lacks_items = inbox.items_left_out > 0 || !inbox.problems.is_empty();
-        history.retain(&present, inbox.is_complete && !lacks_items);
-        history.note_versions(inbox.items.iter().map(|item| (item.id, item.version)));
+        let is_complete = inbox.is_complete && !lacks_items;
+        history.retain(&present, is_complete);
+        for item in &inbox.items {
+            let written = item.since.as_deref().unwrap_or_default();
+            history.note_write(item.id, written, self.is_watching && is_complete);
+        }
         if history != saved {
             desk.store
                 .put(Shelf::Mail, &id, &history, HISTORY_LIFETIME)

@@ -30,8 +30,8 @@ pub(super) type Notices = BTreeMap<Digest, Option<i64>>;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct History {
     told: Notices,
-    /// The version of each item's record when it was last in the inbox.
-    versions: BTreeMap<Digest, u64>,
+    /// When each item's record was written, according to the last inbox that had the item.
+    written: BTreeMap<Digest, String>,
     attempted_s: u64,
     /// Why the address was refused at the last attempt.
     pub(super) refusal: Option<String>,
@@ -43,17 +43,15 @@ impl History {
         if is_complete || self.told.len() > REMEMBERED_MAX {
             self.told.retain(|id, _| present.contains(id));
         }
+        self.written.retain(|id, _| self.told.contains_key(id));
     }
 
-    /// Forgets the tasks whose records have changed twice since they were last seen, because those
-    /// may have been done and opened again.
-    pub(super) fn note_versions(&mut self, present: impl IntoIterator<Item = (Digest, u64)>) {
-        self.versions.retain(|id, _| self.told.contains_key(id));
-        for (id, version) in present {
-            let seen = self.versions.insert(id, version);
-            if seen.is_some_and(|seen| version > seen + 1) {
-                self.told.remove(&id);
-            }
+    /// Notes when the record of an item was `written`. If that has changed while the desk was not
+    /// watching, the task may have been done and opened again, so it is announced again.
+    pub(super) fn note_write(&mut self, id: Digest, written: &str, was_watching: bool) {
+        let known = self.written.insert(id, written.to_owned());
+        if !was_watching && known.is_some_and(|known| known != written) {
+            self.told.remove(&id);
         }
     }
 
@@ -212,12 +210,17 @@ mod tests {
     fn a_task_that_may_have_been_reopened_unseen_is_announced_again() {
         let id = Digest::ZERO;
         let mut history = History::default();
-        for (version, is_announced) in [(1, true), (1, false), (2, false), (4, true), (5, false)] {
-            history.note_versions([]);
-            history.note_versions([(id, version)]);
+        for (written, was_watching, is_announced) in [
+            ("Monday", true, true),
+            ("Monday", false, false),
+            ("Tuesday", true, false),
+            ("Friday", false, true),
+        ] {
+            history.retain(&BTreeSet::new(), false);
+            history.note_write(id, written, was_watching);
             let waiting = [Waiting { id, due_s: None }];
             let notices = history.next(&waiting, &EmailChoice::default(), START_S);
-            assert_eq!(notices.is_some(), is_announced, "version {version}");
+            assert_eq!(notices.is_some(), is_announced, "{written}");
             history.record(Ok(notices.unwrap_or_default()), 0);
         }
     }
