@@ -30,6 +30,8 @@ pub(super) type Notices = BTreeMap<Digest, Option<i64>>;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct History {
     told: Notices,
+    /// When each item's record was written, according to the last inbox that had the item.
+    written: BTreeMap<Digest, String>,
     attempted_s: u64,
     /// Why the address was refused at the last attempt.
     pub(super) refusal: Option<String>,
@@ -40,6 +42,16 @@ impl History {
     pub(super) fn retain(&mut self, present: &BTreeSet<Digest>, is_complete: bool) {
         if is_complete || self.told.len() > REMEMBERED_MAX {
             self.told.retain(|id, _| present.contains(id));
+        }
+        self.written.retain(|id, _| self.told.contains_key(id));
+    }
+
+    /// Notes when the record of an item was `written`. If that has changed while the desk was not
+    /// watching, the task may have been done and opened again, so it is announced again.
+    pub(super) fn note_write(&mut self, id: Digest, written: &str, was_watching: bool) {
+        let known = self.written.insert(id, written.to_owned());
+        if !was_watching && known.is_some_and(|known| known != written) {
+            self.told.remove(&id);
         }
     }
 
@@ -192,6 +204,25 @@ mod tests {
             }
         }
         reminders
+    }
+
+    #[test]
+    fn a_task_that_may_have_been_reopened_unseen_is_announced_again() {
+        let id = Digest::ZERO;
+        let mut history = History::default();
+        for (written, was_watching, is_announced) in [
+            ("Monday", true, true),
+            ("Monday", false, false),
+            ("Tuesday", true, false),
+            ("Friday", false, true),
+        ] {
+            history.retain(&BTreeSet::new(), false);
+            history.note_write(id, written, was_watching);
+            let waiting = [Waiting { id, due_s: None }];
+            let notices = history.next(&waiting, &EmailChoice::default(), START_S);
+            assert_eq!(notices.is_some(), is_announced, "{written}");
+            history.record(Ok(notices.unwrap_or_default()), 0);
+        }
     }
 
     #[test]
