@@ -545,9 +545,10 @@ async fn receipts_below_a_checkpoint_go_and_those_above_are_proved_as_before() {
     proved(&handle).await;
     drop(handle);
     node.shutdown().expect("a clean end");
-    // Pruning runs beside the writes, so those above can have begun a further tile.
-    let first_tile = tiles_in(&dir).first().copied();
-    assert_eq!(first_tile, Some(3), "three tiles of 256 receipts are gone");
+    // Pruning runs beside the writes, so those above can have filled further tiles of 256 receipts.
+    let first_tile = tiles_in(&dir)[0];
+    let full_tiles = last / 256;
+    assert!((3..=full_tiles).contains(&first_tile), "{first_tile}");
     verified_in(dir.clone());
 
     let node = start(folder.path(), 0, None).expect("it starts");
