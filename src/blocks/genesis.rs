@@ -30,7 +30,7 @@ use super::view_rules::{ViewRules, ViewRulesError};
 /// fields, and closings that need the writers' consent and can be cancelled. All versions use
 /// [`FORMAT_VERSION`] for headers and frames.
 ///
-/// Versions 1 to 5 are frozen, so a change to what a ledger computes must raise this number.
+/// Versions 1 to 6 are frozen, so a change to what a ledger computes must raise this number.
 pub const GENESIS_VERSION: u8 = 6;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to

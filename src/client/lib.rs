@@ -47,6 +47,7 @@
 //
 // | Module | Subject |
 // |---|---|
+// | `compiled_once` | An attribute for large `async` functions |
 // | `error` | The errors of an operation, and of one request |
 // | `invisible` | Making the text of other users safe to print |
 // | `mutex` | Locking shared values |
