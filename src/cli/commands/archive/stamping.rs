@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::cli::shared::job::Job;
 use crate::cli::shared::time_stamps::{now_seconds, read_roots, write_time};
 use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::cli::shell::output::say;
 use crate::committee::Height;
 use crate::storage::{Access, Objects};
 
@@ -154,6 +155,12 @@ impl Stamping {
             }
         };
         self.has_backlog = newest.has_backlog;
+        if newest.is_replacement {
+            say(
+                "warning: the previous time stamp is incomplete or damaged, so its blocks have \
+                 got one with today's date",
+            );
+        }
 
         let allowed = if self.is_continuous {
             STAMP_INTERVAL + WORK_TIME_MAX

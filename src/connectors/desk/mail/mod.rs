@@ -35,7 +35,7 @@ use crate::store::{Shelf, now_s};
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 /// This is also how often an unused server is checked.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
-/// A pause is this many times as long as its round, so that many subscribers cause little load.
+/// A pause is this many times as long as reading the inboxes took, to limit the load on the desk.
 const PAUSE_FACTOR: u32 = 10;
 /// The store needs a lifetime, but a history is removed with its subscription.
 const HISTORY_LIFETIME: Duration = Duration::from_hours(100 * 365 * 24);
@@ -49,6 +49,8 @@ struct Mailer<'a> {
     reached_at: Option<Instant>,
     /// Whether a round has just succeeded, so that little can have happened unseen.
     is_watching: bool,
+    /// The time that this round has spent on inboxes, as opposed to waiting for the server.
+    reading_time: Duration,
 }
 
 pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str) -> Infallible {
@@ -62,17 +64,18 @@ pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str
         server: Server::new(config),
         reached_at: None,
         is_watching: false,
+        reading_time: Duration::ZERO,
     };
 
     let mut pause = Duration::ZERO;
     loop {
-        let start = Instant::now();
+        mailer.reading_time = Duration::ZERO;
         let outcome = Box::pin(mailer.round()).await;
         health.readings().is_mail_failing = outcome.is_err();
         mailer.is_watching = outcome.is_ok();
 
         pause = match outcome {
-            Ok(()) => start.elapsed() * PAUSE_FACTOR,
+            Ok(()) => mailer.reading_time * PAUSE_FACTOR,
             Err(problem) => {
                 tracing::warn!(reason = problem.message, "cannot send email");
                 pause * 2
@@ -150,9 +153,11 @@ impl Mailer<'_> {
             return Err(Code::Unavailable.because("the desk cannot write to its disk"));
         }
 
+        let start = Instant::now();
         let reader = caller.clone();
         let inbox = desk.on_thread(async move |desk| desk.inbox(&reader).await);
         let inbox = inbox.await?;
+        self.reading_time += start.elapsed();
         let waiting = waiting_in(&inbox);
 
         let id = subscription.history_id();
@@ -165,7 +170,7 @@ impl Mailer<'_> {
         history.retain(&present, is_complete);
         for item in &inbox.items {
             let written = item.since.as_deref().unwrap_or_default();
-            history.note_write(item.id, written, self.is_watching && is_complete);
+            history.note_write(item.id, written, self.is_watching && saved.was_complete);
         }
         if history != saved {
             desk.store

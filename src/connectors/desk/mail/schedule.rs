@@ -32,6 +32,8 @@ pub(super) struct History {
     told: Notices,
     /// When each item's record was written, according to the last inbox that had the item.
     written: BTreeMap<Digest, String>,
+    /// Whether the last inbox had all items.
+    pub(super) was_complete: bool,
     attempted_s: u64,
     /// Why the address was refused at the last attempt.
     pub(super) refusal: Option<String>,
@@ -44,6 +46,7 @@ impl History {
             self.told.retain(|id, _| present.contains(id));
         }
         self.written.retain(|id, _| self.told.contains_key(id));
+        self.was_complete = is_complete;
     }
 
     /// Notes when the record of an item was `written`. If that has changed while the desk was not

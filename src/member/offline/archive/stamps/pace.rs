@@ -83,6 +83,7 @@ mod tests {
         let stamped = |has_backlog| {
             Ok(Newest {
                 expiry_seconds: u64::MAX,
+                is_replacement: false,
                 object: String::new(),
                 height: Height(1),
                 time_seconds: 0,

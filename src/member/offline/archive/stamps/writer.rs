@@ -59,6 +59,8 @@ pub struct Newest {
     pub expiry_seconds: u64,
     /// Whether older blocks are waiting for the next stamp, which should follow at once.
     pub has_backlog: bool,
+    /// Whether it has just been made in place of a stamp that is incomplete or damaged.
+    pub is_replacement: bool,
 }
 
 impl Newest {
@@ -173,7 +175,12 @@ impl Stamper {
             statement,
         };
         stamps.write(&stamp)?;
-        Ok(self.newest(&stamps, &stamp, selection.has_backlog))
+
+        let previous_number = previous.map_or(0, |previous| previous.id.number);
+        Ok(Newest {
+            is_replacement: stamp.id.number > previous_number + 1,
+            ..self.newest(&stamps, &stamp, selection.has_backlog)
+        })
     }
 
     fn newest(&self, stamps: &Stamps<'_>, stamp: &Stamp, has_backlog: bool) -> Newest {
@@ -184,6 +191,7 @@ impl Stamper {
             time_seconds: stamp.token.time_seconds(),
             expiry_seconds: trusted.map_or(0, |trusted| trusted.expiry_seconds),
             has_backlog,
+            is_replacement: false,
         }
     }
 
