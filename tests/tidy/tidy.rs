@@ -97,11 +97,12 @@ const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[
 ];
 
 /// The files that a program writes. The rules do not apply to them.
-const GENERATED: [&str; 4] = [
+const GENERATED: [&str; 5] = [
     "tests/compatibility/public_api/ecc340d7.rs",
     "tests/compatibility/public_api/f9668fb.rs",
     "tests/compatibility/public_api/v0_4_0.rs",
     "tests/compatibility/public_api/v0_5_0.rs",
+    "tests/compatibility/public_api/v0_6_0.rs",
 ];
 
 /// The only file that calls bincode.

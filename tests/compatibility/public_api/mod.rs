@@ -12,3 +12,4 @@ mod ecc340d7;
 mod f9668fb;
 mod v0_4_0;
 mod v0_5_0;
+mod v0_6_0;
