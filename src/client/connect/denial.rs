@@ -106,7 +106,7 @@ pub(crate) fn is_denial(problem: &Problem) -> bool {
 }
 
 /// Returns whether the only ones of the `listed` members that have not forbidden a read could all
-/// be faulty. A write with a narrow token then goes on without that read, such as that of the
+/// be faulty. A write with a narrow token then continues without that read, such as that of the
 /// rulebook, because one member that is down could otherwise stop it.
 pub(crate) fn exceeds_scopes(errors: &[AskError], listed: usize) -> bool {
     let forbidden = errors.iter().filter(|error| error.has_code(FORBIDDEN));

@@ -102,7 +102,7 @@ async fn a_total_is_checked_from_closed_books() {
     }
     world.run("alice", "archive books --dir ledger/alice");
 
-    // Without the book, nobody takes the other bills for the whole total.
+    // Without the book, the remaining bills must not count as the whole total.
     assert_eq!(audit(world, "bills/A/2027/1"), "not_checked");
     assert_fails(world, "get bills/A/2027/1", "closed_books");
     assert_fails(world, &bill("A", 2028, 10), "closed_books");

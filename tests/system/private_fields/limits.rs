@@ -1,4 +1,4 @@
-//! An input that is unknown refuses a write that could pass a private limit, and accuses nobody.
+//! If an input of a private limit is unknown, writes are refused and no breach is reported.
 
 use super::shell::Shell;
 

@@ -621,7 +621,7 @@ pub(super) fn state_of(content: &Content, is_party: bool) -> Result<Object, Hidd
             } else if is_no_reader || matches!(**error, ConfidentialError::NoGrant { .. }) {
                 Hidden::NoKey
             } else if matches!(**error, ConfidentialError::NoSpace { .. }) {
-                // A closed part outlasts a ballot that removes its space. That is no breach.
+                // A ballot can remove the space of a closed part, which is not a breach.
                 Hidden::Unavailable
             } else {
                 Hidden::Unreadable

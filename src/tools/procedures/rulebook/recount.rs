@@ -2,7 +2,7 @@
 //!
 //! A record adds nothing to a total if its field is missing or has another type. A renamed field or
 //! choice, or fewer decimal places, would therefore reset a balance, and the limit on it would be
-//! available a second time. Ordinary fields are tried on every record. Nobody may be able to read
+//! available a second time. Ordinary fields are tried on every record. An approver may not see
 //! all the private ones, so their declarations are compared instead.
 
 use bytes::Bytes;
