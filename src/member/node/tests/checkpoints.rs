@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
+use std::time::Duration;
 
 use consortium_api::{self as api, Host, Refusal};
 use consortium_blocks::proof::Proof;
@@ -34,6 +35,7 @@ use crate::{Handle, Node, Promise};
 
 /// A value of this size fills log files soon.
 const VALUE: usize = 100 << 10;
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) fn parameters() -> Parameters {
     Parameters {
@@ -57,12 +59,27 @@ fn log_files(dir: &Path) -> Vec<u64> {
     numbers
 }
 
+/// Writes without outrunning the checkpoints. Only the latest snapshot can be certified, and its
+/// thread has a low priority, so on a busy machine a fast writer would supersede every one.
+async fn put_paced(node: &Node, sequence: u64, value: &[u8]) {
+    let handle = node.handle();
+    let may_write = consortium_testing::until_async("a checkpoint", async || {
+        let next = Host::checkpoints(&handle).await.expect("a list").next;
+        let is_due = next.height == Some(handle.tip().header.height.plus(1));
+        (!is_due || next.open.is_none()).then_some(())
+    });
+    // A snapshot that a restart has cut short is never certified.
+    tokio::time::timeout(SNAPSHOT_WAIT, may_write).await.ok();
+
+    put_bytes(node, sequence, value, Promise::Durable).await;
+}
+
 /// Writes until the log of every member begins at a later file.
 pub(super) async fn fill(nodes: &[Node], dirs: &[std::path::PathBuf], from: u64) -> u64 {
     for sequence in from.. {
         let node = &nodes[usize::try_from(sequence).expect("small") % nodes.len()];
         let value = vec![sequence as u8; VALUE];
-        put_bytes(node, sequence, &value, Promise::Durable).await;
+        put_paced(node, sequence, &value).await;
         let is_pruned = |dir: &std::path::PathBuf| log_files(dir)[0] > 1;
         if sequence % 16 == 0 && dirs.iter().all(is_pruned) {
             return sequence;
@@ -528,7 +545,7 @@ async fn receipts_below_a_checkpoint_go_and_those_above_are_proved_as_before() {
     let lowest = |held: api::Checkpoints| held.retained.first_block;
     while lowest(Host::checkpoints(&handle).await.expect("a list")) < Height(20) {
         last += 1;
-        put_bytes(&node, last, &[1], Promise::Durable).await;
+        put_paced(&node, last, &[1]).await;
         assert!(last < 2_000, "nothing is pruned");
     }
     let proved = async |handle: &Handle| {
@@ -604,7 +621,7 @@ async fn the_certificate_that_opened_the_view_outlives_its_block_and_is_no_damag
     // No restart meanwhile: each one cuts short the snapshot that is being taken.
     loop {
         let sequence = sequences.next().expect("the opening block is pruned");
-        put_bytes(&node, sequence, &[1], Promise::Durable).await;
+        put_paced(&node, sequence, &[1]).await;
         let opening = handle.tip().header.reconfiguration.height;
         if opening > Height(0) && first_block(&handle) > Some(opening) {
             break;
