@@ -21,6 +21,7 @@ import { idInUse } from "./ids.js";
 import { toJson } from "./json.js";
 import * as operations from "./operations.js";
 import { momentOf } from "./queries.js";
+import { unlessExecuted } from "./retries.js";
 import { Salter } from "./salting.js";
 import { encodeSet } from "./updates.js";
 
@@ -84,7 +85,7 @@ class Entries {
     if (this.#mode.rewritesErased) {
       return this.transact({ do: [{ key, value: bytes(value) }] }, once);
     }
-    return written(this.#parts.salter.put(key, value, once?.id));
+    return this.#written(once, () => this.#parts.salter.put(key, value, once?.id));
   }
 
   /** @param {Data} key @param {unknown} value @param {Once} [once] @param {unknown[]} surplus */
@@ -108,19 +109,21 @@ class Entries {
     const patch = new Patch(jsonText(fields), jsonText(expected));
     const copy = keyOf(key);
     const { ledger, salter } = this.#parts;
-    const guard = ledger.guard(id);
-    if (await salter.isSecret(copy, guard)) {
-      const counts = this.#mode.rewritesErased ? await presentCounts(this.#parts, [copy]) : [];
-      return written(setSecretFields(this.#parts, copy, patch, counts, id));
-    }
-    return written(ledger.submit(encodeSet(copy, patch), { id }, guard));
+    return this.#written({ id }, async () => {
+      const guard = ledger.guard(id);
+      if (await salter.isSecret(copy, guard)) {
+        const counts = this.#mode.rewritesErased ? await presentCounts(this.#parts, [copy]) : [];
+        return setSecretFields(this.#parts, copy, patch, counts, id);
+      }
+      return ledger.submit(encodeSet(copy, patch), { id }, guard);
+    });
   }
 
   /** @param {Data} key @param {Once} [once] @param {unknown[]} surplus */
   async delete(key, once, ...surplus) {
     checkCall("delete(key", ["id"], once, surplus);
     checkId(once);
-    return written(this.#submit(operations.del(key), once));
+    return this.#written(once, () => this.#submit(operations.del(key), once));
   }
 
   /** @param {operations.Transaction} transaction @param {Once} [once] @param {unknown[]} surplus */
@@ -130,14 +133,15 @@ class Entries {
     this.#requireRecords();
 
     let plain = operations.transact(transaction);
-    if (this.#mode.rewritesErased) plain = await this.#withCounts(plain);
     const { members } = this.#parts.ledger;
-    const submitted = this.#submit(plain, once).catch((error) => {
-      // A retry states a higher count after another erasure, which a new id would undo.
-      if (this.#mode.rewritesErased && error.code === "conflict") throw idInUse();
-      return throwWithKey(members, plain, error);
+    return this.#written(once, async () => {
+      if (this.#mode.rewritesErased) plain = await this.#withCounts(plain);
+      return this.#submit(plain, once).catch((error) => {
+        // A retry states a higher count after another erasure, which a new id would undo.
+        if (this.#mode.rewritesErased && error.code === "conflict") throw idInUse();
+        return throwWithKey(members, plain, error);
+      });
     });
-    return written(submitted);
   }
 
   /** @param {Data} key @param {Once} [once] @param {unknown[]} surplus */
@@ -148,8 +152,11 @@ class Entries {
 
     const { ledger, keyring, opener } = this.#parts;
     ledger.ownKey();
-    const { operation, isKeyUnchecked } = await prepareErasure(ledger, keyring, opener, keyOf(key));
-    return { ...(await written(ledger.submit(operation, once))), isKeyUnchecked };
+    const copy = keyOf(key);
+    return unlessExecuted(ledger, once?.id, async () => {
+      const { operation, isKeyUnchecked } = await prepareErasure(ledger, keyring, opener, copy);
+      return { ...(await written(ledger.submit(operation, once))), isKeyUnchecked };
+    });
   }
 
   /** @param {Data} key @param {unknown[]} surplus */
@@ -219,6 +226,11 @@ class Entries {
   rewritingErased(...surplus) {
     checkNoSurplus("rewritingErased()", surplus);
     return new Entries(this.#parts, { ...this.#mode, rewritesErased: true });
+  }
+
+  /** @param {Once | undefined} once @param {() => Promise<ProvedTransaction>} write */
+  #written(once, write) {
+    return written(unlessExecuted(this.#parts.ledger, once?.id, write));
   }
 
   /** States the erasures of each key that a transaction writes. @param {Uint8Array} plain */

@@ -21,7 +21,7 @@ import { transact } from "./operations.js";
 /** @import { FirstAttempt } from "./first-attempt.js" */
 
 /** The most rounds of one write. A lost round means that another write to the record succeeded. */
-const ROUNDS_MAX = 32;
+export const ROUNDS_MAX = 32;
 const PRESENT = { at: null, isWithholding: false };
 
 /**
@@ -47,7 +47,9 @@ export async function setSecretFields(parts, key, patch, counts, id) {
 }
 
 /** @param {string} id @param {number} round */
-const idOfRound = (id, round) => (round === 1 ? id : `round ${round} of ${hex(sha256(bytes(id)))}`);
+export function idOfRound(id, round) {
+  return round === 1 ? id : `round ${round} of ${hex(sha256(bytes(id)))}`;
+}
 
 /** Returns whether a round has changed nothing. @param {FirstAttempt} earlier */
 function hasLost({ outcome }) {

@@ -12,7 +12,7 @@
 // never execute, so a wrong guess does no harm.
 
 import { AccessError } from "./access.js";
-import { unhex } from "./bytes.js";
+import { bytes, join, part, unhex } from "./bytes.js";
 import { LedgerError } from "./errors.js";
 import { signGroup, unlessRejected } from "./groups.js";
 import { sequenceOf } from "./ids.js";
@@ -28,6 +28,8 @@ import { isRefusal } from "./members.js";
 
 /** The most versions of a key that are tried as the result of the first attempt. */
 export const GUESSES_MAX = 8;
+/** The tag of a read, which changes nothing. */
+const GET = 2;
 
 /** @param {Promise<ProvedTransaction>} write @returns {Promise<Outcome>} */
 export function outcomeOf(write) {
@@ -58,6 +60,15 @@ export const hasExecuted = ({ code }) =>
 export async function recall(ledger, id, operation) {
   const own = await probe(ledger, ledger.ownKey().public, id, operation);
   return own ?? (await recallOfFormerKey(ledger, id, operation))?.outcome;
+}
+
+/**
+ * Returns whether the ledger remembers a write with `id`, even if its block is gone.
+ * @param {Connection} ledger @param {string} id
+ */
+export async function isIdUsed(ledger, id) {
+  const harmless = join([Uint8Array.of(GET), part(bytes("probe"))]);
+  return Boolean(await recall(ledger, id, harmless));
 }
 
 /**

@@ -8,14 +8,13 @@
 // - With an id, the same input gives the same bytes, so a repeated write executes once.
 
 import { AccessError } from "./access.js";
-import { bytes, join, part, same, startsWith, uint, unhex } from "./bytes.js";
+import { bytes, join, same, startsWith, uint, unhex } from "./bytes.js";
 import { isClosed } from "./closed.js";
 import {
   ConfidentialError,
   envelopeBytes,
   HIDDEN,
   isPrivate,
-  PRIVATE,
   sealedEpoch,
   standInOf,
   VISIBLE,
@@ -35,8 +34,8 @@ import {
   GUESSES_MAX,
   hasExecuted,
   hasSucceeded,
+  isIdUsed,
   outcomeOf,
-  recall,
   settle,
 } from "./first-attempt.js";
 import { describeOperation, hasPlainPrivateValue, propose, stepsOf } from "./format3.js";
@@ -85,8 +84,6 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 const NO_VERSION = 2n ** 64n - 1n;
 /** How many epochs are tried for a forgettable value, whose history does not show its epoch. */
 const EPOCHS_MAX = 3;
-/** The tag of the operation that only reads a key. */
-const GET = 2;
 
 export class Sealer {
   #ledger;
@@ -217,8 +214,7 @@ export class Sealer {
   async #wasSealedAgain(id, number, { code }) {
     const isOpen = ["already_rejected", "id_in_use"].includes(code) && number < ATTEMPTS_MAX;
     if (id === undefined || !isOpen) return false;
-    const harmless = join([Uint8Array.of(GET), part(PRIVATE)]);
-    return Boolean(await recall(this.#ledger, idOfAttempt(id, number + 1), harmless));
+    return isIdUsed(this.#ledger, idOfAttempt(id, number + 1));
   }
 
   /**

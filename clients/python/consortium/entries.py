@@ -24,9 +24,10 @@ from .erasure_counts import present_counts
 from .errors import Error, Refused
 from .exact_json import compact_json
 from .fields import Patch
-from .ids import checked_id, id_in_use
+from .ids import id_in_use
 from .interface import ClientInterface
 from .records import Moment, Query, check_moment
+from .retries import unless_executed
 from .terms import Transaction
 
 __all__ = [
@@ -83,7 +84,8 @@ class Entries:
         if self._rewrites_erased:
             return self.transact({raw(key): raw(value)}, id=id)
         self._require("records", "kv")
-        return entry_writer.write(self._client, raw(key), raw(value), checked_id(id))
+        with unless_executed(self._client, id):
+            return entry_writer.write(self._client, raw(key), raw(value), id)
 
     def write_json(self, key: Text, value: object, id: str | None = None) -> Written:
         """Sets `key` to the JSON of `value`, in which a `Decimal` is a number with all its digits.
@@ -109,23 +111,22 @@ class Entries:
         """
         self._require("records")
         texts = (it if isinstance(it, str) else compact_json(dict(it)) for it in (fields, expected))
-        return entry_fields.set_fields(
-            self._client,
-            raw(key),
-            Patch(*texts),
-            checked_id(id),
-            rewrites_erased=self._rewrites_erased,
-        )
+        with unless_executed(self._client, id):
+            return entry_fields.set_fields(
+                self._client, raw(key), Patch(*texts), id, rewrites_erased=self._rewrites_erased
+            )
 
     def delete(self, key: Text, id: str | None = None) -> Written:
         """Deletes `key`, whose history stays. The ledger rejects this if the key is absent."""
         self._require("records", "kv")
-        return entry_writer.delete(self._client, raw(key), checked_id(id))
+        with unless_executed(self._client, id):
+            return entry_writer.delete(self._client, raw(key), id)
 
     def forget(self, key: Text, id: str | None = None) -> Written:
         """Erases all past and current values of a key in a forgettable space (owner only)."""
         self._require("records")
-        return entry_writer.forget(self._client, raw(key), checked_id(id))
+        with unless_executed(self._client, id):
+            return entry_writer.forget(self._client, raw(key), id)
 
     def transact(
         self,
@@ -142,17 +143,10 @@ class Entries:
         """
         self._require("records")
         transaction = Transaction.of(changes, if_value, if_version)
-        if self._rewrites_erased:
-            keys = [step.key for step in transaction.changes if step.value is not None]
-            conditions = transaction.conditions + present_counts(self._client, keys)
-            transaction = replace(transaction, conditions=conditions)
-        try:
-            return entry_writer.transact(self._client, transaction, checked_id(id))
-        except Refused as error:
-            # A retry states a higher count after another erasure, which a new id would undo.
-            if self._rewrites_erased and error.code == "conflict":
-                raise id_in_use() from None
-            raise
+        with unless_executed(self._client, id):
+            if self._rewrites_erased:
+                return self._rewrite(transaction, id)
+            return entry_writer.transact(self._client, transaction, id)
 
     def read(self, key: Text) -> Entry:
         """Returns the entry of `key`, also if it is absent, forgotten, unreadable or closed."""
@@ -193,6 +187,19 @@ class Entries:
         the entries that the ledger stores next to the key. Raises `NoValue` for other content.
         """
         return entry_lookup.prove(self._reader(), raw(key), self._at)
+
+    def _rewrite(self, transaction: Transaction, id: str | None) -> Written:
+        """Makes a transaction that follows all erasures of its keys so far."""
+        keys = [step.key for step in transaction.changes if step.value is not None]
+        conditions = transaction.conditions + present_counts(self._client, keys)
+        transaction = replace(transaction, conditions=conditions)
+        try:
+            return entry_writer.transact(self._client, transaction, id)
+        except Refused as error:
+            # A retry states a higher count after another erasure, which a new id would undo.
+            if error.code == "conflict":
+                raise id_in_use() from None
+            raise
 
     def _reader(self) -> EntryReader:
         if self._at is not None:

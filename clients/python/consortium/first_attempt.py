@@ -15,11 +15,12 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from . import ids
-from .encoding import fixed
+from .encoding import fixed, part, u
 from .errors import AccessError, Refused, Rejected
 from .former_keys import attempt_of_former_key, listed_keys
 from .interface import ClientInterface
 from .keys import Unsigned, sequence_of
+from .operations import GET
 from .results import Result
 
 GUESSES_MAX = 8
@@ -84,6 +85,12 @@ def recall(client: ClientInterface, id: str, operation: bytes) -> Outcome | None
         return outcome
     former = recall_of_former_key(client, id, operation)
     return former.outcome if former else None
+
+
+def is_id_used(client: ClientInterface, id: str) -> bool:
+    """Returns whether the ledger remembers a write with `id`, even if its block is gone."""
+    harmless = u(8, GET) + part(b"probe")
+    return recall(client, id, harmless) is not None
 
 
 def recall_of_former_key(client: ClientInterface, id: str, operation: bytes) -> FirstAttempt | None:

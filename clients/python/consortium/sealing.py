@@ -33,7 +33,7 @@ from .ids import conflict
 from .interface import ClientInterface
 from .keyring import View
 from .opening import Opener
-from .operations import CAS, DELETE, GET, PUT
+from .operations import CAS, DELETE, PUT
 from .parallel import alongside
 from .proofs import Result
 from .records import Query, stand_in
@@ -135,8 +135,7 @@ class Write:
         is_open = error.code in ("already_rejected", "id_in_use") and attempt < ids.ATTEMPTS_MAX
         if self._id is None or not is_open:
             return False
-        later = ids.id_of_attempt(self._id, attempt + 1)
-        return first_attempt.recall(self._client, later, u(8, GET) + part(PRIVATE)) is not None
+        return first_attempt.is_id_used(self._client, ids.id_of_attempt(self._id, attempt + 1))
 
     def _repeat(self, id: str, first: FirstAttempt) -> Result:
         """Seals the write like its `first` attempt, which it must then equal."""

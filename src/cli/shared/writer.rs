@@ -102,8 +102,13 @@ impl Writer {
     ) -> Result<Checked, Failure> {
         match self.entries.check(operation).await {
             Ok(checked) => Ok(checked),
-            Err(error) => Err(self.failure(unless_attempted(&self.entries, id, error).await)),
+            Err(error) => Err(self.refusal(id, error).await),
         }
+    }
+
+    /// Explains why the write with `id` has failed its check, without denying an earlier attempt.
+    pub(crate) async fn refusal(&self, id: Option<&str>, error: Error) -> Failure {
+        self.failure(unless_attempted(&self.entries, id, error).await)
     }
 
     /// Submits an operation, with the idempotency id in `id` if there is one.

@@ -6,16 +6,14 @@
 
 use bytes::Bytes;
 use consortium_api::Submitted;
-use consortium_application::kv;
 use consortium_application::records::{
     Condition, LIMIT_MAX, Query, Version, sealed_epoch, without_epoch,
 };
 
 use super::sealing::{Earlier, Write};
-use super::{ConfidentialError, Keyring, PRIVATE, forms, is_private};
-use crate::error::invalid;
+use super::{ConfidentialError, Keyring, forms, is_private};
 use crate::write::first_attempt::{
-    ALREADY_REJECTED, GUESSES_MAX, ID_IN_USE, Recalled, id_in_use, may_hide_retry,
+    ALREADY_REJECTED, GUESSES_MAX, ID_IN_USE, id_in_use, may_hide_retry,
 };
 use crate::write::ids::id_of_attempt;
 use crate::{ClientError, Keystore};
@@ -87,12 +85,7 @@ impl Keyring {
         }
 
         let next = id_of_attempt(id, attempt + 1);
-        let read = kv::Operation::Get {
-            key: PRIVATE.as_bytes(),
-        };
-        let harmless = read.to_bytes().map_err(invalid)?.into();
-        let recalled = self.client().shared.recall(&next, harmless).await?;
-        Ok(!matches!(recalled, Recalled::Unknown))
+        self.client().is_id_used(&next).await
     }
 
     /// Returns what `sealed` would be if it had made one of the newest versions that this key or a

@@ -8,8 +8,8 @@ use consortium_api::{Submitted, Wait};
 use consortium_application::records::unstable::{Cause, guarded_acceptance};
 use consortium_application::records::{Agreement, Transaction};
 
-use super::fields::ROUNDS_MAX;
 use super::operations::has_private_key;
+use super::retries::ROUNDS_MAX;
 use super::{Entries, Error};
 use crate::write::failed_key::rejection_of;
 use crate::write::preparation::forget_answers;

@@ -16,16 +16,14 @@ use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_application::records::unstable::Cause;
 use consortium_application::records::{Condition, FieldError, FieldSet, Operation, Query, Update};
-use consortium_crypto::sha256;
 
+use super::retries::{ROUNDS_MAX, id_of_set, unless_attempted};
 use super::write::Action;
 use super::{Content, Entries, Error, Written};
 use crate::confidential::is_private;
 use crate::write::failed_key::rejection_of;
 use crate::write::first_attempt::{FirstAttempt, id_in_use};
 
-/// The most rounds of one write. Each lost round means that another write to the record succeeded.
-pub(super) const ROUNDS_MAX: u32 = 32;
 /// The most secret records of one update. Each takes two of an agreement's 256 conditions and
 /// changes, and a request in every round.
 const SECRET_RECORDS_MAX: usize = 100;
@@ -47,6 +45,13 @@ impl Entries {
         update: Update,
         id: Option<&str>,
     ) -> Result<Update, Error> {
+        match Box::pin(self.merge_secret_sets(update, id)).await {
+            Ok(merged) => Ok(merged),
+            Err(error) => Err(unless_attempted(self, id, error).await),
+        }
+    }
+
+    async fn merge_secret_sets(&self, update: Update, id: Option<&str>) -> Result<Update, Error> {
         let split = self.split_secret(update).await?;
         if split.secret.is_empty() {
             return Ok(split.public);
@@ -93,7 +98,7 @@ impl Entries {
         loop {
             round += 1;
             let is_last = round == ROUNDS_MAX;
-            let id = id.map(|id| id_of_round(id, round));
+            let id = id.map(|id| id_of_set(id, round));
 
             let merged = match self.earlier_round(id.as_deref()).await? {
                 Some(earlier) if !is_last && split.has_lost(&earlier) => continue,
@@ -208,10 +213,7 @@ impl Entries {
             .map_err(|source| failed(key, source))
     }
 
-    pub(super) async fn earlier_round(
-        &self,
-        id: Option<&str>,
-    ) -> Result<Option<FirstAttempt>, Error> {
+    async fn earlier_round(&self, id: Option<&str>) -> Result<Option<FirstAttempt>, Error> {
         let Some(id) = id else {
             return Ok(None);
         };
@@ -272,13 +274,6 @@ pub(super) fn unmet_index(result: &consortium_api::Outcome) -> Option<usize> {
         return None;
     };
     Some(index)
-}
-
-fn id_of_round(id: &str, round: u32) -> String {
-    match round {
-        1 => id.to_owned(),
-        _ => format!("round {round} of {}", sha256(&[id.as_bytes()])),
-    }
 }
 
 fn failed(key: &Bytes, source: FieldError) -> Error {

@@ -236,7 +236,7 @@ impl Entries {
         let keystore = id.map(|_| writer.keystore()).transpose()?;
         let (checked, is_key_unchecked) = self.check_action(&action).await?;
 
-        let submitted = self.submit_naming_keys(&checked, keystore.as_ref().zip(id), Wait::Durable);
+        let submitted = self.submit_or_refuse(&checked, keystore.as_ref().zip(id), Wait::Durable);
         let (submitted, keys) = match Box::pin(submitted).await {
             Ok((submitted, keys)) => (Some(unless_rejected(submitted)?), keys),
             Err(Error::Client(ClientError::Refused { problem }))

@@ -27,7 +27,6 @@ use super::{Entries, Error};
 #[cfg(feature = "confidential")]
 use crate::confidential::{ConfidentialError, Keyring, Storage, is_private_write};
 use crate::confidential::{is_possible, private_keys, split};
-use crate::write::first_attempt::id_in_use;
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// An operation with plain keys and values that has passed the guard. Submit it at once, because
@@ -391,12 +390,25 @@ impl Entries {
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<(Submitted, Vec<Bytes>), Error> {
-        match Box::pin(self.submit_checked(checked, id, wait)).await {
-            // A retry states a higher count after another erasure, which a new id would undo.
-            Err(Error::Client(ClientError::Conflict)) if self.rewrites_erased => {
-                Err(id_in_use().into())
+        match (self.submit_or_refuse(checked, id, wait).await, id) {
+            (Err(error), Some(named)) => Err(self.explain_refusal(named, error).await),
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// Like [`Entries::submit_naming_keys`], but the caller must check that a refusal does not deny
+    /// an earlier attempt.
+    pub(super) async fn submit_or_refuse(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<(Submitted, Vec<Bytes>), Error> {
+        match (self.submit_checked(checked, id, wait).await, id) {
+            (Err(Error::Client(ClientError::Conflict)), Some(named)) => {
+                Err(self.explain_conflict(checked, named).await)
             }
-            outcome => outcome,
+            (outcome, _) => outcome,
         }
     }
 

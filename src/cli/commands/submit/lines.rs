@@ -55,11 +55,13 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
+    fn id_of_line(&self, number: u64) -> Option<String> {
+        let (_, prefix) = self.named.as_ref()?;
+        Some(format!("{prefix}:{number}"))
+    }
+
     async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Answer, Failure>) {
-        let id = self
-            .named
-            .as_ref()
-            .map(|(_, prefix)| format!("{prefix}:{}", line.number));
+        let id = self.id_of_line(line.number);
         let keystore = self.named.as_ref().map(|(keystore, _)| keystore);
         let named = keystore.zip(id.as_deref());
         let result = self.writer.submit_new(&line.checked, named, wait).await;
@@ -191,7 +193,14 @@ async fn next_line(
         source.read_at(),
         is_busy.get(),
     );
-    let (checked, is_alone) = checked.await.map_err(|error| at_line(number, error))?;
+    let (checked, is_alone) = match checked.await {
+        Ok(checked) => checked,
+        Err(error) => {
+            let id = sender.id_of_line(number);
+            let failure = sender.writer.refusal(id.as_deref(), error).await;
+            return Err(at_line(number, failure));
+        }
+    };
 
     let keys = if sender.named.is_some() {
         keys_of(&operation)

@@ -21,6 +21,7 @@ pub(crate) mod preview;
 pub(crate) mod queued;
 pub(crate) mod read_ahead;
 mod request;
+mod reused_id;
 mod rulebooks;
 mod rules;
 mod split;

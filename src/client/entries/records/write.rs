@@ -25,8 +25,8 @@ use super::request::{Request, Terms, is_marked, undeclared, written_keys};
 use super::rules::Pending;
 use crate::confidential::{join, split};
 use crate::entries::error::describe_rejection;
-use crate::entries::fields::{ROUNDS_MAX, unmet_condition, unmet_index};
-use crate::entries::retries::unless_executed;
+use crate::entries::fields::{unmet_condition, unmet_index};
+use crate::entries::retries::{ROUNDS_MAX, id_of_plan};
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
@@ -275,7 +275,7 @@ impl Entries {
         let _alone = writer.record_locks.acquire(written_keys(operation)).await;
 
         for round in 1..=ROUNDS_MAX {
-            let round_id = id.map(|(_, id)| id_of_round(id, round));
+            let round_id = id.map(|(_, id)| id_of_plan(id, round));
             let named = id.map(|(keystore, _)| keystore).zip(round_id.as_deref());
             let (seed, earlier) = match named {
                 Some(named) => {
@@ -289,8 +289,7 @@ impl Entries {
                 operation: &earlier.operation,
                 signer: earlier.signer,
             });
-            let plan = Box::pin(self.tried_plan(operation, marked, seed, signed)).await;
-            let plan = plan.map_err(|error| unless_executed(earlier.as_ref(), error))?;
+            let plan = Box::pin(self.tried_plan(operation, marked, seed, signed)).await?;
             let guards = plan.guards.clone();
             let keys = plan.keys();
 
@@ -387,13 +386,6 @@ fn refusal(key: &Bytes, result: &Outcome) -> Error {
     let why = describe_rejection(result.code, &result.value);
     let message = format!("the ledger would reject it: {why}");
     Error::record(key, Mismatch::new(None, message))
-}
-
-fn id_of_round(id: &str, round: u32) -> String {
-    match round {
-        1 => id.to_owned(),
-        _ => format!("split {round} of {}", sha256(&[id.as_bytes()])),
-    }
 }
 
 /// Returns bytes with the form of an envelope of epoch 1 with visible names.

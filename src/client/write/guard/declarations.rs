@@ -16,7 +16,7 @@ use super::{Check, SPACES_AGE, quoted};
 use crate::{AskError, printable};
 
 /// The code of a refusal, which members use too.
-pub(crate) const UNDECLARED_CODE: &str = "undeclared";
+pub(super) const UNDECLARED_CODE: &str = "undeclared";
 
 /// The declarations as a client has last read them.
 #[derive(Default)]

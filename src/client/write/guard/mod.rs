@@ -38,8 +38,7 @@ use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
 use self::checks::{Checker, Creations, is_known_to_pass};
-use self::declarations::Declared;
-pub(crate) use self::declarations::UNDECLARED_CODE;
+use self::declarations::{Declared, UNDECLARED_CODE};
 pub use self::first_edition::near_miss::NEAR_MISS_CODE;
 use self::first_edition::salted_prefixes::SaltedPrefixes;
 use self::source::MemberAnswers;

@@ -95,7 +95,8 @@ impl Desk {
             }
             Err(Failure::Local(_)) => {}
         }
-        if !is_conflict(&sent) {
+        let is_doubtful = |failure: &Failure| failure.problem().code == Code::OutcomeUnknown;
+        if !is_conflict(&sent) && !sent.as_ref().is_err_and(is_doubtful) {
             return sent;
         }
 

@@ -33,6 +33,7 @@ writers = ['seller']
 [spaces.invoices.fields]
 seller = 'member'
 price = { type = 'text', optional = true, readers = ['seller'] }
+contact = { type = 'text', optional = true, readers = ['seller'], erasable = true }
 ";
 /// A space that only the first rulebook has.
 const RETIRED: &str = "[spaces.notes]\nowner = 'alice'";
@@ -45,8 +46,12 @@ fn all_clients_behave_alike() {
     });
     let proposed = proposed.then(rows![a_proposed_space_takes_no_value]);
 
-    let adopted = proposed.prepare(|scene| {
+    let first = proposed.prepare(|scene| {
         scene.run("rulebook approve first.toml --as bob");
+    });
+    let first = first.then(rows![one_note_is_written_and_one_is_rejected]);
+
+    let adopted = first.prepare(|scene| {
         fs::write(scene.place.path("second.toml"), RULEBOOK).expect("written");
         scene.run("rulebook propose second.toml --as alice");
         scene.run("rulebook approve second.toml --as bob");
@@ -55,6 +60,9 @@ fn all_clients_behave_alike() {
         the_event_of_a_proposal_with_declarations_is_verified,
         an_undeclared_value_is_never_sent,
         an_erased_key_is_written_again_only_on_purpose,
+        a_new_rulebook_refuses_only_the_retries_that_had_no_effect,
+        a_retried_set_of_an_erased_record_is_not_denied,
+        a_reused_id_conflicts_only_if_a_private_value_provably_differs,
     ]);
 }
 
@@ -88,6 +96,68 @@ fn assert_fails(scene: &mut Scene<'_>, call: &Value, kind: &str, code: &str) {
 fn a_proposed_space_takes_no_value(scene: &mut Scene<'_>) {
     assert_undeclared(scene, &[write("entries.write", "invoices/1", RECORD)]);
     scene.ok(&write("entries.write", &scene.key("free"), "1"));
+}
+
+/// Returns a write to the retired space, whose key is also its id.
+fn note(scene: &Scene<'_>, name: &str) -> Value {
+    let key = format!("notes/{}-{name}", scene.name);
+    with(write("entries.transact", &key, "{}"), &json!({ "id": key }))
+}
+
+fn unmet_note(scene: &Scene<'_>) -> Value {
+    with(note(scene, "unmet"), &json!({ "if": [["orders/none", 7]] }))
+}
+
+fn one_note_is_written_and_one_is_rejected(scene: &mut Scene<'_>) {
+    scene.sign_as_client_of("alice", "clerk");
+    scene.ok(&note(scene, "written"));
+    scene.fails(&unmet_note(scene), "rejected");
+}
+
+fn a_new_rulebook_refuses_only_the_retries_that_had_no_effect(scene: &mut Scene<'_>) {
+    scene.sign_as("clerk");
+    assert_fails(scene, &note(scene, "written"), "failed", "id_in_use");
+    assert_fails(scene, &unmet_note(scene), "failed", "undeclared");
+    assert_fails(scene, &note(scene, "new"), "failed", "undeclared");
+
+    scene.move_to_home("elsewhere");
+    assert_fails(scene, &note(scene, "written"), "failed", "id_in_use");
+}
+
+fn a_retried_set_of_an_erased_record_is_not_denied(scene: &mut Scene<'_>) {
+    scene.sign_as_client_of("alice", "editor");
+    let key = format!("people/{}-erased", scene.name);
+    let rename = set(&key, &json!({ "name": "Grace" }), &json!({}));
+    let rename = with(rename, &json!({ "id": key }));
+    scene.ok(&write("entries.write", &key, r#"{"name":"Ada"}"#));
+    scene.ok(&rename);
+
+    scene.run(&format!("forget {key} --as alice"));
+    assert_fails(scene, &rename, "failed", "id_in_use");
+}
+
+fn a_reused_id_conflicts_only_if_a_private_value_provably_differs(scene: &mut Scene<'_>) {
+    if is_port(scene) {
+        return;
+    }
+    let reader = scene.sign_as_client_of("alice", "seller");
+    scene.ok(&json!({ "call": "announce" }));
+    scene.run(&format!("client readers --add {reader} --as alice"));
+
+    let key = format!("invoices/{}-reused", scene.name);
+    let record = r#"{"seller":"alice","price":"1","contact":"Ada"}"#;
+    scene.ok(&write("entries.write", &key, record));
+    let change = |fields: Value| with(set(&key, &fields, &json!({})), &json!({ "id": key }));
+    let first = change(json!({ "price": "2", "contact": "Grace" }));
+    scene.ok(&first);
+    scene.ok(&first);
+    let message = scene.fails(&change(json!({ "price": "3" })), "failed");
+    assert!(message.contains("another operation"), "{message}");
+
+    // The erased value can no longer be compared, so this may be the first write.
+    scene.run(&format!("forget {key} --as alice"));
+    let message = scene.fails(&change(json!({ "contact": "Edith" })), "failed");
+    assert!(message.contains("cannot tell whether"), "{message}");
 }
 
 fn the_event_of_a_proposal_with_declarations_is_verified(scene: &mut Scene<'_>) {
