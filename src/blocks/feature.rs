@@ -75,6 +75,8 @@ pub enum Feature {
     Editions,
     /// An id belongs to its signer's name, so a retry executes once whichever key signs it.
     NamedIds,
+    /// A field space with closed parts outlasts the removal of its writer's data.
+    LastingFieldSpaces,
 }
 
 impl Feature {
@@ -112,7 +114,7 @@ impl Feature {
             | Self::Updates
             | Self::ManyClients
             | Self::LargeStates => 5,
-            Self::Editions | Self::NamedIds => 6,
+            Self::Editions | Self::NamedIds | Self::LastingFieldSpaces => 6,
         }
     }
 }

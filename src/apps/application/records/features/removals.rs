@@ -22,6 +22,7 @@ use consortium_blocks::Feature;
 use super::totals::removal_work;
 use super::{closer, confidential, rules};
 use crate::records::encoding::paid::{PAID_KINDS, Paid, Stamp};
+use crate::records::encoding::private_fields::is_for_fields;
 use crate::records::encoding::rows::{
     self, AGREEMENT, EARLIER, ENTRY, ERASED, ERASURE, Head, RULE_SET, SPACE, SUSPENDED_US, Version,
     WRITE_TIME,
@@ -231,6 +232,11 @@ impl Remover<'_> {
     fn is_protected(&self, prefix: &[u8]) -> bool {
         if !self.draft.has(Feature::Rulebooks) {
             return false;
+        }
+
+        // No space can be created over closed keys, and a field space cannot take another prefix.
+        if is_for_fields(prefix) && self.draft.has(Feature::LastingFieldSpaces) {
+            return self.spaces.closings.has_dropped(prefix);
         }
 
         let head = self.draft.head(RULEBOOK_PARTIES.as_bytes());

@@ -298,3 +298,37 @@ fn a_company_without_room_for_spaces_still_creates_field_spaces() {
     assert_eq!(ledger.says("alice", space("orders/", &["alice"])), "full");
     ledger.accepts("alice", &field_space(PAIR, &["alice", "bob"]));
 }
+
+/// Returns a ledger of `format` on which alice has closed a part, and a vote has removed her data.
+fn after_a_closing_and_a_removal(format: u8) -> Ledger {
+    let mut ledger = ledger();
+    ledger.format = format;
+    ledger.members = ["alice", "bob"].map(Arc::from).into();
+    assert_eq!(ledger.says("alice", space("invoices/", &["alice"])), "done");
+    ledger.accepts("alice", &field_space(PAIR, &["alice", "bob"]));
+    ledger.accepts("alice", &field_space(ERASABLE, &["alice", "bob"]));
+    ledger.accepts("alice", &part("invoices/old/1"));
+    ledger.accepts("alice", &part("invoices/new/1"));
+
+    for prefix in ["invoices/old/".to_owned(), format!("{PAIR}invoices/old/")] {
+        ledger.close_and_confirm(&prefix);
+        ledger.reach(prefix.as_bytes(), Phase::Closed);
+    }
+    ledger.accepts("vote", &Operation::RemoveAccount("alice".into()));
+    while !ledger.records.removals.rows().is_empty() {
+        ledger.block(&[]);
+    }
+    ledger
+}
+
+#[test]
+fn a_field_space_with_closed_parts_outlasts_the_removal_of_its_writers_data() {
+    let mut ledger = after_a_closing_and_a_removal(6);
+    assert!(ledger.records.spaces.at(ERASABLE.as_bytes()).is_none());
+
+    // A part is written only once, so this one has been removed.
+    ledger.accepts("alice", &part("invoices/new/1"));
+
+    let earlier = after_a_closing_and_a_removal(5);
+    assert!(earlier.records.spaces.at(PAIR.as_bytes()).is_none());
+}
