@@ -17,6 +17,7 @@ mod budget;
 mod bundles;
 mod costs;
 mod documents;
+mod exemptions;
 mod fixture;
 mod forks;
 mod frames;
@@ -35,7 +36,7 @@ mod sheets;
 mod workbooks;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 16] = [
+pub const TARGETS: [&Target; 17] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -50,6 +51,7 @@ pub const TARGETS: [&Target; 16] = [
     &DOCUMENTS,
     &BUNDLES,
     &HEADERS,
+    &EXEMPTIONS,
     &WORKBOOKS,
     &RULEBOOKS,
 ];
@@ -58,6 +60,7 @@ pub use self::archives::ARCHIVES;
 pub use self::bundles::BUNDLES;
 pub use self::costs::{COSTS, costs_report};
 pub use self::documents::DOCUMENTS;
+pub use self::exemptions::EXEMPTIONS;
 pub use self::frames::FRAMES;
 pub use self::headers::HEADERS;
 pub use self::jsonb::JSONB;

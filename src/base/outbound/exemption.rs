@@ -103,9 +103,17 @@ fn fits(text: &str, pattern: &str) -> bool {
     let Some((start, later)) = pattern.split_once('*') else {
         return text == pattern;
     };
-    let Some(rest) = text.strip_prefix(start) else {
+    let (middle, end) = later.rsplit_once('*').unwrap_or(("", later));
+    let Some(mut rest) = text.strip_prefix(start) else {
         return false;
     };
-    let mut endings = (0..=rest.len()).filter_map(|skipped| rest.get(skipped..));
-    endings.any(|ending| fits(ending, later))
+
+    // The first occurrence of each piece leaves the most room for the others.
+    for piece in middle.split('*') {
+        let Some((_, after)) = rest.split_once(piece) else {
+            return false;
+        };
+        rest = after;
+    }
+    rest.ends_with(end)
 }
