@@ -30,7 +30,7 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "named-in-a-proposal",
         symptoms: &[Decrypted],
-        when: &[&[Named], &[Proposal]],
+        when: &[&[Named], &[Proposal, Closing, JustKilled]],
         unless: &[],
         reason: Reason::Limit(
             "use/private-fields.md",
@@ -99,6 +99,17 @@ const EXCEPTIONS: &[Exception] = &[
             "use/older-ledgers.md",
             "Until a rulebook is in effect, clients send its private fields and forgettable \
              values as plain text",
+        ),
+    },
+    Exception {
+        name: "write-to-a-removed-space",
+        symptoms: &[Published, SentToMember],
+        when: &[&[Retired], &[OwnerRemoved]],
+        unless: &[SecondEdition],
+        reason: Reason::Limit(
+            "use/older-ledgers.md",
+            "Forgettable values and private fields are also plain after their space has left the \
+             rulebook and has been removed, so stop all writers first.",
         ),
     },
     Exception {

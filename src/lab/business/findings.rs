@@ -36,6 +36,8 @@ pub(crate) enum Symptom {
     /// A reader marks an honest write as a breach.
     FalseBreach,
     FixedFieldChanged,
+    /// A prefix without any record was closed.
+    EmptyClosing,
     /// A private field got a value without the signature of one of its readers.
     StrangerWrote,
     /// A copy never gets a value that a direct read has.
@@ -75,6 +77,7 @@ impl Symptom {
             | Self::WrongAnswer
             | Self::FalseBreach
             | Self::FixedFieldChanged
+            | Self::EmptyClosing
             | Self::StrangerWrote => "model",
             Self::CopyLacks | Self::CopyDiffers => "copies",
             Self::ExecutedTwice | Self::AcknowledgedInVain | Self::EffectDenied => "once",

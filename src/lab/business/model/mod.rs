@@ -15,7 +15,7 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::oracles::{Place, View};
-use self::rulebook::Protection;
+use self::rulebook::{Audience, Protection};
 pub(crate) use self::rulebook::{Parties, Rulebook};
 pub(crate) use self::writes::{Operation, Write};
 use crate::findings::{Fact, Facts, Finding, Symptom};
@@ -186,9 +186,16 @@ impl Model {
         stored.find_map(|value| value.erasers.first().copied())
     }
 
-    /// Returns whether no `forget` can erase the value, so that a delivery has to send it.
+    /// Returns whether a delivery has to send the value, because no `forget` can erase it and no
+    /// vote has taken it from the delivery's reach.
     pub(crate) fn is_lasting(&self, marker: Marker) -> bool {
-        !self.values[marker.0].may_be_erasable
+        let value = &self.values[marker.0];
+        let is_private = value.protection.audience != Audience::Everybody;
+        let events = self.events_since(&value.key, &value.origin);
+        let may_be_removed = is_private
+            && value.presence == Presence::Doubtful
+            && events.contains(&Fact::DataRemoved);
+        !value.may_be_erasable && !may_be_removed
     }
 
     /// Returns a new marker for a field of `write`, or `None` if no rulebook has had that field.

@@ -61,6 +61,12 @@ impl Model {
                 named.holder = named.holder.or(old.parties.holder);
             }
             value.named.extend(protection.readers(named));
+
+            // An agreement also names its partner.
+            let readers = protection.readers(old.parties);
+            value
+                .named
+                .extend(write.partner.filter(|partner| readers.contains(partner)));
         }
 
         // A write can pass unchanged values on to the readers that a rulebook has added.

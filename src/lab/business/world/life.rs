@@ -119,8 +119,23 @@ impl World {
         let Some(prefix) = self.model.key(step.record()) else {
             return Ok(Outcome::Skipped);
         };
+
+        // A prefix without records is probably mistyped, and no partner would be asked about it.
+        let has_records = self.model.keys().iter().any(|key| key.starts_with(&prefix));
+        let must_be_refused = step.kind == Kind::Close
+            && self.model.rulebook.is_second_edition
+            && self.model.is_in_rulebook(&prefix)
+            && !self.model.has_happened(&prefix, Fact::Closing)
+            && !has_records;
+
         self.model.note_under(&prefix, Fact::Closing);
-        self.close_prefix(step, &prefix).await
+        let outcome = self.close_prefix(step, &prefix).await?;
+        if must_be_refused && outcome == Outcome::Done {
+            let detail = "it was closed, although it has never had a record";
+            self.model
+                .report(Symptom::EmptyClosing, &prefix, &Origin::default(), detail);
+        }
+        Ok(outcome)
     }
 
     pub(super) async fn close_prefix(&mut self, step: &Step, prefix: &str) -> Result<Outcome> {

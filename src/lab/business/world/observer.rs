@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use consortium_client::api::{DetailedEvent, Event};
 use consortium_client::application::records::{Condition, Transaction};
+use consortium_client::confidential::PRIVATE;
 use consortium_client::entries::{self, Entries, Entry};
 use consortium_client::{Keystore, Members, Tail, TrustRoot};
 use futures_util::future::try_join_all;
@@ -140,7 +141,14 @@ impl World {
     }
 
     pub(super) fn check_entry(&mut self, company: Company, key: &str, entry: &Entry) {
+        // A new identity key may need the owner's acceptance to read a confidential space.
         let view = view_of(entry);
+        let unaccepted = &self.offices[&Company::Alice].unaccepted;
+        let is_waiting = key.starts_with(PRIVATE) && unaccepted.contains_key(company.word());
+        if is_waiting && view == View::Hidden {
+            return;
+        }
+
         self.model.check_read(company, key, &view);
         self.office(company).seen.extend(view.markers());
 

@@ -143,6 +143,12 @@ impl World {
             return None;
         }
 
+        // A lone note is a valid record of `stock`, so nothing could tell that it is a mistake.
+        let is_lone_note = write.fields.keys().eq([Field::Note.word()]);
+        if write.slip == Some(Slip::OtherSpace) && is_lone_note {
+            return None;
+        }
+
         if write.record.space == Space::Packs {
             self.name_parties(step, &mut write);
         }
