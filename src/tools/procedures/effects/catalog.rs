@@ -7,7 +7,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Keep, LIMIT_MAX, Operation, Phase, Query, RULEBOOK, Range, Space, SpaceChange,
+    FieldSpace, Keep, LIMIT_MAX, Operation, Phase, Query, RULEBOOK, Range, Space, SpaceChange,
 };
 use consortium_rulebook::Rulebook;
 
@@ -149,6 +149,14 @@ impl Catalog {
                 effect.declared_spaces.insert(prefix.clone());
             }
         }
+    }
+
+    /// Returns whether `prefix` is a field space that the removal of an account leaves in place, if
+    /// the ledger's format has that rule.
+    pub(super) fn has_closed_parts(&self, prefix: &[u8]) -> bool {
+        let is_lasting = FieldSpace::of(prefix).is_some_and(|(space, _)| !space.is_erasable);
+        let mut closings = self.closings.iter();
+        is_lasting && closings.any(|closed| closed.is_final && closed.prefix.starts_with(prefix))
     }
 
     /// Returns the space that contains `key`.

@@ -25,6 +25,7 @@ use bytes::Bytes;
 use consortium_api::BallotEntry;
 use consortium_application::Application;
 use consortium_application::records::{Operation, Records};
+use consortium_blocks::Feature;
 use consortium_membership::register::Act;
 use tokio::time::timeout;
 
@@ -36,6 +37,7 @@ pub use self::findings::{
 };
 use self::prefixes::Prefixes;
 use crate::ledger::{Ledger, RequestError, Scan};
+use crate::upgrade::require_format;
 
 /// The most closings, prefixes or agreements that one examination remembers of each.
 pub const ITEMS_MAX: usize = 65_536;
@@ -115,6 +117,16 @@ async fn of_operation(
     let gap = attempt(Part::Entries, patience, counting).await;
     effect.gaps.extend(gap);
     catalog.apply_rulebook(&mut effect);
+
+    // If the format is unknown, such a space counts as removed, which is the worse case.
+    let may_stay = |prefix: &Bytes| catalog.has_closed_parts(prefix);
+    let format = Feature::LastingFieldSpaces.first_format();
+    if matches!(operation, Operation::RemoveAccount(_))
+        && effect.spaces.iter().any(may_stay)
+        && require_format(ledger, format).await.is_ok()
+    {
+        effect.spaces.retain(|prefix| !may_stay(prefix));
+    }
 
     // Rules and agreements see neither earlier versions nor the values that can be erased.
     if matches!(effect.subject, Subject::History(_) | Subject::Values(_)) {

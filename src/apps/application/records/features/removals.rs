@@ -234,13 +234,16 @@ impl Remover<'_> {
             return false;
         }
 
-        // No space can be created over closed keys, and a field space cannot take another prefix.
-        if is_for_fields(prefix) && self.draft.has(Feature::LastingFieldSpaces) {
-            return self.spaces.closings.has_dropped(prefix);
-        }
-
         let head = self.draft.head(RULEBOOK_PARTIES.as_bytes());
         RulebookParties::protects(head.map(|head| head.version), prefix)
+    }
+
+    /// Returns whether `prefix` is a field space that could never be replaced, because no space can
+    /// be created over closed keys, and a field space cannot take another prefix.
+    fn has_closed_parts(&self, prefix: &[u8]) -> bool {
+        self.draft.has(Feature::LastingFieldSpaces)
+            && is_for_fields(prefix)
+            && self.spaces.closings.has_dropped(prefix)
     }
 
     /// Returns whether the space at `prefix` will be gone once its removal has ended.
@@ -451,7 +454,10 @@ impl Remover<'_> {
             } else if space.rules.is_forgettable {
                 self.removals
                     .set(self.draft, Kind::Space, &prefix, Some(Bytes::new()));
-            } else if !self.removals.has(Kind::Space, &prefix) && !self.is_protected(&prefix) {
+            } else if !self.removals.has(Kind::Space, &prefix)
+                && !self.is_protected(&prefix)
+                && !self.has_closed_parts(&prefix)
+            {
                 let stamp = Stamp::new(self.block, &Signer::Vote);
                 self.spaces.remove(self.draft, &prefix, &stamp);
             }
