@@ -17,7 +17,7 @@ pub use crate::entries::preview::{DerivedRecord, derived_records};
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
 #[cfg(feature = "confidential")]
 pub use crate::entries::read_ahead::{plan_for_id, read_ahead};
-pub use crate::entries::retries::unless_attempted;
+pub use crate::entries::retries::require_no_effect;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::feed::position::{amid_removal, is_amid_removal};
 pub use crate::keystore::{IdStore, with_id_store};

@@ -89,3 +89,34 @@ fn a_retry_is_recognised_after_the_value_in_its_condition_has_changed_or_gone() 
         ledger.repeats(&write("open"), &first);
     }
 }
+
+#[test]
+fn a_retry_is_not_denied_after_its_prefix_or_its_rulebook_has_changed() {
+    let ledger = Ledger::start();
+    let adopt = |field: &str| {
+        let space = format!("[spaces.notes]\nowner = 'alice'\nfields.{field} = 'text'");
+        let rulebook = format!("edition = 2\n{space}\n[spaces.items]\nowner = 'alice'");
+        std::fs::write(ledger.place.path("rulebook.toml"), rulebook).expect("written");
+        ledger.says("rulebook propose rulebook.toml --as alice", 0, "");
+    };
+    adopt("text");
+    ledger.json("client add clerk");
+
+    let set = "submit --as alice --id all set --under items/ state=sold";
+    ledger.json("submit --as alice put items/1 {}");
+    ledger.json(set);
+    ledger.json("submit --as alice put items/2 {}");
+    ledger.says(set, 1, "id_in_use");
+    for key in ["items/1", "items/2"] {
+        ledger.json(&format!("submit --as alice del {key}"));
+    }
+    ledger.says(set, 1, "id_in_use");
+    ledger.says(&set.replace("all", "unused"), 1, "no_records");
+
+    let propose =
+        r#"agreement propose --as alice --with alice/clerk --id deal put notes/1 {"text":"a"}"#;
+    ledger.json(propose);
+    adopt("memo");
+    ledger.says(propose, 1, "id_in_use");
+    ledger.says(&propose.replace("deal", "unused"), 1, "undeclared");
+}

@@ -47,6 +47,21 @@ pub(crate) struct RequestedSet {
 }
 
 impl SetOptions {
+    /// Returns the result of the write with `id`. With `--under`, a conflict does not show that the
+    /// id belongs to another write, because the prefix may have had other records then.
+    pub(crate) async fn unless_keys_changed<T>(
+        &self,
+        writer: &Writer,
+        id: Option<&str>,
+        written: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let is_conflict = |failure: &Failure| *failure.name == ErrorName::Conflict;
+        if self.under.is_some() && written.as_ref().is_err_and(is_conflict) {
+            return writer.unless_executed(id, written).await;
+        }
+        written
+    }
+
     /// Returns the set in `words`, or `None` if they are another operation. With
     /// `has_attachments`, the words need no field.
     pub(crate) fn read(
@@ -90,8 +105,17 @@ impl SetOptions {
 }
 
 impl RequestedSet {
-    /// Returns the set with the keys that its prefix has now.
-    pub(crate) async fn with_keys(self, writer: &Writer) -> Result<FieldSet, Failure> {
+    /// Returns the set with the keys that its prefix has now, for the write with `id`.
+    pub(crate) async fn with_keys(
+        self,
+        writer: &Writer,
+        id: Option<&str>,
+    ) -> Result<FieldSet, Failure> {
+        let listed = self.list_keys(writer).await;
+        writer.unless_executed(id, listed).await
+    }
+
+    async fn list_keys(self, writer: &Writer) -> Result<FieldSet, Failure> {
         let Self { mut set, under } = self;
         let Some(prefix) = under else {
             return Ok(set);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_client::unstable::unless_attempted;
+use consortium_client::unstable::require_no_effect;
 use serde::Serialize;
 
 use crate::api::{Submitted, Wait};
@@ -13,7 +13,7 @@ use crate::application::Application;
 use crate::application::records::Records;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::source::open_archive;
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::cli::shell::failure::{ErrorName, Exit, Failure};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::{packaged, terminal};
@@ -100,15 +100,26 @@ impl Writer {
         operation: Bytes,
         id: Option<&str>,
     ) -> Result<Checked, Failure> {
-        match self.entries.check(operation).await {
-            Ok(checked) => Ok(checked),
-            Err(error) => Err(self.refusal(id, error).await),
-        }
+        let checked = self.entries.check(operation).await;
+        let checked = checked.map_err(|error| self.failure(error));
+        self.unless_executed(id, checked).await
     }
 
-    /// Explains why the write with `id` has failed its check, without denying an earlier attempt.
-    pub(crate) async fn refusal(&self, id: Option<&str>, error: Error) -> Failure {
-        self.failure(unless_attempted(&self.entries, id, error).await)
+    /// Returns the result of a step that prepares the write with `id`. If that is a refusal, but an
+    /// earlier attempt may have executed, the error is `id_in_use` instead.
+    pub(crate) async fn unless_executed<T>(
+        &self,
+        id: Option<&str>,
+        prepared: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        if let (Err(failure), Some(id)) = (&prepared, id)
+            && failure.exit == Exit::Refused
+            && *failure.name != ErrorName::Code("id_in_use".into())
+        {
+            let checked = Box::pin(require_no_effect(&self.entries, id)).await;
+            checked.map_err(|error| self.failure(error))?;
+        }
+        prepared
     }
 
     /// Submits an operation, with the idempotency id in `id` if there is one.

@@ -252,9 +252,7 @@ impl From<ClientError> for Failure {
             ClientError::Conflict => (
                 Exit::Refused,
                 ErrorName::Conflict,
-                "choose a different --id for this operation. But if you have repeated `set \
-                 --under`, it has already executed, for the records that the prefix had then"
-                    .into(),
+                "choose a different --id for this operation".into(),
             ),
             ClientError::TooLong { .. } => (
                 Exit::Usage,

@@ -17,7 +17,7 @@ use consortium_api::Submitted;
 use consortium_application::records::unstable::Cause;
 use consortium_application::records::{Condition, FieldError, FieldSet, Operation, Query, Update};
 
-use super::retries::{ROUNDS_MAX, id_of_set, unless_attempted};
+use super::retries::{ROUNDS_MAX, id_of_set};
 use super::write::Action;
 use super::{Content, Entries, Error, Written};
 use crate::confidential::is_private;
@@ -45,13 +45,6 @@ impl Entries {
         update: Update,
         id: Option<&str>,
     ) -> Result<Update, Error> {
-        match Box::pin(self.merge_secret_sets(update, id)).await {
-            Ok(merged) => Ok(merged),
-            Err(error) => Err(unless_attempted(self, id, error).await),
-        }
-    }
-
-    async fn merge_secret_sets(&self, update: Update, id: Option<&str>) -> Result<Update, Error> {
         let split = self.split_secret(update).await?;
         if split.secret.is_empty() {
             return Ok(split.public);

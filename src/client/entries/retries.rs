@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - A write with an id is refused only if none of its rounds can have taken effect. Enforced by
-//!   `unless_executed`.
+//!   `require_no_effect`.
 //! - A write that was built from reads gets `conflict` only if it contradicts the first attempt,
 //!   or if that has failed. Enforced by `explain_conflict`.
 
@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 
 use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
 use crate::confidential::{ConfidentialError, split};
-use crate::write::first_attempt::id_in_use;
+use crate::write::first_attempt::{ID_IN_USE, id_in_use};
 use crate::write::ids::id_of_attempt;
 use crate::{Client, ClientError, Keystore};
 
@@ -58,7 +58,7 @@ pub(super) fn id_of_plan(id: &str, round: u32) -> String {
 }
 
 /// Returns `error`, unless it is the refusal of a write whose `id` may have taken effect.
-pub async fn unless_attempted(entries: &Entries, id: Option<&str>, error: Error) -> Error {
+pub(super) async fn unless_attempted(entries: &Entries, id: Option<&str>, error: Error) -> Error {
     let Some(id) = id else {
         return error;
     };
@@ -69,25 +69,42 @@ pub async fn unless_attempted(entries: &Entries, id: Option<&str>, error: Error)
     }
 }
 
+/// Fails with the code `id_in_use` if a write with `id` may have taken effect. Call it before you
+/// refuse a write for a reason of your own.
+pub async fn require_no_effect(entries: &Entries, id: &str) -> Result<(), Error> {
+    let keystore = entries.writer()?.keystore()?;
+    entries.require_no_effect((&keystore, id)).await
+}
+
 impl Entries {
     /// Like [`unless_attempted`], for an id in a keystore of the caller's choice.
     pub(super) async fn explain_refusal(&self, named: (&Keystore, &str), error: Error) -> Error {
         if !is_refusal(&error) {
             return error;
         }
-        self.unless_executed(named, error).await
+        self.require_no_effect(named).await.err().unwrap_or(error)
     }
 
-    /// Returns the error for the write `checked`, whose bytes differ from those that have its id.
+    /// Decides between `conflict` and `id_in_use`, if the write `checked` has failed with `error`
+    /// because its id has other bytes.
     pub(super) async fn explain_conflict(
         &self,
         checked: &Checked,
         named: (&Keystore, &str),
+        error: ClientError,
     ) -> Error {
-        let conflict = ClientError::Conflict.into();
+        // A plan also gives up if it cannot be built like the first attempt.
+        let is_unlike_first = checked.needs_plan() && error.has_code(ID_IN_USE);
+        if error != ClientError::Conflict && !is_unlike_first {
+            return error.into();
+        }
+
         match self.is_other_write(checked, named).await {
-            Ok(true) => conflict,
-            Ok(false) => self.unless_executed(named, conflict).await,
+            Ok(true) => ClientError::Conflict.into(),
+            Ok(false) => {
+                let doubt = self.require_no_effect(named).await.err();
+                doubt.unwrap_or(error.into())
+            }
             Err(unanswered) => unanswered,
         }
     }
@@ -127,17 +144,12 @@ impl Entries {
         Ok(false)
     }
 
-    /// Returns `error`, or `id_in_use` if a round of the write may have taken effect.
+    /// Fails with the code `id_in_use` if a round of the write may have taken effect.
     #[crate::compiled_once]
-    async fn unless_executed(&self, named: (&Keystore, &str), error: Error) -> Error {
-        let Ok(writer) = self.writer() else {
-            return error;
-        };
-
-        match fate_of(&writer.client, named, &LOOPS).await {
-            Ok(Fate::Unused | Fate::Failed) => error,
-            Ok(Fate::MayHaveExecuted) => id_in_use().into(),
-            Err(unanswered) => unanswered.into(),
+    async fn require_no_effect(&self, named: (&Keystore, &str)) -> Result<(), Error> {
+        match fate_of(&self.writer()?.client, named, &LOOPS).await? {
+            Fate::Unused | Fate::Failed => Ok(()),
+            Fate::MayHaveExecuted => Err(id_in_use().into()),
         }
     }
 }

@@ -405,8 +405,8 @@ impl Entries {
         wait: Wait,
     ) -> Result<(Submitted, Vec<Bytes>), Error> {
         match (self.submit_checked(checked, id, wait).await, id) {
-            (Err(Error::Client(ClientError::Conflict)), Some(named)) => {
-                Err(self.explain_conflict(checked, named).await)
+            (Err(Error::Client(error)), Some(named)) => {
+                Err(self.explain_conflict(checked, named, error).await)
             }
             (outcome, _) => outcome,
         }

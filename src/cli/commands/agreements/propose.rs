@@ -1,6 +1,7 @@
 //! Makes a proposal, for `agreement propose` and for `file put --with`.
 
 use bytes::Bytes;
+use consortium_procedures::documents::attach::Attachments;
 
 use super::trial::{self, Trial};
 use crate::api::Wait;
@@ -41,31 +42,18 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     };
     let (targets, client) = proposer.connect_unchecked(common).await?;
     let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
-    if let Some(requested) = requested_set {
-        terms = requested.with_keys(&writer).await?.into();
-    }
-
-    // Scripts for earlier releases may propose something that becomes valid later.
-    let has_sets = !terms.sets.is_empty();
-    let must_pass = args.title.is_some() || has_sets || args.attach.is_given();
     let id = args.id.as_deref();
-    let mut attachments = args.attach.plan(&writer, &terms, id).await?;
-    let trial = match &attachments {
-        Some(attachments) => attachments.with_placeholders(terms.clone())?,
-        None => terms.clone(),
-    };
-    let mut operation = public_proposal(args, &writer, trial).await?;
-    refuse_forgettable(&client, &operation).await?;
-    let warning = try_first(args, &client, &writer, &operation, must_pass).await?;
-    name_readers(&writer, &operation).await;
-
-    if let Some(attachments) = &mut attachments {
-        // The trial only warns of a broken private rule, which would waste the upload.
-        writer.seal_for_dry_run(operation).await?;
-        let uploaded = attachments.upload(terms, printer(common)).await;
-        let terms = uploaded.map_err(|error| explain(&writer, error))?;
-        operation = public_proposal(args, &writer, terms).await?;
+    if let Some(requested) = requested_set {
+        terms = requested.with_keys(&writer, id).await?.into();
     }
+
+    let has_sets = !terms.sets.is_empty();
+    let prepared = Box::pin(prepare(common, args, &client, &writer, terms)).await;
+    let Prepared {
+        operation,
+        attachments,
+        warning,
+    } = writer.unless_executed(id, prepared).await?;
 
     let keystore = match args.id {
         Some(_) => Some(Keystore::from_environment()?),
@@ -73,7 +61,8 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     };
     let named = keystore.as_ref().zip(args.id.as_deref());
     let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
-    let answer = match writer.submit_new(&checked, named, Wait::Durable).await {
+    let answer = writer.submit_new(&checked, named, Wait::Durable).await;
+    let answer = match args.set.unless_keys_changed(&writer, id, answer).await {
         Err(failure) if has_sets => {
             let blamed = blame_format(&targets, Feature::Updates, "setting fields", failure);
             return Err(Box::pin(blamed).await);
@@ -91,6 +80,48 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         warn(&warning);
     }
     Ok(())
+}
+
+/// A proposal that has been tried, and whose documents have been uploaded.
+struct Prepared<'a> {
+    operation: Bytes,
+    attachments: Option<Attachments<'a>>,
+    warning: Option<String>,
+}
+
+async fn prepare<'a>(
+    common: &Common,
+    args: &'a ProposeArgs,
+    client: &Client,
+    writer: &'a Writer,
+    terms: Update,
+) -> Result<Prepared<'a>, Failure> {
+    // Scripts for earlier releases may propose something that becomes valid later.
+    let must_pass = args.title.is_some() || !terms.sets.is_empty() || args.attach.is_given();
+    let id = args.id.as_deref();
+    let mut attachments = args.attach.plan(writer, &terms, id).await?;
+    let trial = match &attachments {
+        Some(attachments) => attachments.with_placeholders(terms.clone())?,
+        None => terms.clone(),
+    };
+    let mut operation = public_proposal(args, writer, trial).await?;
+    refuse_forgettable(client, &operation).await?;
+    let warning = try_first(args, client, writer, &operation, must_pass).await?;
+    name_readers(writer, &operation).await;
+
+    if let Some(attachments) = &mut attachments {
+        // The trial only warns of a broken private rule, which would waste the upload.
+        writer.seal_for_dry_run(operation).await?;
+        let uploaded = attachments.upload(terms, printer(common)).await;
+        let terms = uploaded.map_err(|error| explain(writer, error))?;
+        operation = public_proposal(args, writer, terms).await?;
+    }
+
+    Ok(Prepared {
+        operation,
+        attachments,
+        warning,
+    })
 }
 
 /// Says who can read the private fields of the proposal `operation`, before it is sent.

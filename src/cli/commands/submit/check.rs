@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::application::kv;
 use crate::application::records::{Condition, Operation};
 use crate::cli::shared::writer::Writer;
+use crate::cli::shell::failure::Failure;
 use crate::client::entries::{Checked, Error};
 use crate::client::{Client, ClientError};
 
@@ -41,7 +42,7 @@ impl LineCheck {
         operation: &Bytes,
         read_at: Option<Instant>,
         is_busy: bool,
-    ) -> Result<(Checked, bool), Error> {
+    ) -> Result<(Checked, bool), Failure> {
         let is_first = self.expired_at.is_none();
         if self.follows_space_change || read_at >= self.expired_at {
             let is_recent = |last: &Instant| is_busy && last.elapsed() < LOOKUP_INTERVAL;
@@ -58,7 +59,7 @@ impl LineCheck {
                 Err(error) if !is_first && may_recover(&error) && start.elapsed() < RETRY_LIMIT => {
                     sleep(RETRY_PAUSE).await;
                 }
-                checked => break checked?,
+                checked => break checked.map_err(|error| writer.failure(error))?,
             }
         };
 

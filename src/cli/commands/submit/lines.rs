@@ -193,14 +193,9 @@ async fn next_line(
         source.read_at(),
         is_busy.get(),
     );
-    let (checked, is_alone) = match checked.await {
-        Ok(checked) => checked,
-        Err(error) => {
-            let id = sender.id_of_line(number);
-            let failure = sender.writer.refusal(id.as_deref(), error).await;
-            return Err(at_line(number, failure));
-        }
-    };
+    let id = sender.id_of_line(number);
+    let checked = sender.writer.unless_executed(id.as_deref(), checked.await);
+    let (checked, is_alone) = checked.await.map_err(|error| at_line(number, error))?;
 
     let keys = if sender.named.is_some() {
         keys_of(&operation)

@@ -148,20 +148,23 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         )?);
     }
 
+    let id = args.id.as_deref();
     let mut update = None;
     if let Some(requested) = requested_set {
-        update = Some(records::Update::from(requested.with_keys(&writer).await?));
+        let set = requested.with_keys(&writer, id).await?;
+        update = Some(records::Update::from(set));
     }
 
     let original = operation.clone().unwrap_or_default();
     let terms = update.clone().unwrap_or_else(|| terms_of(&original));
-    let id = args.id.as_deref();
-    let mut attachments = args.attach.plan(&writer, &terms, id).await?;
+    let attachments = args.attach.plan(&writer, &terms, id).await;
+    let mut attachments = writer.unless_executed(id, attachments).await?;
     if let Some(attachments) = &mut attachments {
         let terms = if args.dry_run {
             attachments.with_placeholders(terms)?
         } else {
-            attach::upload(common, &client, &writer, attachments, &original, terms).await?
+            let upload = attach::upload(common, &client, &writer, attachments, &original, terms);
+            writer.unless_executed(id, upload.await).await?
         };
         match &mut update {
             Some(update) => *update = terms,
@@ -211,7 +214,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let named = keystore.as_ref().zip(args.id.as_deref());
     let write = async {
         if let Some(update) = update {
-            let submitted = set::submit(&targets, &writer, update, args.id.as_deref()).await?;
+            let submitted = set::submit(&targets, &writer, update, id).await;
+            let submitted = args.set.unless_keys_changed(&writer, id, submitted).await?;
             return Ok(submitted.map(Answer::from));
         }
 

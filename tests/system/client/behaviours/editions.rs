@@ -153,6 +153,9 @@ fn a_reused_id_conflicts_only_if_a_private_value_provably_differs(scene: &mut Sc
     scene.ok(&first);
     let message = scene.fails(&change(json!({ "price": "3" })), "failed");
     assert!(message.contains("another operation"), "{message}");
+    let other_record = write("entries.write", &format!("{key}-too"), record);
+    let message = scene.fails(&with(other_record, &json!({ "id": key })), "failed");
+    assert!(message.contains("another operation"), "{message}");
 
     // The erased value can no longer be compared, so this may be the first write.
     scene.run(&format!("forget {key} --as alice"));
