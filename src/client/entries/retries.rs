@@ -129,7 +129,12 @@ impl Entries {
         }
 
         let client = &self.writer()?.client;
-        let Some(first) = client.first_attempt(named, Vec::new()).await? else {
+        let found = match client.first_attempt(named, Vec::new()).await {
+            // A former key has used the id, but its operation is gone.
+            Err(error) if error.has_code(ID_IN_USE) => None,
+            found => found?,
+        };
+        let Some(first) = found else {
             return Ok(!checked.needs_plan());
         };
         if !checked.needs_plan() && !may_be_built_from(&first.operation, checked.operation()) {

@@ -147,7 +147,8 @@ fn a_reused_id_conflicts_only_if_a_private_value_provably_differs(scene: &mut Sc
     let key = format!("invoices/{}-reused", scene.name);
     let record = r#"{"seller":"alice","price":"1","contact":"Ada"}"#;
     scene.ok(&write("entries.write", &key, record));
-    let change = |fields: Value| with(set(&key, &fields, &json!({})), &json!({ "id": key }));
+    let seller = json!({ "seller": "alice" });
+    let change = |fields: Value| with(set(&key, &fields, &seller), &json!({ "id": key }));
     let first = change(json!({ "price": "2", "contact": "Grace" }));
     scene.ok(&first);
     scene.ok(&first);

@@ -73,6 +73,15 @@ fn public(scene: &Scene<'_>) -> &'static str {
     }
 }
 
+/// Describes a response for a log of traffic. A probe, with which a client looks up an id, does not
+/// count as a submission, because it has expired before it was signed.
+pub(super) fn exchange(path: &str, line: &str) -> String {
+    if line.contains("expired: expiry height 0 ") {
+        return format!("probe {line}\n");
+    }
+    format!("{path} {line}\n")
+}
+
 /// Runs `calls` through proxies, and returns all paths, submissions and responses.
 pub(super) fn traffic(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>)) -> String {
     let log = Arc::new(Mutex::new(String::new()));
@@ -85,7 +94,7 @@ pub(super) fn traffic(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>))
     let responses = Arc::clone(&log);
     let tell = move |path: &str, line: &str| {
         let mut log = responses.lock().expect("no thread panics");
-        log.extend([path, " ", line, "\n"]);
+        log.push_str(&exchange(path, line));
         line.to_owned()
     };
 

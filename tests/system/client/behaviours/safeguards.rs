@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use consortium::application::{kv, records};
 use serde_json::{Value, json};
 
+use super::private_fields::exchange;
 use crate::client::calls::{
     accept, create_space, propose, put, read, submit, transact, with, write,
 };
@@ -116,7 +117,7 @@ fn traffic(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>)) -> String 
     let log = Arc::new(Mutex::new(String::new()));
     let written = Arc::clone(&log);
     let proxy = Liar::new(&scene.members[0], str::to_owned, move |path, line| {
-        *written.lock().expect("no thread panics") += &format!("{path} {line}\n");
+        *written.lock().expect("no thread panics") += &exchange(path, line);
         line.to_owned()
     });
     scene.connect_only_to(proxy.url());
