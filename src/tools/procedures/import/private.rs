@@ -77,11 +77,12 @@ impl Judge {
         Ok(proposals)
     }
 
-    /// Fails if `row` has a field that is public now, and that one of `proposals` makes private. It
-    /// is a likely slip to load the data before the last company has approved.
+    /// Fails if `row` or its key has a field that is public now, and that one of `proposals` makes
+    /// private. It is a likely slip to load the data before the last company has approved.
     pub(super) fn refuse_if_proposed(
         &self,
         row: &Entry,
+        key_columns: &[String],
         proposals: &[Proposal],
     ) -> Result<(), Error> {
         if proposals.is_empty() {
@@ -99,7 +100,10 @@ impl Judge {
             let space = proposal.rulebook.space_of(&row.key);
             let mut fields = space.iter().flat_map(|space| &space.fields);
             // Without a rulebook, the names of columns are in lower case and keep their spaces.
-            let is_in_row = |name: &str| object.keys().any(|column| means(column, name));
+            let is_in_row = |name: &str| {
+                let mut columns = object.keys().chain(key_columns);
+                columns.any(|column| means(column, name))
+            };
             let is_early = |field: &&Field| {
                 field.is_private() && is_in_row(&field.name) && !is_private_now(&field.name)
             };

@@ -69,9 +69,10 @@ impl Importer<'_> {
         report: Reporter<'_, Event>,
     ) -> Result<(), Error> {
         let proposals = self.judge.proposed_rulebooks().await?;
+        let key_columns = reader.key_columns();
         let mut slips = Slips::new(
             self.judge.rulebook.as_ref(),
-            reader.key_columns(),
+            key_columns.clone(),
             self.judge.options,
         );
         let mut numbering = Numbering::default();
@@ -93,7 +94,8 @@ impl Importer<'_> {
             }
 
             // These checks come before any request, because the key may have a private value.
-            self.judge.refuse_if_proposed(&entry, &proposals)?;
+            self.judge
+                .refuse_if_proposed(&entry, &key_columns, &proposals)?;
             slips.check(&entry, &self.judge).await?;
             self.judge.match_spelling(&mut entry).await?;
             if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
