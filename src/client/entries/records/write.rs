@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use consortium_api::{DryRun, Outcome, Problem, Submitted, Wait};
+use consortium_application::records::Code;
 use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_membership::register::LimitRefusal;
 use consortium_rulebook::Mismatch;
@@ -90,8 +91,17 @@ impl Entries {
     pub async fn dry_run(&self, operation: Bytes) -> Result<DryRun, Error> {
         let question = Question::DryRun(operation.clone());
         let steps = async {
+            let writer = self.writer()?;
+            let sealed = self.seal_for_dry_run(operation.clone()).await?;
+            let tried = writer.client.dry_run(&sealed).await?;
+            if tried.result.code != Code::StaleEpoch as u16 {
+                return Ok(tried);
+            }
+
+            // A write would be sealed again for the new epoch, so its dry run must be too.
+            writer.keyring()?.expire();
             let sealed = self.seal_for_dry_run(operation).await?;
-            Ok(self.writer()?.client.dry_run(&sealed).await?)
+            Ok(writer.client.dry_run(&sealed).await?)
         };
         sharing_facts(ask_once(question, steps.boxed()).boxed()).await
     }
