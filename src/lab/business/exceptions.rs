@@ -203,7 +203,12 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "space-removed-with-its-owner",
         symptoms: &[Stuck],
-        when: &[&[OwnerRemoved], &[In(Space::Claims)]],
+        when: &[
+            &[OwnerRemoved],
+            &[In(Space::Claims), In(Space::Stock)],
+            // Edition 1 takes public values outside every space.
+            &[In(Space::Claims), SecondEdition],
+        ],
         unless: &[],
         reason: Reason::Limit(
             "operate/quotas.md",

@@ -116,6 +116,9 @@ impl World {
                 if outcome != Outcome::Done {
                     let detail = format!("`{step}` gives {outcome:?}");
                     let mut origin = Origin::default();
+                    if self.model.rulebook.is_second_edition {
+                        origin.facts.insert(Fact::SecondEdition);
+                    }
                     if step.kind == Kind::Forget {
                         origin.facts.insert(Fact::Forget);
                     }
