@@ -18,6 +18,8 @@ pub(super) const CATCH_UP_TIME: Duration = Duration::from_secs(75);
 const FOLLOWER_TIME: Duration = Duration::from_secs(15);
 /// The manual promises a warning about a job that has been unable to work for two minutes.
 const WARNING_TIME: Duration = Duration::from_secs(150);
+/// The manual says that an archive job looks for missing objects of books every five minutes.
+const BOOK_CHECK_TIME: Duration = Duration::from_mins(5);
 /// Polls that run a command are costly.
 const COMMAND_PAUSE: Duration = Duration::from_secs(2);
 
@@ -240,13 +242,24 @@ impl World {
             self.ledger.genesis_file(),
             archive(company)
         );
-        let verified = self.ledger.run_locally(company, &line).await?;
+        let mut verified = self.ledger.run_locally(company, &line).await?;
         let archived = verified.json()["height"].as_u64();
+        let has_all_blocks = archived >= Some(height);
 
-        let is_complete = verified.code == 0 && archived >= Some(height);
+        // The job notices missing blocks at once, but a missing book only at its next check.
+        let was_rolled_back = self.model.has_happened("", Fact::ArchiveRolledBack);
+        if has_all_blocks && verified.code != 0 && was_rolled_back {
+            let patience = Patience::new(BOOK_CHECK_TIME, BOOK_CHECK_TIME / 10);
+            while verified.code != 0 && patience.pause().await {
+                verified = self.ledger.run_locally(company, &line).await?;
+            }
+        }
+
+        let is_complete = verified.code == 0 && has_all_blocks;
         if is_complete || self.has_warning(company, Program::Archive).await? {
             return Ok(None);
         }
+
         let detail = format!(
             "it ends at {archived:?} instead of {height}. {}",
             verified.error()
