@@ -61,6 +61,17 @@ pub(super) struct Record {
     pub(super) sources: BTreeMap<String, String>,
     /// The groups whose part is known to be erased, whatever their fields are called now.
     pub(super) erased_groups: BTreeSet<String>,
+    pub(super) superseded: Vec<Superseded>,
+}
+
+/// A readable value that no longer counts, because a rulebook has moved its field to another
+/// group, whose part has been written since.
+#[derive(Clone, Debug)]
+pub(super) struct Superseded {
+    pub(super) field: String,
+    /// The group whose part still has the value.
+    pub(super) group: String,
+    pub(super) newer_group: String,
 }
 
 impl Record {
@@ -86,21 +97,33 @@ impl Record {
             .collect()
     }
 
-    /// Adds the fields of `group` that are not in `settled`, which then has them too.
+    /// Adds the fields of `group` that are not `settled` yet. That map names the group that has
+    /// settled each field, or none for a public field.
     fn add(
         &mut self,
         group: &Group,
         part: &Result<Object, Hidden>,
-        settled: &mut BTreeSet<String>,
+        settled: &mut BTreeMap<String, Option<String>>,
     ) {
         if matches!(part, Err(Hidden::Forgotten)) {
             self.erased_groups.insert(group.name.clone());
         }
 
         for name in &group.fields {
-            if !settled.insert(name.clone()) {
+            if let Some(earlier) = settled.get(name) {
+                if let Some(newer_group) = earlier
+                    && part.as_ref().is_ok_and(|part| part.filled(name).is_some())
+                {
+                    self.superseded.push(Superseded {
+                        field: name.clone(),
+                        group: group.name.clone(),
+                        newer_group: newer_group.clone(),
+                    });
+                }
                 continue;
             }
+
+            settled.insert(name.clone(), Some(group.name.clone()));
             match part {
                 Ok(part) => {
                     if let Some(value) = part.get(name) {
@@ -210,10 +233,8 @@ impl Opening {
         };
         let mut record = Record {
             fields: public.select(|name| name != PARTS_FIELD),
-            hidden: BTreeMap::new(),
             references: references_in(stored).unwrap_or_default(),
-            sources: BTreeMap::new(),
-            erased_groups: BTreeSet::new(),
+            ..Record::default()
         };
 
         let mut parts = self.parts_of(key, &record, block, false).await?;
@@ -223,7 +244,8 @@ impl Opening {
 
         // After a change of the rulebook, a field can be in two parts. The newer one counts.
         parts.sort_by_key(|(adopted, ..)| std::cmp::Reverse(*adopted));
-        let mut settled = record.fields.names().map(str::to_owned).collect();
+        let public_names = record.fields.names();
+        let mut settled = public_names.map(|name| (name.to_owned(), None)).collect();
         for (_, group, part) in &parts {
             record.add(group, part, &mut settled);
         }

@@ -6,6 +6,8 @@
 //!   writer's company has approved them by name as its readers. Enforced by `check_stated`.
 //! - A write keeps every private value that the caller leaves as it is. Enforced by
 //!   `groups_to_write`, `check_former_fields` and `Current::check_unread_former_fields`.
+//! - A write brings back no value that the writer knows to have been replaced. Enforced by
+//!   `uncovered_groups`.
 //! - An error never contains a value. Tested by `no_slip_publishes_a_private_field`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,13 +111,13 @@ impl Write<'_> {
             fields: self.new.clone(),
             hidden: self.old.hidden.clone(),
             references: self.old.references.clone(),
-            sources: BTreeMap::new(),
-            erased_groups: BTreeSet::new(),
+            ..Record::default()
         };
         let mut parts = Vec::new();
         let mut adds_reader = false;
         let mut has_unnamed_reader = false;
-        for group in self.groups_to_write()? {
+        let written = self.groups_to_write()?;
+        for group in &written {
             let parties = self.new.parties(group);
             let mut fields = group.fields.iter();
             adds_reader |= fields.any(|name| self.gains_reader(name, &parties));
@@ -139,6 +141,13 @@ impl Write<'_> {
             });
         }
 
+        // A former group cannot be written again, so its part must go before it is uncovered.
+        for name in self.uncovered_groups(&written) {
+            let is_source = self.old.sources.values().any(|source| source == name);
+            if !self.is_current_group(name) && !is_source {
+                record.references.remove(name);
+            }
+        }
         self.check_former_fields(&record)?;
 
         let mut public = self
@@ -242,9 +251,27 @@ impl Write<'_> {
             self.check_rewrite(group)?;
         }
 
-        // A field that a rulebook has moved is still in the part of its former group. If that part
-        // goes, the field must be written with its present group, whose part then goes too.
-        while let Some((group, field)) = self.displaced_field(&written) {
+        // Each part that goes can make it necessary to write a further group.
+        while let Some(group) = self.further_group(&written)? {
+            self.check_rewrite(group)?;
+            written.push(group);
+        }
+        Ok(written)
+    }
+
+    /// Returns a group that must be written together with the `written` ones, because a rulebook
+    /// has moved a field between them.
+    fn further_group(&self, written: &[&Group]) -> Result<Option<&Group>, Mismatch> {
+        let is_kept = |group: &&Group| written.iter().all(|other| other.name != group.name);
+        let uncovered = self.uncovered_groups(written);
+        for group in self.space.groups.iter().filter(is_kept) {
+            let Some(field) = self.displaced_field(group, written) else {
+                if uncovered.contains(&group.name) {
+                    return Ok(Some(group));
+                }
+                continue;
+            };
+
             let mut fields = group.fields.iter();
             if let Some(hidden) = fields.find(|name| self.is_unreadable(name)) {
                 let message = format!(
@@ -253,33 +280,40 @@ impl Write<'_> {
                 );
                 return Err(mismatch(field, message));
             }
-
-            self.check_rewrite(group)?;
-            written.push(group);
+            return Ok(Some(group));
         }
-        Ok(written)
+        Ok(None)
     }
 
-    /// Returns a group that is not `written`, and a field of it whose value is in a part that goes.
-    fn displaced_field(&self, written: &[&Group]) -> Option<(&Group, &String)> {
-        let is_written = |name: &String| written.iter().any(|group| group.name == *name);
-        let is_rewritten = |field| written.iter().any(|group| group.fields.contains(field));
-        let is_needed = !written.is_empty() || self.deletes_former_group();
-        let drops_former_groups = is_needed && self.old.hidden.keys().all(is_rewritten);
-        let goes = |source: &String| {
-            is_written(source) || drops_former_groups && !self.is_current_group(source)
-        };
-
-        let groups = self.space.groups.iter();
-        let mut kept = groups.filter(|group| !is_written(&group.name));
-        kept.find_map(|group| {
-            let mut filled = group
-                .fields
-                .iter()
-                .filter(|name| self.new.filled(name).is_some());
-            let field = filled.find(|name| self.old.sources.get(*name).is_some_and(goes))?;
-            Some((group, field))
+    /// Returns a field of `group` whose value is still in its former part, if that part goes.
+    fn displaced_field<'a>(&self, group: &'a Group, written: &[&Group]) -> Option<&'a String> {
+        group.fields.iter().find(|name| {
+            let source = self.old.sources.get(*name);
+            self.new.filled(name).is_some()
+                && source.is_some_and(|source| self.loses_part(source, written))
         })
+    }
+
+    /// Returns the groups with a replaced value that would count again, because the part that has
+    /// replaced it goes, and no new part has its field.
+    fn uncovered_groups(&self, written: &[&Group]) -> BTreeSet<&String> {
+        let mut groups = BTreeSet::new();
+        for value in &self.old.superseded {
+            if self.loses_part(&value.newer_group, written) && !is_in(written, &value.field) {
+                groups.insert(&value.group);
+            }
+        }
+        groups
+    }
+
+    /// Returns whether writing the `written` groups replaces or drops the part of the group `name`.
+    fn loses_part(&self, name: &str, written: &[&Group]) -> bool {
+        if self.is_current_group(name) {
+            return written.iter().any(|group| group.name == name);
+        }
+
+        let is_needed = !written.is_empty() || self.deletes_former_group();
+        is_needed && self.old.hidden.keys().all(|field| is_in(written, field))
     }
 
     fn is_current_group(&self, name: &str) -> bool {
@@ -567,6 +601,10 @@ impl Write<'_> {
         }
         Ok(PartReference::new(space, id))
     }
+}
+
+fn is_in(groups: &[&Group], field: &String) -> bool {
+    groups.iter().any(|group| group.fields.contains(field))
 }
 
 pub(super) fn has_field(json: &str, name: &str) -> bool {
