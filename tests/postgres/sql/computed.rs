@@ -1,8 +1,6 @@
 //! The outbox fills in computed fields, defaults and keys.
 
-use std::fs;
-
-use crate::destination_of;
+use super::with_rulebook;
 
 const RULEBOOK: &str = r#"
 edition = 2
@@ -28,11 +26,9 @@ retention = { type = "decimal", places = 2, computed = "round(gross * order.perc
 
 #[test]
 fn requests_get_their_figures_and_keys_in_order() {
-    let Some(mut rig) = destination_of(&["bob"]) else {
+    let Some(mut rig) = with_rulebook(RULEBOOK) else {
         return;
     };
-    fs::write(rig.path("rulebook.toml"), RULEBOOK).expect("the file is written");
-    rig.cli("rulebook propose rulebook.toml --as bob");
     rig.apply(&["--outbox", "--rulebook"]);
     rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
 

@@ -1,11 +1,10 @@
 //! The outbox on a ledger whose rulebook has edition 2.
 
-use std::fs;
-
 use serde_json::json;
 
 use super::private_fields::has_text;
-use crate::{Rig, assert_says, destination_of};
+use super::with_rulebook;
+use crate::{Rig, assert_says};
 
 const RULEBOOK: &str = "
 edition = 2
@@ -37,11 +36,9 @@ const ERASABLE_KEYS: [&str; 3] = ["people/1", "_private/bob/deals/1", "invoices/
 
 #[test]
 fn a_request_publishes_nothing_undeclared_and_undoes_no_erasure() {
-    let Some(mut rig) = destination_of(&["bob"]) else {
+    let Some(mut rig) = with_rulebook(RULEBOOK) else {
         return;
     };
-    fs::write(rig.path("rulebook.toml"), RULEBOOK).expect("the file is written");
-    rig.cli("rulebook propose rulebook.toml --as bob");
     rig.cli("client add erp --as bob");
     rig.apply(&["--outbox", "--rulebook", "--writes-under=*"]);
     rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");

@@ -51,6 +51,16 @@ fn solo(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
     Some(rig)
 }
 
+/// Starts a ledger with `rulebook`. Bob is its only member even under `./test --long`, so that his
+/// proposal needs no further approval.
+fn with_rulebook(rulebook: &str) -> Option<Rig> {
+    let mut rig = destination()?;
+    rig.new_ledger(&["bob"], &[]);
+    fs::write(rig.path("rulebook.toml"), rulebook).expect("the file is written");
+    rig.cli("rulebook propose rulebook.toml --as bob");
+    Some(rig)
+}
+
 impl Rig {
     /// Runs a command whose arguments have no spaces. Bob signs, unless it names a key.
     fn cli(&self, line: &str) -> String {
