@@ -176,8 +176,8 @@ const EXCEPTIONS: &[Exception] = &[
         ],
         unless: &[],
         reason: Reason::Fault(
-            "a vote removes the grants of a key that is newer than a book, even if no archive \
-             job has added them to the book yet.",
+            "below format 6, a vote removes the grants of a key that is newer than a book, even \
+             if no archive job has added them to the book yet.",
         ),
     },
     Exception {
