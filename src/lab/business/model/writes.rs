@@ -78,6 +78,17 @@ impl Model {
         }
     }
 
+    /// Returns whether `write` names a fixed field whose value its author cannot read. Only the
+    /// partner that is asked to accept it can then notice that it breaks a rule.
+    pub(crate) fn changes_unseen_fixed_value(&self, write: &Write) -> bool {
+        let old = self.content(&write.key).cloned().unwrap_or_default();
+        old.fields.into_iter().any(|(field, marker)| {
+            write.fields.contains_key(field.word())
+                && self.protection_now(write.record.space, marker).is_fixed
+                && !self.values[marker.0].entitled.contains(&write.company)
+        })
+    }
+
     /// Applies a write that has created `version`.
     pub(crate) fn executed(&mut self, write: &Write, version: u64) {
         let content = match write.operation {

@@ -114,7 +114,10 @@ impl World {
             self.require_no_effect(&write).await?;
         }
 
-        if is_undisturbed && write.slip.is_none() && reply.outcome != Outcome::Done {
+        let breaks_rule =
+            step.kind == Kind::Accept && self.model.changes_unseen_fixed_value(&write);
+        if is_undisturbed && write.slip.is_none() && !breaks_rule && reply.outcome != Outcome::Done
+        {
             let detail = format!(
                 "{} cannot {verb} unchanged terms: {:?}",
                 step.company, reply.outcome
