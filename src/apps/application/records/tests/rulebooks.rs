@@ -78,12 +78,16 @@ impl Ledger {
     /// Executes one operation, and checks that a rejection changes nothing and that a restart
     /// derives the same state.
     pub(super) fn result(&mut self, signer: &str, operation: &Operation) -> String {
-        let before = self.root();
+        let mut idle = self.reloaded();
         let bytes = operation.to_bytes().expect("within bounds");
         assert_eq!(Operation::from_bytes(&bytes).as_ref(), Ok(operation));
 
         let outcome = self.block(&[(signer, bytes)]).remove(0);
-        assert!(outcome.code == 0 || self.root() == before, "{operation:?}");
+        if outcome.code != 0 {
+            // Even an empty block continues a removal, or the counting of a total.
+            idle.block(&[]);
+            assert_eq!(self.root(), idle.root(), "{operation:?}");
+        }
         self.reloaded();
 
         let code = code_name(outcome.code).expect("a known code");

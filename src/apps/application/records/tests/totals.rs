@@ -226,6 +226,9 @@ struct Model {
     /// The records by their keys, including the closed ones.
     records: BTreeMap<String, Version>,
     closed: Vec<String>,
+    /// Whether the highest numbers have been declared ever since the closing. A later declaration
+    /// covers only the keys that the members still have.
+    has_highest_since_closing: bool,
     /// The counts of writes and the highest numbers after the previous block.
     rising: BTreeMap<Total, BTreeMap<String, i128>>,
     /// The newest version that each key of a total has ever had.
@@ -252,6 +255,11 @@ impl Model {
             }
         }
         changed
+    }
+
+    fn declares_highest(&self) -> bool {
+        let mut totals = self.declared.iter();
+        totals.any(|total| total.measure == Measure::Highest)
     }
 
     fn recount(&self, is_sum: bool, only_open: bool) -> BTreeMap<String, i128> {
@@ -294,6 +302,10 @@ impl Model {
                 }
                 Measure::Highest => {
                     for key in self.records.keys() {
+                        let is_closed = self.closed.iter().any(|year| key.starts_with(year));
+                        if is_closed && !self.has_highest_since_closing {
+                            continue;
+                        }
                         assert!(figure(&key[..2]) >= key[2..].parse().unwrap(), "{key}");
                     }
                     self.rising.insert(total.clone(), figures.clone());
@@ -369,12 +381,14 @@ fn totals_equal_a_recount_after_every_block() {
                     assert_eq!(ledger.says("vote", close), "done");
                     ledger.confirm_at_both("moves/a/");
                     model.closed.push("a/".into());
+                    model.has_highest_since_closing = model.declares_highest();
                 }
                 (8, _) | (9.., 0..=2) => {
                     let mut totals = all_kinds().to_vec();
                     totals.retain(|_| rng.random_bool(0.8));
                     if ledger.declare_over_moves(&totals).starts_with("done") {
                         model.declared = totals;
+                        model.has_highest_since_closing &= model.declares_highest();
                     }
                 }
                 (_, 3) => _ = ledger.says("vote", json!({"remove_account": {"account": "bob"}})),
