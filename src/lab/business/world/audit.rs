@@ -68,7 +68,12 @@ impl World {
                 Some(entry) => self.check_entry(company, &key, entry),
                 None => self.model.check_read(company, &key, &View::Absent),
             }
-            records.insert(key, entry.as_ref().map_or(View::Absent, view_of));
+
+            // The company's programs have their own keys, so their copies can rightly show more.
+            let view = entry.as_ref().map_or(View::Absent, view_of);
+            if !self.awaits_access(company, &key, &view) {
+                records.insert(key, view);
+            }
         }
         Ok(records)
     }

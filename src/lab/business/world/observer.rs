@@ -141,11 +141,8 @@ impl World {
     }
 
     pub(super) fn check_entry(&mut self, company: Company, key: &str, entry: &Entry) {
-        // A new identity key may need the owner's acceptance to read a confidential space.
         let view = view_of(entry);
-        let unaccepted = &self.offices[&Company::Alice].unaccepted;
-        let is_waiting = key.starts_with(PRIVATE) && unaccepted.contains_key(company.word());
-        if is_waiting && view == View::Hidden {
+        if self.awaits_access(company, key, &view) {
             return;
         }
 
@@ -159,5 +156,12 @@ impl World {
             self.model
                 .report(Symptom::FalseBreach, key, &Origin::default(), &detail);
         }
+    }
+
+    /// Returns whether `view` may be hidden only because the company has a new identity key, which
+    /// the owner of the confidential space has yet to accept.
+    pub(super) fn awaits_access(&self, company: Company, key: &str, view: &View) -> bool {
+        let unaccepted = &self.offices[&Company::Alice].unaccepted;
+        *view == View::Hidden && key.starts_with(PRIVATE) && unaccepted.contains_key(company.word())
     }
 }
