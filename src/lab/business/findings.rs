@@ -117,6 +117,8 @@ pub(crate) enum Fact {
     Erasable,
     /// A reader has found the value missing.
     WasMissing,
+    /// The write is an import's update of a version whose value was never uploaded.
+    UpdatesLostValue,
     /// The write has created its record.
     NewRecord,
     /// Only a proposed rulebook declared the field.

@@ -108,7 +108,12 @@ impl Model {
     }
 
     fn next_content(&mut self, write: &Write) -> Content {
-        let old = self.content(&write.key).cloned().unwrap_or_default();
+        let mut old = self.content(&write.key).cloned().unwrap_or_default();
+        if write.origin.facts.contains(&Fact::UpdatesLostValue) {
+            let previous = self.records[&write.key].versions.values().nth_back(1);
+            old = previous.cloned().flatten().unwrap_or_default();
+        }
+
         let mut new = Content::of(&write.fields);
         new.parties.seller = new.parties.seller.or(old.parties.seller);
         new.parties.holder = new.parties.holder.or(old.parties.holder);

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use consortium_client::entries::{Content, Unreadable};
 use serde_json::{Value, json};
 
 use super::observer::{object_of, view_of};
@@ -354,11 +355,30 @@ impl World {
                 (false, false) | (true, true) => 1,
             };
             if executions > 0 {
-                self.model.executed(write, newest.version);
+                let mut write = write.clone();
+                if existed && self.has_updated_lost_value(&write).await? {
+                    write.origin.facts.insert(Fact::UpdatesLostValue);
+                }
+                self.model.executed(&write, newest.version);
                 self.check_record(&write.key).await?;
             }
         }
         Ok(executions)
+    }
+
+    /// Returns whether `write`, which has just executed, is an import's update of a version without
+    /// a value. The manual says that it then builds on the version before that.
+    async fn has_updated_lost_value(&self, write: &Write) -> Result<bool> {
+        if write.via != Via::Import || write.operation != Operation::Set {
+            return Ok(false);
+        }
+
+        let reader = &self.observer.readers[&write.company];
+        let mut history = reader.history(&write.key).await?;
+        history.next().await?;
+        let updated = history.next().await?;
+        Ok(updated
+            .is_some_and(|entry| entry.content == Content::Unreadable(Unreadable::Undelivered)))
     }
 
     pub(super) fn check_once(&mut self, write: &Write, outcome: &Outcome, executions: u64) {
