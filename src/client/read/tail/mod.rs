@@ -12,6 +12,8 @@
 //! - Progress is stored in the `Tail` and not in a future, so a caller may cancel any call. Tested
 //!   by `a_tail_outlives_an_idle_hour_and_the_restart_of_every_member`.
 
+mod offers;
+
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
@@ -25,6 +27,7 @@ use consortium_util::Backoff;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::offers::Offers;
 use crate::TrustRoot;
 use crate::connect::denial::is_denial;
 use crate::connect::event_stream::EventStream;
@@ -145,6 +148,7 @@ pub struct Tail {
     /// For each member, whether it has sent an event that failed verification since the last
     /// progress.
     unproved: Vec<bool>,
+    offers: Offers,
     /// The member that was last asked whether it has more events.
     last_checked: usize,
     /// When the reader began waiting without making progress on any stream.
@@ -218,6 +222,7 @@ impl Tail {
             next: from,
             ready: VecDeque::new(),
             current: None,
+            offers: Offers::default(),
             last_checked: 0,
             stuck_since: None,
             failures: 0,
@@ -309,6 +314,7 @@ impl Tail {
                 self.failures = 0;
                 self.trouble = None;
                 self.unproved.fill(false);
+                self.offers = Offers::default();
                 return Ok(step);
             }
 
@@ -351,6 +357,7 @@ impl Tail {
         let watch = StreamWatch {
             source: &*self.source,
             liars: &self.liars,
+            offers: &mut self.offers,
             next: self.next,
             last_checked: &mut self.last_checked,
         };
@@ -382,6 +389,7 @@ impl Tail {
         let count = members.apis.len();
         self.liars = vec![None; count];
         self.unproved = vec![false; count];
+        self.offers = Offers::default();
         self.current = None;
         self.last_checked = 0;
         self.failures = 0;
@@ -651,6 +659,7 @@ impl Batch {
 struct StreamWatch<'a> {
     source: &'a dyn EventSource,
     liars: &'a [Option<AskError>],
+    offers: &'a mut Offers,
     next: u64,
     last_checked: &'a mut usize,
 }
@@ -660,6 +669,7 @@ impl StreamWatch<'_> {
         let Self {
             source,
             liars,
+            offers,
             next,
             last_checked,
         } = self;
@@ -688,7 +698,10 @@ impl StreamWatch<'_> {
                 ahead = check => ahead,
             };
 
-            if let Some(member) = ahead {
+            if let Some(reporter) = ahead
+                && let Some(member) = offers.on_report(reporter, current.opened)
+                && liars[member].is_none()
+            {
                 return Waited::Ahead(member);
             }
             if current.stream.last_input_at().elapsed() > KEEP_ALIVE_LIMIT {

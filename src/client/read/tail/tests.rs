@@ -35,12 +35,16 @@ enum Then {
     Starts,
     /// It serves another ledger.
     Succeeds,
+    /// It reports more events than it sends.
+    Boasts,
 }
-use Then::{Ends, Fails, Freezes, Pruned, Starts, Succeeds, Waits};
+use Then::{Boasts, Ends, Fails, Freezes, Pruned, Starts, Succeeds, Waits};
 
 struct World {
     acts: Mutex<Vec<Acts>>,
     opened: Mutex<Vec<(usize, u64)>>,
+    /// How long each event takes to arrive.
+    transfer: Duration,
 }
 
 fn event(sequence: u64) -> Bytes {
@@ -73,6 +77,10 @@ fn starting() -> AskError {
 
 impl World {
     fn new(acts: &[(u64, Then)]) -> Arc<Self> {
+        Self::slow(acts, Duration::ZERO)
+    }
+
+    fn slow(acts: &[(u64, Then)], transfer: Duration) -> Arc<Self> {
         let acts = acts.iter().map(|(has, then)| Acts {
             has: *has,
             then: *then,
@@ -80,6 +88,7 @@ impl World {
         Arc::new(Self {
             acts: Mutex::new(acts.collect()),
             opened: Mutex::default(),
+            transfer,
         })
     }
 
@@ -111,7 +120,7 @@ impl EventSource for World {
                 Ends if has <= from => return Err(AskError::Broken("refused".into())),
                 Pruned => return Err(AskError::Problem(problem(410))),
                 Starts => return Err(starting()),
-                Freezes | Ends | Waits | Fails | Succeeds => {}
+                Freezes | Ends | Waits | Fails | Succeeds | Boasts => {}
             }
             self.opened.lock().expect("no panic").push((member, from));
             // A filter takes every hundredth.
@@ -123,14 +132,18 @@ impl EventSource for World {
                     format!("id: {sequence}\n\n").into()
                 }
             };
-            let events = stream::iter((from..has).map(step));
+            let transfer = self.transfer;
+            let events = stream::iter(from..has).then(move |sequence| async move {
+                sleep(transfer).await;
+                step(sequence)
+            });
             let signs = stream::unfold((), |()| async {
                 let never = std::future::pending::<()>();
                 let idle = timeout(Duration::from_secs(10), never).await;
                 idle.map_or(Some((Bytes::from_static(b":\n\n"), ())), |()| None)
             });
             let rest = match then {
-                Waits | Succeeds => signs.boxed(),
+                Waits | Succeeds | Boasts => signs.boxed(),
                 Freezes => stream::pending().boxed(),
                 Fails => stream::iter([failure(500)]).boxed(),
                 Ends | Pruned | Starts => stream::iter([failure(503)]).boxed(),
@@ -147,6 +160,7 @@ impl EventSource for World {
                 Freezes => std::future::pending().await,
                 Ends => Err(AskError::Broken("refused".into())),
                 Starts => Err(starting()),
+                Boasts => Ok(u64::MAX),
                 Waits | Fails | Pruned | Succeeds => Ok(has),
             }
         })
@@ -190,6 +204,36 @@ async fn whatever_one_member_does_every_event_comes_once_and_soon() {
         assert!(ms <= most_ms, "{has} events, then it {then:?}: {ms} ms");
         assert!(world.opened().len() <= 2, "{:?}", world.opened());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_takes_seconds_to_arrive_is_delivered() {
+    for acts in [
+        &[(3, Waits)][..],
+        &[(3, Waits); 4],
+        &[(3, Waits), (0, Ends), (0, Ends), (0, Ends)],
+        &[(0, Boasts), (3, Waits), (3, Waits)],
+        &[(0, Boasts), (3, Waits), (3, Waits), (3, Waits)],
+    ] {
+        for transfer in [300, 3_000, 20_000].map(Duration::from_millis) {
+            let mut tail = World::slow(acts, transfer).tail(0);
+            let outcome = timeout(transfer * 60, read(&mut tail, 3)).await;
+            assert!(outcome.is_ok(), "{acts:?} with {transfer:?} for each event");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn false_reports_on_an_idle_ledger_do_not_delay_the_next_event() {
+    let world = World::new(&[(0, Boasts), (0, Waits), (0, Waits), (0, Waits)]);
+    let mut tail = world.tail(0);
+    let idle = timeout(Duration::from_secs(3_600), tail.next()).await;
+    assert!(idle.is_err(), "it waits: {idle:?}");
+
+    for member in 1..4 {
+        world.change(member, 1, Waits);
+    }
+    assert!(read(&mut tail, 1).await <= 1_000);
 }
 
 #[tokio::test(start_paused = true)]
