@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -13,6 +14,8 @@ use crate::plan::Fault;
 const SUBMISSION: &[u8] = b"POST /v1/transactions";
 const EVENTS: &[u8] = b"GET /v1/events";
 const BUFFER_BYTES: usize = 32 * 1024;
+/// A large event takes about this long on an ordinary link.
+const SLOW_EVENT_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
 pub(crate) struct Proxy(Arc<Mutex<State>>);
@@ -22,6 +25,7 @@ struct State {
     requests: Vec<u8>,
     trap: Option<Trap>,
     holds_events: watch::Sender<bool>,
+    slows_events: bool,
 }
 
 struct Trap {
@@ -80,6 +84,11 @@ impl Proxy {
         self.state().holds_events.send_replace(holds);
     }
 
+    /// Delays the events of all streams, which still open at once, or ends that delay.
+    pub(crate) fn slow_events(&self, slows: bool) {
+        self.state().slows_events = slows;
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("the proxy has not panicked")
     }
@@ -134,6 +143,13 @@ impl Proxy {
                 break trap;
             }
             member.write_all(&request).await?;
+
+            let is_slow = is_stream && self.state().slows_events;
+            if is_slow && let Some(event) = memchr::memmem::find(&response, b"data: ") {
+                client.write_all(&response[..event]).await?;
+                response.drain(..event);
+                tokio::time::sleep(SLOW_EVENT_TIME).await;
+            }
             client.write_all(&response).await?;
             request.clear();
             response.clear();

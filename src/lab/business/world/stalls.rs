@@ -42,7 +42,11 @@ impl World {
         } else {
             self.stall_archive(company).await?;
         }
+
+        // The job must also catch up over a slow link.
+        self.ledger.proxy.slow_events(true);
         self.await_warning(company, program, false).await?;
+        self.ledger.proxy.slow_events(false);
         Ok(Outcome::Done)
     }
 

@@ -1,6 +1,8 @@
 //! Following the stream of executed transactions.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use consortium::application::kv;
 use consortium::blocks::{SignedGroup, Transaction, codec};
@@ -19,6 +21,7 @@ fn all_clients_behave_alike() {
     Topic::of_four(&[]).prepare(change_view).check(rows![
         a_follower_gets_every_kind_of_operation,
         a_follower_gets_identical_transactions_of_several_clients,
+        a_follower_waits_for_an_event_that_arrives_slowly,
         a_follower_waits_for_a_proof_that_is_late,
         a_follower_reports_events_that_are_never_proved,
         a_follower_takes_no_altered_event,
@@ -117,6 +120,22 @@ fn a_follower_gets_identical_transactions_of_several_clients(scene: &mut Scene<'
     assert_eq!(scene.ok(&all), truth, "by offline proofs");
     scene.connect_first_to(old.url());
     assert_eq!(scene.ok(&all), truth, "by agreement");
+}
+
+fn a_follower_waits_for_an_event_that_arrives_slowly(scene: &mut Scene<'_>) {
+    let from = scene.settle();
+    scene.ok(&put(&scene.key("slow"), "value"));
+    scene.settle();
+
+    // This imitates a large event on a slow link, on which small responses still arrive at once.
+    let slow = Liar::new(&scene.members[0], str::to_owned, |_, line| {
+        if line.starts_with("data: ") {
+            thread::sleep(Duration::from_secs(1));
+        }
+        line.to_owned()
+    });
+    scene.connect_only_to(slow.url());
+    assert_eq!(scene.ok(&events(from, 1, ""))[0]["sequence"], from);
 }
 
 fn a_follower_waits_for_a_proof_that_is_late(scene: &mut Scene<'_>) {
