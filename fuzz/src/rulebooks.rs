@@ -4,17 +4,26 @@ use consortium_application::records::Who;
 use consortium_rulebook::{ExistingSpace, ExportError, Rulebook, Space, export};
 use consortium_rules::RuleSet;
 
-use crate::budget::{Allowance, Budget};
+use crate::budget::{Allowance, Budget, Cost};
 use crate::{Run, Target};
 
 /// The fuzz target that parses, checks and exports rulebooks.
 pub const RULEBOOKS: Target = Target {
     name: "rulebooks",
-    budget: Budget::PARSER,
+    budget: Budget {
+        per_byte: Cost {
+            time_ns: COMPILATIONS * Budget::PARSER.per_byte.time_ns,
+            ..Budget::PARSER.per_byte
+        },
+        ..Budget::PARSER
+    },
     seeds,
     body,
 };
 
+/// A valid text is compiled once as it is, once with other line endings, and at least four times
+/// by the two exports.
+const COMPILATIONS: u64 = 6;
 /// As in the target `rules`, each TOML table needs the memory of five input bytes.
 const BYTES_PER_TABLE: u64 = 5;
 /// A pattern can repeat a program of up to 16 KiB, and a few bytes can declare hundreds of bytes of
