@@ -130,6 +130,7 @@ fn a_follower_waits_for_an_event_that_arrives_slowly(scene: &mut Scene<'_>) {
     // This imitates a large event on a slow link, on which small responses still arrive at once.
     let slow = Liar::new(&scene.members[0], str::to_owned, |_, line| {
         if line.starts_with("data: ") {
+            #[expect(clippy::disallowed_methods, reason = "the delay of a slow link")]
             thread::sleep(Duration::from_secs(1));
         }
         line.to_owned()
