@@ -1,7 +1,7 @@
 //! Following the stream of executed transactions.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::thread;
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use consortium::application::kv;
@@ -128,15 +128,22 @@ fn a_follower_waits_for_an_event_that_arrives_slowly(scene: &mut Scene<'_>) {
     scene.settle();
 
     // This imitates a large event on a slow link, on which small responses still arrive at once.
-    let slow = Liar::new(&scene.members[0], str::to_owned, |_, line| {
+    let link = Arc::new((Mutex::new(true), Condvar::new()));
+    let shared = Arc::clone(&link);
+    let slow = Liar::new(&scene.members[0], str::to_owned, move |_, line| {
         if line.starts_with("data: ") {
-            #[expect(clippy::disallowed_methods, reason = "the delay of a slow link")]
-            thread::sleep(Duration::from_secs(1));
+            let (is_open, closing) = &*shared;
+            let is_open = is_open.lock().expect("no thread panics");
+            drop(closing.wait_timeout_while(is_open, Duration::from_secs(1), |is_open| *is_open));
         }
         line.to_owned()
     });
     scene.connect_only_to(slow.url());
     assert_eq!(scene.ok(&events(from, 1, ""))[0]["sequence"], from);
+
+    let (is_open, closing) = &*link;
+    *is_open.lock().expect("no thread panics") = false;
+    closing.notify_all();
 }
 
 fn a_follower_waits_for_a_proof_that_is_late(scene: &mut Scene<'_>) {
