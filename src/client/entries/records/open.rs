@@ -302,8 +302,8 @@ impl Opening {
         Ok(false)
     }
 
-    /// Returns the fields that `space` no longer keeps private, and that may have a value in a part
-    /// of `record` which the reader cannot open. Each comes with the name of that part's group.
+    /// Returns the fields that may have a value in a part of `record` which the reader cannot open,
+    /// although `space` has taken them out of that part's group. Each comes with the group's name.
     pub(super) async fn unread_former_fields(
         &self,
         key: &Bytes,
@@ -327,7 +327,10 @@ impl Opening {
                 former.extend(fields_of_group(&groups, name).iter().cloned());
                 before = adopted;
             }
-            former.retain(|field| !is_private_in(space, field));
+            let present = fields_of_group(&space.groups, name);
+            let is_unseen =
+                |field: &String| !is_private_in(space, field) || record.hidden.contains_key(field);
+            former.retain(|field| !present.contains(field) && is_unseen(field));
             if former.is_empty() {
                 continue;
             }

@@ -27,7 +27,7 @@ pub(super) struct Current {
     pub(super) record: Record,
     /// The values in the record's parts whose fields the rulebook no longer keeps private.
     pub(super) former_fields: Object,
-    /// The names of such fields in the parts that the writer cannot open, each with its group.
+    /// Fields that have left the groups whose parts the writer cannot open, each with its group.
     pub(super) unread_former_fields: Vec<(String, String)>,
     /// The block in which the record was written.
     pub(super) block: Block,
@@ -90,9 +90,9 @@ impl Current {
         };
         let names = Vec::from_iter(lost).join(", ");
         let message = format!(
-            "this write could lose {names}, which this key cannot read and the rulebook no longer \
-             declares as private. Write the record first with a key that can read it, or give it \
-             up by setting {names} to null in the same write"
+            "this write could lose {names}, which this key cannot read and the rulebook has \
+             removed or given other readers. Write the record first with a key that can read it, \
+             or give it up by setting {names} to null in the same write"
         );
         Err(Mismatch::new(Some(first), message))
     }
