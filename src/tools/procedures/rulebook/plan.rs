@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTransition, Who,
+    Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTerms, SpaceTransition, Who,
 };
 use consortium_rulebook::{Finding, Group, Report, Rulebook, Space};
 use consortium_rules::RuleSet;
@@ -268,11 +268,7 @@ async fn obstacles(
             other.owner
         ));
     } else if current.is_none() {
-        let query = Query::List(Range::of(declared.prefix.clone()), None).limited(1);
-        let page = records.scan.first(query).await?;
-        if let Some(entry) = page.and_then(|mut page| page.answer.entries.pop()) {
-            reasons.push(occupied(&declared.owner, &entry));
-        }
+        reasons.extend(earlier_use(records, declared).await?);
     }
 
     if current.is_some_and(|current| declared.replaces(current)) && !transition.is_unused {
@@ -293,6 +289,26 @@ async fn obstacles(
     sentences.extend(unknown_clients(records, transition));
     sentences.extend(possible_vote(records, transition));
     Ok(sentences)
+}
+
+/// Returns why the prefix of a new space is not free, if it has open or closed records.
+async fn earlier_use(
+    records: &Records<'_>,
+    declared: &SpaceTerms,
+) -> Result<Option<String>, Error> {
+    // A closing reserves its prefix even if a list shows no record there.
+    if let Some(closed) = records.closed_prefix(&declared.prefix).await? {
+        return Ok(Some(format!(
+            "A new space needs a prefix without records, but {} has been closed. Choose another \
+             prefix.",
+            shown(&closed)
+        )));
+    }
+
+    let query = Query::List(Range::of(declared.prefix.clone()), None).limited(1);
+    let page = records.scan.first(query).await?;
+    let entry = page.and_then(|mut page| page.answer.entries.pop());
+    Ok(entry.map(|entry| occupied(&declared.owner, &entry)))
 }
 
 /// Explains what the `owner` of a new space can do about an `entry` under its prefix.

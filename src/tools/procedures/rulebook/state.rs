@@ -272,14 +272,18 @@ impl<'a> Records<'a> {
         Ok((terms, may_owners_weaken))
     }
 
+    /// Returns the prefix of the first closing that overlaps `prefix`.
+    pub(super) async fn closed_prefix(&self, prefix: &Bytes) -> Result<Option<Bytes>, Error> {
+        let query = Query::Closings(Range::of(prefix.clone())).limited(1);
+        let page = self.scan.first(query).await?;
+        let closing = page.and_then(|mut page| page.answer.closings.pop());
+        Ok(closing.map(|closing| closing.prefix))
+    }
+
     /// Returns whether no key under `prefix` has a version. Unlike the ledger, a client cannot tell
     /// whether keys have expired there, so the ledger can still ask for a vote.
     async fn is_unused(&self, prefix: &Bytes) -> Result<bool, Error> {
-        let closings = self.scan.first(Query::Closings(Range::of(prefix.clone())));
-        if closings
-            .await?
-            .is_some_and(|page| !page.answer.closings.is_empty())
-        {
+        if self.closed_prefix(prefix).await?.is_some() {
             return Ok(false);
         }
 
