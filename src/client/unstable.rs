@@ -3,8 +3,6 @@
 #[cfg(feature = "confidential")]
 pub use crate::entries::acceptance::Acceptance;
 pub use crate::entries::entry::has_erasable_value;
-#[cfg(feature = "confidential")]
-pub use crate::entries::erasure::groups_of_all_rulebooks;
 pub use crate::entries::erasure_counts::erasure_condition;
 pub use crate::entries::follow::follower_of;
 #[cfg(feature = "confidential")]

@@ -87,7 +87,7 @@ use self::records::Depth;
 #[doc(hidden)]
 pub use self::records::ErasableParts;
 #[cfg(feature = "confidential")]
-pub(crate) use self::records::{erasure, followed, preview, queued, read_ahead};
+pub(crate) use self::records::{followed, preview, queued, read_ahead};
 #[cfg(feature = "confidential")]
 #[doc(hidden)]
 pub use self::resumable::Placement;

@@ -406,7 +406,10 @@ impl Opening {
 }
 
 /// Returns the groups of private fields that any rulebook has declared for the space of `key`.
-pub async fn groups_of_all_rulebooks(entries: &Entries, key: &[u8]) -> Result<Vec<Group>, Error> {
+pub(super) async fn groups_of_all_rulebooks(
+    entries: &Entries,
+    key: &[u8],
+) -> Result<Vec<Group>, Error> {
     let mut all = Vec::new();
     let mut block = FUTURE;
     while let Some((adopted, groups)) = entries.groups_before(key, block).await? {

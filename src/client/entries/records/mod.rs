@@ -9,7 +9,7 @@
 mod agreements;
 mod breach;
 mod derived;
-pub(crate) mod erasure;
+mod erasure;
 mod facts;
 mod first_edition;
 pub(crate) mod followed;

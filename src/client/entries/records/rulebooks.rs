@@ -16,6 +16,7 @@ use consortium_committee::Height;
 use consortium_rulebook::{Group, Rulebook};
 use tokio::time::Instant;
 
+use super::erasure::groups_of_all_rulebooks;
 use crate::entries::{Entries, Error};
 use crate::lock;
 use crate::write::preparation::facts_needed_since;
@@ -255,6 +256,26 @@ impl Entries {
         };
         let groups = rulebooks.known().groups_of(adopted, key);
         Ok(groups.map(|groups| (adopted, groups)))
+    }
+
+    /// Returns every field that any rulebook has declared private, with the prefix of its space.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::list`].
+    #[doc(hidden)]
+    pub async fn fields_ever_private(&self) -> Result<BTreeSet<(Bytes, String)>, Error> {
+        // Asking for the groups of any key loads those of all spaces.
+        groups_of_all_rulebooks(self, b"").await?;
+
+        let known = self.ledger_reader().rulebooks.known();
+        let mut all = BTreeSet::new();
+        for (prefix, groups) in known.groups.values().flatten() {
+            for field in groups.iter().flat_map(|group| &group.fields) {
+                all.insert((prefix.clone(), field.clone()));
+            }
+        }
+        Ok(all)
     }
 
     /// Returns the groups of the space of `key` in the newest rulebook that `company` has approved.

@@ -70,11 +70,7 @@ impl Importer<'_> {
     ) -> Result<(), Error> {
         let proposals = self.judge.proposed_rulebooks().await?;
         let key_columns = reader.key_columns();
-        let mut slips = Slips::new(
-            self.judge.rulebook.as_ref(),
-            key_columns.clone(),
-            self.judge.options,
-        );
+        let mut slips = Slips::new(&self.judge, key_columns.clone()).await?;
         let mut numbering = Numbering::default();
         for entry in reader {
             let mut entry = match entry {
@@ -96,7 +92,7 @@ impl Importer<'_> {
             // These checks come before any request, because the key may have a private value.
             self.judge
                 .refuse_if_proposed(&entry, &key_columns, &proposals)?;
-            slips.check(&entry, &self.judge).await?;
+            slips.check(&entry)?;
             self.judge.match_spelling(&mut entry).await?;
             if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
                 let mismatch = consortium_sheets::Problem::wrong_row(expected);

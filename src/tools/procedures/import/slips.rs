@@ -3,9 +3,7 @@
 //! Keys are public, and so is a row that misses the space whose rulebook encrypts its fields. A
 //! wrong `--key-column` or `--prefix` would do that to a whole file, and nothing could undo it.
 
-use std::collections::BTreeSet;
-
-use consortium_client::unstable::groups_of_all_rulebooks;
+use bytes::Bytes;
 use consortium_rulebook::{Field, Rulebook, Space};
 use consortium_sheets::{Entry, means};
 
@@ -45,37 +43,28 @@ pub(super) struct Slips<'a> {
     rulebook: Option<&'a Rulebook>,
     key_columns: Vec<String>,
     options: Options,
-    /// The names of the spaces in which the key columns are known to be public.
-    checked_spaces: BTreeSet<&'a str>,
+    private_columns: PrivateColumns,
     /// The name of the space and the columns of the last row, which the next one usually shares.
     passed: Option<(Option<&'a str>, Vec<String>)>,
 }
 
 impl<'a> Slips<'a> {
-    pub(super) fn new(
-        rulebook: Option<&'a Rulebook>,
-        key_columns: Vec<String>,
-        options: Options,
-    ) -> Self {
-        Self {
-            rulebook,
+    pub(super) async fn new(judge: &'a Judge, key_columns: Vec<String>) -> Result<Self, Error> {
+        Ok(Self {
+            rulebook: judge.rulebook.as_ref(),
+            private_columns: PrivateColumns::among(&key_columns, judge).await?,
             key_columns,
-            options,
-            checked_spaces: BTreeSet::new(),
+            options: judge.options,
             passed: None,
-        }
+        })
     }
 
-    pub(super) async fn check(&mut self, row: &Entry, judge: &Judge) -> Result<(), Error> {
+    pub(super) fn check(&mut self, row: &Entry) -> Result<(), Error> {
         let Some(rulebook) = self.rulebook else {
             return Ok(());
         };
         let own = rulebook.space_of(&row.key);
-        if let Some(space) = own
-            && self.checked_spaces.insert(&space.name)
-        {
-            judge.check_key_columns(space, &self.key_columns).await?;
-        }
+        self.private_columns.refuse(&row.key, own)?;
         if !rulebook.spaces().iter().any(Space::has_private_fields) {
             return Ok(());
         }
@@ -155,13 +144,34 @@ impl Judge {
         space: &Space,
         key_columns: &[String],
     ) -> Result<(), Error> {
-        let groups = groups_of_all_rulebooks(&self.entries, &space.prefix).await?;
-        let mut names = Vec::from_iter(groups.into_iter().flat_map(|group| group.fields));
-        names.retain(|name| space.fields.iter().all(|field| field.name != *name));
-        names.extend(private_fields(space).map(|field| field.name.clone()));
+        let private_columns = PrivateColumns::among(key_columns, self).await?;
+        private_columns.refuse(&space.prefix, Some(space))
+    }
+}
 
-        for field in names {
-            if key_columns.iter().any(|column| means(column, &field)) {
+/// The key columns that any rulebook has declared as private fields, each with the prefix of its
+/// space. The rulebook in effect may have neither the field nor the space.
+struct PrivateColumns(Vec<(Bytes, String)>);
+
+impl PrivateColumns {
+    async fn among(key_columns: &[String], judge: &Judge) -> Result<Self, Error> {
+        if judge.rulebook.is_none() {
+            return Ok(Self(Vec::new()));
+        }
+
+        let mut fields = Vec::from_iter(judge.entries.fields_ever_private().await?);
+        fields.retain(|(_, field)| key_columns.iter().any(|column| means(column, field)));
+        Ok(Self(fields))
+    }
+
+    /// Fails if a column is private under a prefix of `key`, unless the key's `own` space now
+    /// declares it as an ordinary field.
+    fn refuse(&self, key: &[u8], own: Option<&Space>) -> Result<(), Error> {
+        for (prefix, name) in &self.0 {
+            let mut declared = own.into_iter().flat_map(|space| &space.fields);
+            let is_ordinary = declared.any(|field| field.name == *name && !field.is_private());
+            if key.starts_with(prefix) && !is_ordinary {
+                let field = name.clone();
                 return Err(Error::PrivateKey { field });
             }
         }
