@@ -364,12 +364,23 @@ impl<P: Pages> Opener<P> {
             return Ok(opened);
         }
 
-        let seen = self.of_stored(stored_key, epoch).await?;
-        let seen = seen.ok_or_else(|| ConfidentialError::no_space(stored_key))?;
-        if !(1..=seen.space.epoch).contains(&epoch) {
-            return Err(unreadable());
+        let began_at = Instant::now();
+        let mut found = self.of_stored(stored_key, epoch).await?;
+        loop {
+            let seen = found.ok_or_else(|| ConfidentialError::no_space(stored_key))?;
+            if (1..=seen.space.epoch).contains(&epoch)
+                && let Some(opened) = open(&*self.keys(&seen, epoch).await?)
+            {
+                return Ok(opened);
+            }
+
+            // A cached space may have been removed and created again, with other keys. Only a state
+            // that was read for this envelope can show that its writer is to blame.
+            if seen.at >= began_at {
+                return Err(unreadable());
+            }
+            found = self.load(stored_key, epoch).await?;
         }
-        open(&*self.keys(&seen, epoch).await?).ok_or_else(unreadable)
     }
 
     pub(crate) fn public(&self) -> Option<PublicKey> {
