@@ -71,7 +71,7 @@ impl World {
         fs::rename("draft.toml", "proposed.toml")?;
         self.model.proposed = Some(rulebook);
         self.model.approvers = [step.company].into();
-        self.note_adoption(&output.json());
+        self.note_adoption(&output.json()).await;
         if step.has(Flag::Everybody) {
             return self.approve_rulebook(step).await;
         }
@@ -90,16 +90,24 @@ impl World {
             outcome = Outcome::from(&output);
             if outcome == Outcome::Done {
                 self.model.approvers.insert(company);
-                self.note_adoption(&output.json());
+                self.note_adoption(&output.json()).await;
             }
         }
         Ok(outcome)
     }
 
-    fn note_adoption(&mut self, answer: &serde_json::Value) {
+    async fn note_adoption(&mut self, answer: &serde_json::Value) {
         if answer["state"] == "in_effect"
             && let Some(rulebook) = self.model.proposed.take()
         {
+            // On edition 1, the manual tells writers to pause until their desks know the new prefix.
+            let moves_space = rulebook.prefixes().into_iter().any(|(space, prefix)| {
+                let earlier = self.model.rulebook.prefix(space);
+                earlier.is_some_and(|earlier| earlier != prefix)
+            });
+            if moves_space && !rulebook.is_second_edition {
+                tokio::time::sleep(SETTLING_TIME).await;
+            }
             self.model.adopt(rulebook);
         }
     }
