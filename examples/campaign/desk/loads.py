@@ -20,10 +20,9 @@ from .programs import Desk, Ledger, running_desk, wait_until
 
 Figures = Iterator[tuple[str, float]]
 
-#: Local work adds less than half of it. From 100 ms on, the desk would ask its own member to relay
-#: its reads, which hides the distance because the members are near each other.
-WRITER_ROUND_TRIP_MS = 80
-FOLLOWER_ROUND_TRIP_MS = 40
+#: A desk may ask its own member to relay a read that has taken 50 ms. That would hide a greater
+#: distance, because the members are near each other.
+ROUND_TRIP_MS = 40
 #: A client checks a partner's readers again after five seconds.
 PAUSE_SECONDS = 6
 FOLLOWED_RECORDS = 5000
@@ -54,10 +53,10 @@ def writes(ledger: Ledger, options: argparse.Namespace) -> Figures:
 
 
 @contextmanager
-def distant_desk(ledger: Ledger, round_trip_ms: int, options: argparse.Namespace) -> Iterator[Desk]:
+def distant_desk(ledger: Ledger, options: argparse.Namespace) -> Iterator[Desk]:
     """Runs a desk that reaches its own member directly, and the others through relays."""
     settings = copy(options)
-    settings.round_trip_ms = round_trip_ms
+    settings.round_trip_ms = ROUND_TRIP_MS
     with relays(ledger.urls[1:], settings) as addresses:
         urls = [ledger.urls[0], *(f"http://{address}" for address in addresses)]
         with running_desk(ledger, urls) as desk:
@@ -68,10 +67,10 @@ def distant(ledger: Ledger, options: argparse.Namespace) -> Figures:
     """The members are near each other, so the round trips are those before a write is sent."""
     ledger.import_records(PRIVATE, range(3))
     for_one_buyer = range(3, 24, 3)
-    with distant_desk(ledger, WRITER_ROUND_TRIP_MS, options) as desk:
+    with distant_desk(ledger, options) as desk:
 
         def round_trips(changes: list[Change]) -> float:
-            trips = measure(desk, changes, 1, 60).median_ms / WRITER_ROUND_TRIP_MS
+            trips = measure(desk, changes, 1, 60).median_ms / ROUND_TRIP_MS
             if trips < 1:
                 sys.exit(f"the relays were bypassed: a write took {trips:.1f} round trips")
             return trips
@@ -86,7 +85,7 @@ def distant(ledger: Ledger, options: argparse.Namespace) -> Figures:
 def following(ledger: Ledger, options: argparse.Namespace) -> Figures:
     """Pauses the desk during an import, because it could otherwise be faster than the import."""
     ledger.import_records(PRIVATE, range(3))
-    with distant_desk(ledger, FOLLOWER_ROUND_TRIP_MS, options) as desk:
+    with distant_desk(ledger, options) as desk:
         os.kill(desk.pid, signal.SIGSTOP)
         try:
             ledger.import_records(PRIVATE, range(3, 3 + FOLLOWED_RECORDS))
@@ -99,7 +98,7 @@ def following(ledger: Ledger, options: argparse.Namespace) -> Figures:
         wait_until("it follows", lambda: desk.has(PRIVATE, last) or time.monotonic() > deadline)
         followed = desk.list(PRIVATE, "limit=1")["count"] - 3
         rate = followed / (time.monotonic() - start)
-        yield f"Private records followed in a second, at {FOLLOWER_ROUND_TRIP_MS} ms", rate
+        yield f"Private records followed in a second, at {ROUND_TRIP_MS} ms", rate
 
 
 def page_ms(desk: Desk, query: str) -> float:
