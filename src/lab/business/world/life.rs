@@ -100,7 +100,7 @@ impl World {
         if answer["state"] == "in_effect"
             && let Some(rulebook) = self.model.proposed.take()
         {
-            // On edition 1, the manual tells writers to pause until their desks know the new prefix.
+            // On edition 1, the manual tells writers to pause until their desks know the prefix.
             let moves_space = rulebook.prefixes().into_iter().any(|(space, prefix)| {
                 let earlier = self.model.rulebook.prefix(space);
                 earlier.is_some_and(|earlier| earlier != prefix)
