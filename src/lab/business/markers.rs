@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use memchr::memmem;
 
 const STEM: &str = "zqmarker";
+const SUFFIX: &str = "zq";
 const DIGITS: usize = 4;
 /// Three bytes become four characters of base64.
 const BASE64_GROUP: usize = 3;
@@ -18,7 +19,7 @@ pub(crate) struct Marker(pub(crate) usize);
 /// The suffix fills the last group of base64 that has a digit.
 impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{STEM}{:0DIGITS$}zq", self.0)
+        write!(f, "{STEM}{:0DIGITS$}{SUFFIX}", self.0)
     }
 }
 
@@ -28,8 +29,11 @@ pub(crate) fn find(bytes: impl AsRef<[u8]>) -> BTreeSet<Marker> {
     let length = STEM.len() + DIGITS;
     let mut found = BTreeSet::new();
 
-    for text in excerpts(bytes, STEM, length) {
-        found.extend(parse(text, 0));
+    // A page of a B-tree has shortened keys, and the byte after one can happen to be a digit.
+    for text in excerpts(bytes, STEM, length + SUFFIX.len()) {
+        if text.ends_with(SUFFIX.as_bytes()) {
+            found.extend(parse(text, 0));
+        }
     }
     for digits in excerpts(bytes, &hex::encode(STEM), 2 * length) {
         found.extend(parse(&hex::decode(digits).unwrap_or_default(), 0));
@@ -76,5 +80,6 @@ mod tests {
             }
         }
         assert!(find("zqmarker12").is_empty());
+        assert!(find(b"zqmarker006\x34\0\0\0").is_empty());
     }
 }
