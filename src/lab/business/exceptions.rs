@@ -50,6 +50,16 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
+        name: "retry-after-erasure",
+        symptoms: &[ValueLost],
+        when: &[&[ToldUndelivered], &[Repeated], &[Erased]],
+        unless: &[SecondEdition],
+        reason: Reason::Limit(
+            "use/forgetting.md",
+            "The write has then taken effect without its value, so write that again with a new id.",
+        ),
+    },
+    Exception {
         name: "follower-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],

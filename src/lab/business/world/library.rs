@@ -103,6 +103,9 @@ pub(super) fn outcome_of(written: Result<Written, Error>) -> Outcome {
     match written {
         Ok(_) => Outcome::Done,
         Err(error) if is_uncertain(&error) => Outcome::Uncertain(error.to_string()),
+        Err(error @ Error::Confidential(ConfidentialError::Undelivered { .. })) => {
+            Outcome::Undelivered(error.to_string())
+        }
         Err(error) => Outcome::Refused(error.to_string()),
     }
 }

@@ -66,6 +66,8 @@ pub(crate) enum Outcome {
     Refused(String),
     /// The program was killed, or has said that it does not know.
     Uncertain(String),
+    /// An erasable value is missing. This does not deny that an earlier attempt has executed.
+    Undelivered(String),
     /// The step's object does not exist.
     Skipped,
 }
@@ -244,7 +246,7 @@ impl World {
         if self.settings.is_verbose {
             eprintln!("    {outcome:?}");
         }
-        let is_refused = matches!(outcome, Outcome::Refused(_));
+        let is_refused = matches!(outcome, Outcome::Refused(_) | Outcome::Undelivered(_));
         if (step.has(Flag::MustSucceed) && outcome != Outcome::Done)
             || (step.has(Flag::MustFail) && !is_refused)
         {
@@ -285,6 +287,7 @@ impl From<&Output> for Outcome {
             _ if UNCERTAIN_CODES.iter().any(|code| output.has_error(code)) => {
                 Self::Uncertain(output.error())
             }
+            _ if output.has_error("value_undelivered") => Self::Undelivered(output.error()),
             _ => Self::Refused(output.error()),
         }
     }

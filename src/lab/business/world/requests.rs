@@ -322,9 +322,12 @@ impl World {
         }
 
         let is_answered = !matches!(outcome, Outcome::Uncertain(_));
-        if !is_answered && step.arguments.fault == Some(Fault::CrashAfter) {
-            for finding in &mut self.model.findings {
+        for finding in &mut self.model.findings {
+            if !is_answered && step.arguments.fault == Some(Fault::CrashAfter) {
                 finding.facts.insert(Fact::JustKilled);
+            }
+            if matches!(outcome, Outcome::Undelivered(_)) {
+                finding.facts.insert(Fact::ToldUndelivered);
             }
         }
 
@@ -358,6 +361,10 @@ impl World {
                 let mut write = write.clone();
                 if existed && self.has_updated_lost_value(&write).await? {
                     write.origin.facts.insert(Fact::UpdatesLostValue);
+                }
+                // Nothing checks the names of fields after a space has been removed.
+                if self.model.has_happened(&write.key, Fact::OwnerRemoved) {
+                    write.fields = write.typed_fields();
                 }
                 self.model.executed(&write, newest.version);
                 self.check_record(&write.key).await?;
