@@ -71,6 +71,16 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
+        name: "desk-misses-late-upload",
+        symptoms: &[CopyLacks],
+        when: &[&[Fact::Copy(Program::Desk)], &[WasMissing], &[DaysPassed]],
+        unless: &[],
+        reason: Reason::Limit(
+            "use/desk.md",
+            "The desk does not notice a later upload, so write such a value again.",
+        ),
+    },
+    Exception {
         name: "space-name-as-prefix",
         symptoms: &[Published, SentToMember],
         when: &[&[Slip(Mistake::SpaceName)]],

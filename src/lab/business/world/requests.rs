@@ -362,8 +362,10 @@ impl World {
                 if existed && self.has_updated_lost_value(&write).await? {
                     write.origin.facts.insert(Fact::UpdatesLostValue);
                 }
-                // Nothing checks the names of fields after a space has been removed.
-                if self.model.has_happened(&write.key, Fact::OwnerRemoved) {
+                // Nothing checks the names of fields before a space exists, or after its removal.
+                if self.model.rulebook.prefix(write.record.space).is_none()
+                    || self.model.has_happened(&write.key, Fact::OwnerRemoved)
+                {
                     write.fields = write.typed_fields();
                 }
                 self.model.executed(&write, newest.version);
