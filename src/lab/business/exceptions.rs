@@ -52,7 +52,7 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "retry-after-erasure",
         symptoms: &[ValueLost],
-        when: &[&[ToldUndelivered], &[Repeated], &[Erased]],
+        when: &[&[Unconfirmed], &[Repeated], &[Erased]],
         unless: &[SecondEdition],
         reason: Reason::Limit(
             "use/forgetting.md",

@@ -326,8 +326,8 @@ impl World {
             if !is_answered && step.arguments.fault == Some(Fault::CrashAfter) {
                 finding.facts.insert(Fact::JustKilled);
             }
-            if matches!(outcome, Outcome::Undelivered(_)) {
-                finding.facts.insert(Fact::ToldUndelivered);
+            if matches!(outcome, Outcome::Undelivered(_) | Outcome::Uncertain(_)) {
+                finding.facts.insert(Fact::Unconfirmed);
             }
         }
 
