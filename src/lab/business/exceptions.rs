@@ -30,7 +30,11 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "named-in-a-proposal",
         symptoms: &[Decrypted],
-        when: &[&[Named], &[Proposal, Closing, JustKilled]],
+        when: &[
+            &[Named],
+            // An import with the wrong key column writes a record that the model does not follow.
+            &[Proposal, Closing, JustKilled, Slip(Mistake::KeyColumn)],
+        ],
         unless: &[],
         reason: Reason::Limit(
             "use/private-fields.md",
