@@ -81,7 +81,7 @@ const EXCEPTIONS: &[Exception] = &[
         unless: &[],
         reason: Reason::Limit(
             "use/desk.md",
-            "The desk does not notice a later upload, so write such a value again.",
+            "The desk stops looking two hours after the write",
         ),
     },
     Exception {
