@@ -60,7 +60,7 @@ const EXCEPTIONS: &[Exception] = &[
         unless: &[SecondEdition],
         reason: Reason::Limit(
             "use/forgetting.md",
-            "The write has then taken effect without its value, so write that again with a new id.",
+            "On edition 1, the same can happen after an erasure of the record.",
         ),
     },
     Exception {

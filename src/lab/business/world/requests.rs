@@ -405,7 +405,9 @@ impl World {
                 return;
             }
             (Outcome::Done, 0) => Symptom::AcknowledgedInVain,
-            (Outcome::Refused(_), 1) => Symptom::EffectDenied,
+            // Only a retry can be unable to upload its value.
+            (Outcome::Undelivered(_), 1) if write.origin.facts.contains(&Fact::Repeated) => return,
+            (Outcome::Refused(_) | Outcome::Undelivered(_), 1) => Symptom::EffectDenied,
             _ => return,
         };
         let detail = format!(
