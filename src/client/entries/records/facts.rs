@@ -113,6 +113,8 @@ impl Opening {
         current.set_aside_former_fields(space);
         let unread = self.unread_former_fields(&key, &current.record, space, current.block);
         current.unread_former_fields = Box::pin(unread).await?;
+        let superseded = self.superseded(&key, &current.record, current.block);
+        current.superseded = Box::pin(superseded).await?;
 
         if facts.terms.book.edition() == Edition::First && !request.cosigners.is_empty() {
             Box::pin(self.find_erased_groups(&key, &mut current)).await?;

@@ -13,6 +13,7 @@ mod erasure;
 mod facts;
 mod first_edition;
 pub(crate) mod followed;
+mod moved;
 pub(super) mod object;
 pub(super) mod open;
 mod pending;

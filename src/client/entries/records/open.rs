@@ -25,7 +25,6 @@ use super::may_have_parts;
 use super::object::Object;
 use super::rulebooks::{Block, FUTURE};
 use super::rules::Seen;
-use super::split::is_private_in;
 use super::totals::Groups;
 use crate::confidential::ConfidentialError;
 use crate::entries::listing::FETCHES_MAX;
@@ -61,25 +60,15 @@ pub(super) struct Record {
     pub(super) sources: BTreeMap<String, String>,
     /// The groups whose part is known to be erased, whatever their fields are called now.
     pub(super) erased_groups: BTreeSet<String>,
-    pub(super) superseded: Vec<Superseded>,
-}
-
-/// A readable value that no longer counts, because a rulebook has moved its field to another
-/// group, whose part has been written since.
-#[derive(Clone, Debug)]
-pub(super) struct Superseded {
-    pub(super) field: String,
-    /// The group whose part still has the value.
-    pub(super) group: String,
-    pub(super) newer_group: String,
+    /// The fields that had their values in those parts.
+    pub(super) erased_fields: BTreeSet<String>,
 }
 
 impl Record {
     /// Returns whether the field `name` of `group` is erased. A rulebook may have renamed the field
     /// since then, or moved it here from another group.
     pub(super) fn is_erased_in(&self, group: &Group, name: &str) -> bool {
-        self.erased_groups.contains(&group.name)
-            || self.hidden.get(name) == Some(&Hidden::Forgotten)
+        self.erased_groups.contains(&group.name) || self.erased_fields.contains(name)
     }
 
     pub(super) fn seen(&self) -> Seen {
@@ -97,33 +86,22 @@ impl Record {
             .collect()
     }
 
-    /// Adds the fields of `group` that are not `settled` yet. That map names the group that has
-    /// settled each field, or none for a public field.
+    /// Adds the fields of `group` that the public record or a newer part has not `settled` yet.
     fn add(
         &mut self,
         group: &Group,
         part: &Result<Object, Hidden>,
-        settled: &mut BTreeMap<String, Option<String>>,
+        settled: &mut BTreeSet<String>,
     ) {
         if matches!(part, Err(Hidden::Forgotten)) {
             self.erased_groups.insert(group.name.clone());
         }
 
         for name in &group.fields {
-            if let Some(earlier) = settled.get(name) {
-                if let Some(newer_group) = earlier
-                    && part.as_ref().is_ok_and(|part| part.filled(name).is_some())
-                {
-                    self.superseded.push(Superseded {
-                        field: name.clone(),
-                        group: group.name.clone(),
-                        newer_group: newer_group.clone(),
-                    });
-                }
+            if !settled.insert(name.clone()) {
                 continue;
             }
 
-            settled.insert(name.clone(), Some(group.name.clone()));
             match part {
                 Ok(part) => {
                     if let Some(value) = part.get(name) {
@@ -133,6 +111,9 @@ impl Record {
                 }
                 Err(reason) => {
                     self.hidden.insert(name.clone(), *reason);
+                    if *reason == Hidden::Forgotten {
+                        self.erased_fields.insert(name.clone());
+                    }
                 }
             }
         }
@@ -142,19 +123,7 @@ impl Record {
 /// The block of a rulebook, one of its groups, and that group's fields or why they are hidden.
 type Part = (Block, Group, Result<Object, Hidden>);
 
-/// Returns whether a readable field may also be in a hidden part, because a rulebook has moved it.
-/// Only the time of that part can tell which of them counts.
-fn is_ambiguous(parts: &[Part]) -> bool {
-    let fields_of = |is_readable: bool| {
-        let chosen = parts
-            .iter()
-            .filter(|(.., part)| part.is_ok() == is_readable);
-        BTreeSet::from_iter(chosen.flat_map(|(_, group, _)| &group.fields))
-    };
-    !fields_of(true).is_disjoint(&fields_of(false))
-}
-
-fn fields_of_group<'a>(groups: &'a [Group], name: &str) -> &'a [String] {
+pub(super) fn fields_of_group<'a>(groups: &'a [Group], name: &str) -> &'a [String] {
     match groups.iter().find(|group| group.name == name) {
         Some(group) => &group.fields,
         None => &[],
@@ -238,18 +207,38 @@ impl Opening {
         };
 
         let mut parts = self.parts_of(key, &record, block, false).await?;
-        if is_ambiguous(&parts) {
+        if self.is_ambiguous(key, &parts, block).await? {
             parts = self.parts_of(key, &record, block, true).await?;
         }
 
         // After a change of the rulebook, a field can be in two parts. The newer one counts.
         parts.sort_by_key(|(adopted, ..)| std::cmp::Reverse(*adopted));
-        let public_names = record.fields.names();
-        let mut settled = public_names.map(|name| (name.to_owned(), None)).collect();
+        let mut settled = record.fields.names().map(str::to_owned).collect();
         for (_, group, part) in &parts {
             record.add(group, part, &mut settled);
         }
         Ok(Some(record))
+    }
+
+    /// Returns whether a readable field may also be in a hidden part, because a rulebook has moved
+    /// it. Only the time of that part can tell which of them counts.
+    async fn is_ambiguous(&self, key: &[u8], parts: &[Part], block: Block) -> Result<bool, Error> {
+        let (readable, hidden): (Vec<&Part>, Vec<&Part>) =
+            parts.iter().partition(|(.., part)| part.is_ok());
+        if readable.is_empty() {
+            return Ok(false);
+        }
+
+        let hidden_groups = BTreeSet::from_iter(hidden.iter().map(|(_, group, _)| &group.name));
+        for name in hidden_groups {
+            let ever = self.fields_ever_in(key, name, block).await?;
+            for (_, group, _) in &readable {
+                if group.fields.iter().any(|field| ever.contains(field)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the parts of `record`, which was written in `block`. Unless it `needs_times`, a part
@@ -302,51 +291,7 @@ impl Opening {
         Ok(false)
     }
 
-    /// Returns the fields that may have a value in a part of `record` which the reader cannot open,
-    /// although `space` has taken them out of that part's group. Each comes with the group's name.
-    pub(super) async fn unread_former_fields(
-        &self,
-        key: &Bytes,
-        record: &Record,
-        space: &Space,
-        block: Block,
-    ) -> Result<Vec<(String, String)>, Error> {
-        let mut found = Vec::new();
-        for (name, reference) in &record.references {
-            let (part, _) = self.part(key, reference).await?;
-            if matches!(part, Ok(_) | Err(Hidden::Forgotten)) {
-                continue;
-            }
-
-            // The time of the part can take a request, and matters only if the group has shrunk.
-            let mut former = BTreeSet::new();
-            let mut before = block;
-            while let Some((adopted, groups)) = self.ledger.groups_before(key, before).await?
-                && !groups.is_empty()
-            {
-                former.extend(fields_of_group(&groups, name).iter().cloned());
-                before = adopted;
-            }
-            let present = fields_of_group(&space.groups, name);
-            let is_unseen =
-                |field: &String| !is_private_in(space, field) || record.hidden.contains_key(field);
-            former.retain(|field| !present.contains(field) && is_unseen(field));
-            if former.is_empty() {
-                continue;
-            }
-
-            let entry = self.entry_of(reference.key(key)).await?;
-            if let Some(written) = block_of(&entry)
-                && let Some((_, groups)) = self.ledger.groups_before(key, written).await?
-            {
-                former.retain(|field| fields_of_group(&groups, name).contains(field));
-            }
-            found.extend(former.into_iter().map(|field| (field, name.clone())));
-        }
-        Ok(found)
-    }
-
-    async fn entry_of(&self, key: Bytes) -> Result<Entry, Error> {
+    pub(super) async fn entry_of(&self, key: Bytes) -> Result<Entry, Error> {
         if let Some(entry) = self.supplied(&key) {
             return Ok(entry);
         }

@@ -10,6 +10,7 @@ use consortium_machine::business_mutants::Bug;
 use consortium_rulebook::{Mismatch, Rulebook, Space};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::moved::Superseded;
 use super::object::Object;
 use super::open::{Opening, Record, block_of, read_boxed, stored_value};
 use super::rulebooks::{Block, FUTURE};
@@ -29,6 +30,8 @@ pub(super) struct Current {
     pub(super) former_fields: Object,
     /// Fields that have left the groups whose parts the writer cannot open, each with its group.
     pub(super) unread_former_fields: Vec<(String, String)>,
+    /// The values in its parts that newer parts have replaced.
+    pub(super) superseded: Vec<Superseded>,
     /// The block in which the record was written.
     pub(super) block: Block,
     /// The count of its erasures, which only edition 2 keeps.
@@ -189,6 +192,7 @@ impl Opening {
             record: record.unwrap_or_default(),
             former_fields: Object::default(),
             unread_former_fields: Vec::new(),
+            superseded: Vec::new(),
             erasures: 0,
             block,
         })

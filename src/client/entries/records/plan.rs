@@ -232,6 +232,7 @@ impl Planner<'_> {
             seed: sha256(&[&request.seed.0, &current.version.to_le_bytes()]),
             old: &current.record,
             former_fields: &current.former_fields,
+            superseded: &current.superseded,
             new,
             stated,
             set,
@@ -251,6 +252,7 @@ impl Planner<'_> {
         current
             .check_unread_former_fields(space, stated, &split.record)
             .map_err(refuse)?;
+        write.check_superseded(&split.record).map_err(refuse)?;
         if self.edition() == Edition::First {
             if request.requires(key, current.version) {
                 write.refuse_refill()?;

@@ -6,8 +6,7 @@
 //!   writer's company has approved them by name as its readers. Enforced by `check_stated`.
 //! - A write keeps every private value that the caller leaves as it is. Enforced by
 //!   `groups_to_write`, `check_former_fields` and `Current::check_unread_former_fields`.
-//! - A write brings back no value that the writer knows to have been replaced. Enforced by
-//!   `uncovered_groups`.
+//! - A write brings back no value that a newer part has replaced. Enforced by `check_superseded`.
 //! - An error never contains a value. Tested by `no_slip_publishes_a_private_field`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +17,7 @@ use consortium_application::records::{FieldSet, FieldSpace, PARTS_FIELD, PartRef
 use consortium_crypto::{Digest, sha256};
 use consortium_rulebook::{Edition, Field, Group, Mismatch, Rulebook, Space};
 
+use super::moved::Superseded;
 use super::object::Object;
 use super::open::Record;
 use crate::entries::Hidden;
@@ -37,6 +37,8 @@ pub(super) struct Write<'a> {
     pub(super) old: &'a Record,
     /// The values in its parts whose fields the rulebook no longer keeps private.
     pub(super) former_fields: &'a Object,
+    /// The values in its parts that newer parts have replaced.
+    pub(super) superseded: &'a [Superseded],
     /// The whole new record, without the fields that the writer cannot see.
     pub(super) new: Object,
     /// The fields that the caller has given, in a whole record or in a set.
@@ -235,6 +237,31 @@ impl Write<'_> {
         Err(mismatch(first, message))
     }
 
+    /// Checks that no replaced value counts again in the record `new`. The writer cannot always
+    /// replace or drop the part that has it.
+    pub(super) fn check_superseded(&self, new: &Record) -> Result<(), Mismatch> {
+        let is_kept = |group: &String| new.references.get(group) == self.old.references.get(group);
+        for value in self.superseded {
+            let name = &value.field;
+            let mut groups = self.space.groups.iter();
+            let is_written = match groups.find(|group| group.fields.contains(name)) {
+                Some(group) => !is_kept(&group.name),
+                None => new.fields.has(name),
+            };
+            if is_written || is_kept(&value.newer_group) || !is_kept(&value.group) {
+                continue;
+            }
+
+            let message = format!(
+                "this write could bring back the value that {name} had before the rulebook gave \
+                 it other readers. One of its earlier readers must rewrite the record's private \
+                 fields first. Otherwise declare {name} as private, and set it in this write"
+            );
+            return Err(mismatch(name, message));
+        }
+        Ok(())
+    }
+
     fn field(&self, name: &str) -> Option<&Field> {
         self.space.field(name)
     }
@@ -294,11 +321,11 @@ impl Write<'_> {
         })
     }
 
-    /// Returns the groups with a replaced value that would count again, because the part that has
-    /// replaced it goes, and no new part has its field.
+    /// Returns the readable groups with a replaced value that would count again, because the part
+    /// that has replaced it goes, and no new part has its field.
     fn uncovered_groups(&self, written: &[&Group]) -> BTreeSet<&String> {
         let mut groups = BTreeSet::new();
-        for value in &self.old.superseded {
+        for value in self.superseded.iter().filter(|value| value.is_readable) {
             if self.loses_part(&value.newer_group, written) && !is_in(written, &value.field) {
                 groups.insert(&value.group);
             }

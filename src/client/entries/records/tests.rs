@@ -69,7 +69,8 @@ fn current(book: &Rulebook, pack: Pack, writer: &str) -> Current {
         if !parties.contains(writer) {
             record.hidden.insert(field, Hidden::NotParty);
         } else if group.is_erasable && matches!(pack, Pack::Erased(_)) {
-            record.hidden.insert(field, Hidden::Forgotten);
+            record.hidden.insert(field.clone(), Hidden::Forgotten);
+            record.erased_fields.insert(field);
             record.erased_groups.insert(group.name.clone());
         } else {
             record.fields.push(&field, value);

@@ -119,6 +119,7 @@ impl Opening {
         let opening = Self::finding_erasures(&self.ledger);
         if let Some(record) = opening.record(key, stored, current.block).await? {
             current.record.erased_groups.extend(record.erased_groups);
+            current.record.erased_fields.extend(record.erased_fields);
         }
         Ok(())
     }
