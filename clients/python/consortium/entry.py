@@ -117,3 +117,7 @@ class NoValue(Error):
         why = f": {entry.problem}" if entry.problem else ""
         super().__init__(f"the entry {entry.key!r} is {entry.content}{why}")
         self.entry = entry
+
+
+class OwnValueMissing(NoValue):
+    """An earlier attempt of the write has executed, but its value has not reached the members."""

@@ -10,7 +10,7 @@ from . import sealing
 from .closed import closing_at
 from .disclosure import sealed_epoch
 from .encoding import part, u
-from .entry import NoValue, Written
+from .entry import OwnValueMissing, Written
 from .entry_lookup import read
 from .entry_reader import EntryReader
 from .errors import AccessError, Error, Refused
@@ -101,7 +101,7 @@ def once(
         if step.value is not None and (step.key in spaces or reader.opener.is_needed(step.key)):
             entry = read(reader, step.key, None)
             if entry._is_undelivered:
-                raise NoValue(entry)
+                raise OwnValueMissing(entry)
     return Written(None)
 
 

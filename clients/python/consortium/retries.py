@@ -11,7 +11,7 @@ from enum import Enum, auto
 
 from . import first_attempt, ids
 from .disclosure import ConfidentialError
-from .entry import NoValue
+from .entry import NoValue, OwnValueMissing
 from .entry_fields import ROUNDS_MAX, id_of_round
 from .errors import Error, Refused
 from .interface import ClientInterface
@@ -55,7 +55,7 @@ def is_refusal(error: Error) -> bool:
 
     # If a value is undelivered, the write itself has executed.
     if isinstance(error, NoValue):
-        return not error.entry._is_undelivered
+        return not isinstance(error, OwnValueMissing)
     return isinstance(error, ConfidentialError) and error.code != "undelivered"
 
 

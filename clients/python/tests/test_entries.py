@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from consortium import AsyncClient, Client, NoValue, Refused, Unreachable, erasable
+from consortium import AsyncClient, Client, NoValue, Refused, Unreachable, erasable, first_attempt
 from consortium.entries import Entry
 from consortium.member import Member
 from consortium.members import Members
@@ -93,6 +93,23 @@ class Entries(Ledger):
             self.assertEqual([entry.text() for entry in self.entries.history(key)], [value])
         with self.assertRaisesRegex(Refused, "conflict"):
             self.entries.transact(changes | {people + "1": "Bob"}, id="lost")
+
+    def test_a_later_undelivered_value_does_not_deny_a_retried_set(self) -> None:
+        _, people, _, _ = self.spaces("denied")
+        key = people + "1"
+        self.entries.write_json(key, {"name": "Ada"})
+        self.entries.set(key, {"name": "Grace"}, id="denied")
+        lost = patch.object(Client, "_deliver", side_effect=Unreachable("interrupted"))
+        with lost, self.assertRaisesRegex(Unreachable, "interrupted"):
+            self.entries.write_json(key, {"name": "Edith"})
+
+        # The members remember the id for longer than they keep the block of its first attempt.
+        pruned = patch.object(first_attempt, "find", return_value=None)
+        with pruned, patch.object(erasable, "WAIT_SECONDS", 0):
+            with self.assertRaisesRegex(Refused, "id_in_use"):
+                self.entries.set(key, {"name": "Grace"}, id="denied")
+            with self.assertRaisesRegex(NoValue, "not been delivered|not delivered"):
+                self.entries.set(key, {"name": "Grace"}, id="unused")
 
     def test_one_member_cannot_call_a_value_forgotten(self) -> None:
         _, people, _, both = self.spaces("claimed")
