@@ -154,6 +154,16 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit("use/older-ledgers.md", "an erasure unlocks a fixed field"),
     },
     Exception {
+        name: "loss-unlocks-fixed-field",
+        symptoms: &[FixedFieldChanged],
+        when: &[&[WasMissing]],
+        unless: &[],
+        reason: Reason::Limit(
+            "reference/private-fields.md",
+            "Refuse to sign, unless that is an earlier value of the same record.",
+        ),
+    },
+    Exception {
         name: "old-file-after-removal",
         symptoms: &[Returned],
         when: &[

@@ -8,6 +8,7 @@ mod derived;
 mod following;
 mod guards;
 mod limits;
+mod moves;
 mod page_rules;
 mod plans;
 mod proofs;

@@ -1,6 +1,6 @@
 //! Shows the terms of an agreement with whole records, and checks them before a party accepts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{
@@ -8,7 +8,7 @@ use consortium_application::records::{
 };
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
-use consortium_rulebook::{Mismatch, Rulebook};
+use consortium_rulebook::{Group, Mismatch, Rulebook};
 
 use super::may_have_parts;
 use super::open::{Opening, Record, read_boxed};
@@ -137,7 +137,7 @@ impl Entries {
             let is_rewritten = record.references != current.record.references;
             if is_rewritten {
                 opening
-                    .require_same_groups(key, &agreement.proposer)
+                    .require_same_groups(key, &agreement.proposer, &current.record)
                     .await?;
                 opening
                     .require_readable(key, record, &current.record)
@@ -219,26 +219,39 @@ impl Opening {
         Ok(())
     }
 
-    /// Fails if a rulebook has moved or removed a private field of `key` since the `proposal`. Its
-    /// parts would be read with the new groups, which lack some of their values.
-    async fn require_same_groups(&self, key: &Bytes, proposal: &Stamp) -> Result<(), Error> {
+    /// Fails if a rulebook has moved or removed a private field of `key` since the `proposal`, or
+    /// has declared one again that a part of `old` may have. The new parts would be read with the
+    /// new groups, although they were made for others.
+    async fn require_same_groups(
+        &self,
+        key: &Bytes,
+        proposal: &Stamp,
+        old: &Record,
+    ) -> Result<(), Error> {
         let block = (proposal.time_us, proposal.height);
         let Some((_, before)) = self.ledger.groups_before(key, block).await? else {
             return Ok(());
         };
         let now = self.ledger.groups_before(key, FUTURE).await?;
         let now = now.map(|(_, groups)| groups).unwrap_or_default();
+        if before == now {
+            return Ok(());
+        }
 
-        for group in before.iter() {
-            let present = now.iter().find(|present| present.name == group.name);
-            let stays = |name: &&String| present.is_some_and(|group| group.fields.contains(name));
-            if let Some(name) = group.fields.iter().find(|name| !stays(name)) {
+        // A field that the record cannot have yet may be added without harm.
+        let mut relevant =
+            BTreeSet::from_iter(before.iter().flat_map(|group| group.fields.clone()));
+        for name in old.references.keys() {
+            relevant.extend(self.fields_ever_in(key, name, block).await?);
+        }
+
+        for name in relevant {
+            if group_of(&before, &name) != group_of(&now, &name) {
                 let message = format!(
                     "the rulebook has changed the readers of {name} since these terms were \
                      proposed, so reject them and have them proposed again"
                 );
-                let mismatch = Mismatch::new(Some(name.clone()), message);
-                return Err(Error::record(key, mismatch));
+                return Err(Error::record(key, Mismatch::new(Some(name), message)));
             }
         }
         Ok(())
@@ -256,8 +269,13 @@ impl Opening {
         }
 
         for (name, reason) in &new.hidden {
-            let is_unchanged = old.hidden.get(name) == Some(reason)
-                && (*reason == Hidden::Forgotten || !new_reasons.contains(reason));
+            let was_hidden_alike = old.hidden.get(name) == Some(reason);
+            let is_in_kept_part = !new_reasons.contains(reason);
+            let is_unchanged = if *reason == Hidden::Forgotten {
+                was_hidden_alike || is_in_kept_part
+            } else {
+                was_hidden_alike && is_in_kept_part
+            };
             if *reason != Hidden::NotParty && !is_unchanged {
                 return Err(Error::Record {
                     key: key.clone(),
@@ -311,6 +329,12 @@ impl Opening {
         }
         Ok(records)
     }
+}
+
+/// Returns the name of the group that has `field`.
+fn group_of<'a>(groups: &'a [Group], field: &String) -> Option<&'a str> {
+    let group = groups.iter().find(|group| group.fields.contains(field))?;
+    Some(&group.name)
 }
 
 fn affects_some_limit(book: &Rulebook, key: &[u8], old: &Seen, new: &Seen) -> bool {

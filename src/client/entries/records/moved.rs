@@ -1,18 +1,21 @@
-//! Finds what a write must know about fields that a rulebook has taken out of their group.
+//! Keeps a write from losing or bringing back a value whose field has left its group.
 //!
 //! A part is never changed, so it keeps such a field until its group is written again. If the field
 //! has got a value in another group since then, only the newer part keeps the older value from
 //! counting. A writer may be unable to read either part, but the rulebook at a part's time says
 //! which fields it can have.
+//!
+//! Invariants:
+//! - A write brings back no value that a newer part has replaced. Enforced by `check_superseded`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_rulebook::Space;
+use consortium_rulebook::{Group, Mismatch, Space};
 
 use super::open::{Opening, Record, block_of, fields_of_group, state_of};
 use super::rulebooks::Block;
-use super::split::is_private_in;
+use super::split::{Write, is_in, is_private_in, mismatch};
 use crate::entries::{Error, Hidden};
 
 /// A value that no longer counts, because a rulebook has moved its field to another group, whose
@@ -36,9 +39,7 @@ impl Opening {
         mut block: Block,
     ) -> Result<BTreeSet<String>, Error> {
         let mut fields = BTreeSet::new();
-        while let Some((adopted, groups)) = self.ledger.groups_before(key, block).await?
-            && !groups.is_empty()
-        {
+        while let Some((adopted, groups)) = self.ledger.groups_before(key, block).await? {
             fields.extend(fields_of_group(&groups, name).iter().cloned());
             block = adopted;
         }
@@ -149,5 +150,62 @@ impl Opening {
             found.extend(former.into_iter().map(|field| (field, name.clone())));
         }
         Ok(found)
+    }
+}
+
+impl Write<'_> {
+    /// Returns the readable groups with a replaced value that would count again, because the part
+    /// that has replaced it goes, and no new part has its field. Those that the write tidies up
+    /// count too.
+    pub(super) fn uncovered_groups(&self, written: &[&Group]) -> BTreeSet<&String> {
+        let mut groups = BTreeSet::new();
+        for value in self.superseded.iter().filter(|value| value.is_readable) {
+            let is_uncovered =
+                self.loses_part(&value.newer_group, written) && !is_in(written, &value.field);
+            if is_uncovered || self.tidies_up(value) {
+                groups.insert(&value.group);
+            }
+        }
+        groups
+    }
+
+    /// Returns whether a party puts a whole record that has the replaced `value` of a removed
+    /// field. Until that value goes, the readers of the newer part cannot write their fields.
+    fn tidies_up(&self, value: &Superseded) -> bool {
+        let parties = &self.old.references[&value.group].space.parties;
+        self.set.is_none()
+            && !is_private_in(self.space, &value.field)
+            && parties.contains(self.writer)
+    }
+
+    /// Checks that no replaced value counts again in the record `new`. The writer cannot always
+    /// replace or drop the part that has it.
+    pub(super) fn check_superseded(&self, new: &Record) -> Result<(), Mismatch> {
+        let is_kept = |group: &String| new.references.get(group) == self.old.references.get(group);
+        for value in self.superseded {
+            let name = &value.field;
+            let mut groups = self.space.groups.iter();
+            let is_written = match groups.find(|group| group.fields.contains(name)) {
+                Some(group) => !is_kept(&group.name),
+                None => new.fields.has(name),
+            };
+            if is_written || is_kept(&value.newer_group) || !is_kept(&value.group) {
+                continue;
+            }
+
+            let step = if is_private_in(self.space, name) {
+                "One of its present readers must set it first".to_owned()
+            } else {
+                let parties = &self.old.references[&value.group].space.parties;
+                let companies = Vec::from_iter(parties.iter().cloned()).join(" or ");
+                format!("Ask {companies} to put the whole record again, which drops that value")
+            };
+            let message = format!(
+                "this write could bring back the value that {name} had before the rulebook gave \
+                 it other readers. {step}"
+            );
+            return Err(mismatch(name, message));
+        }
+        Ok(())
     }
 }

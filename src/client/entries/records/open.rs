@@ -326,7 +326,7 @@ impl Opening {
                 found.push((adopted, group));
             }
 
-            if !is_unread || groups.is_empty() {
+            if !is_unread {
                 break;
             }
             block = adopted;

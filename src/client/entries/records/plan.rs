@@ -249,10 +249,10 @@ impl Planner<'_> {
             return Ok(split);
         }
 
+        write.check_superseded(&split.record).map_err(refuse)?;
         current
             .check_unread_former_fields(space, stated, &split.record)
             .map_err(refuse)?;
-        write.check_superseded(&split.record).map_err(refuse)?;
         if self.edition() == Edition::First {
             if request.requires(key, current.version) {
                 write.refuse_refill()?;

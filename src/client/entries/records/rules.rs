@@ -246,6 +246,21 @@ pub(super) fn affects_limit(rule: &PrivateRule, old: &Seen, new: &Seen) -> bool 
     })
 }
 
+/// Returns whether `rule` compares `old` with `new`, and uses a field that is replaced by a company
+/// which could not read it. That happens after a rulebook has given the field other readers.
+fn replaces_unread(rule: &PrivateRule, old: &Seen, new: &Seen) -> bool {
+    let (Seen::Value { hidden: before, .. }, Seen::Value { hidden: after, .. }) = (old, new) else {
+        return false;
+    };
+
+    let is_replaced =
+        |name: &str| before.get(name) == Some(&Hidden::NotParty) && !after.contains_key(name);
+    needs_old(rule)
+        && rule
+            .used_fields()
+            .any(|name| rule.uses_field(name) && is_replaced(name))
+}
+
 impl Write<'_> {
     fn to_private(&self) -> PrivateWrite {
         let mut write = PrivateWrite::default();
@@ -441,11 +456,14 @@ impl Opening {
             }
 
             // Passing a limit would block the writes of all its readers, so a signer must check it.
+            // A new reader of a field cannot compare it with its earlier value either.
             let is_alone = matches!(write.state, State::Pending(_)) && write.signers.len() == 1;
             let has_read_limit = rule.reads_total() && !seen.others.is_empty();
             if verdict.is_none()
                 && is_alone
-                && (has_read_limit || affects_limit(rule, write.old, write.new))
+                && (has_read_limit
+                    || affects_limit(rule, write.old, write.new)
+                    || replaces_unread(rule, write.old, write.new))
             {
                 let message = format!(
                     "rule \"{}\" needs values that this key cannot read, so propose the write to a \

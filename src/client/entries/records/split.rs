@@ -6,7 +6,6 @@
 //!   writer's company has approved them by name as its readers. Enforced by `check_stated`.
 //! - A write keeps every private value that the caller leaves as it is. Enforced by
 //!   `groups_to_write`, `check_former_fields` and `Current::check_unread_former_fields`.
-//! - A write brings back no value that a newer part has replaced. Enforced by `check_superseded`.
 //! - An error never contains a value. Tested by `no_slip_publishes_a_private_field`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +67,7 @@ pub(super) struct Split {
     pub(super) has_unnamed_reader: bool,
 }
 
-fn mismatch(field: &str, message: String) -> Mismatch {
+pub(super) fn mismatch(field: &str, message: String) -> Mismatch {
     Mismatch::new(Some(field.to_owned()), message)
 }
 
@@ -237,31 +236,6 @@ impl Write<'_> {
         Err(mismatch(first, message))
     }
 
-    /// Checks that no replaced value counts again in the record `new`. The writer cannot always
-    /// replace or drop the part that has it.
-    pub(super) fn check_superseded(&self, new: &Record) -> Result<(), Mismatch> {
-        let is_kept = |group: &String| new.references.get(group) == self.old.references.get(group);
-        for value in self.superseded {
-            let name = &value.field;
-            let mut groups = self.space.groups.iter();
-            let is_written = match groups.find(|group| group.fields.contains(name)) {
-                Some(group) => !is_kept(&group.name),
-                None => new.fields.has(name),
-            };
-            if is_written || is_kept(&value.newer_group) || !is_kept(&value.group) {
-                continue;
-            }
-
-            let message = format!(
-                "this write could bring back the value that {name} had before the rulebook gave \
-                 it other readers. One of its earlier readers must rewrite the record's private \
-                 fields first. Otherwise declare {name} as private, and set it in this write"
-            );
-            return Err(mismatch(name, message));
-        }
-        Ok(())
-    }
-
     fn field(&self, name: &str) -> Option<&Field> {
         self.space.field(name)
     }
@@ -321,20 +295,8 @@ impl Write<'_> {
         })
     }
 
-    /// Returns the readable groups with a replaced value that would count again, because the part
-    /// that has replaced it goes, and no new part has its field.
-    fn uncovered_groups(&self, written: &[&Group]) -> BTreeSet<&String> {
-        let mut groups = BTreeSet::new();
-        for value in self.superseded.iter().filter(|value| value.is_readable) {
-            if self.loses_part(&value.newer_group, written) && !is_in(written, &value.field) {
-                groups.insert(&value.group);
-            }
-        }
-        groups
-    }
-
     /// Returns whether writing the `written` groups replaces or drops the part of the group `name`.
-    fn loses_part(&self, name: &str, written: &[&Group]) -> bool {
+    pub(super) fn loses_part(&self, name: &str, written: &[&Group]) -> bool {
         if self.is_current_group(name) {
             return written.iter().any(|group| group.name == name);
         }
@@ -630,7 +592,7 @@ impl Write<'_> {
     }
 }
 
-fn is_in(groups: &[&Group], field: &String) -> bool {
+pub(super) fn is_in(groups: &[&Group], field: &String) -> bool {
     groups.iter().any(|group| group.fields.contains(field))
 }
 
