@@ -110,13 +110,13 @@ pub(super) fn outcome_of(written: Result<Written, Error>) -> Outcome {
 
 /// Returns whether the command line would call `error` `value_undelivered`.
 fn is_undelivered(error: &Error) -> bool {
-    match error {
-        Error::NoValue { content, .. } => *content == Content::Unreadable(Unreadable::Undelivered),
-        _ => matches!(
-            error,
-            Error::Confidential(ConfidentialError::Undelivered { .. })
-        ),
+    if let Error::NoValue { content, .. } = error {
+        return *content == Content::Unreadable(Unreadable::Undelivered);
     }
+    matches!(
+        error,
+        Error::Confidential(ConfidentialError::Undelivered { .. })
+    )
 }
 
 fn is_uncertain(error: &Error) -> bool {
