@@ -291,7 +291,7 @@ async fn obstacles(
     Ok(sentences)
 }
 
-/// Returns why the prefix of a new space is not free, if it has open or closed records.
+/// Returns why the prefix of a new space is not free, if it has open, closed or deleted records.
 async fn earlier_use(
     records: &Records<'_>,
     declared: &SpaceTerms,
@@ -307,8 +307,25 @@ async fn earlier_use(
 
     let query = Query::List(Range::of(declared.prefix.clone()), None).limited(1);
     let page = records.scan.first(query).await?;
-    let entry = page.and_then(|mut page| page.answer.entries.pop());
-    Ok(entry.map(|entry| occupied(&declared.owner, &entry)))
+    if let Some(entry) = page.and_then(|mut page| page.answer.entries.pop()) {
+        return Ok(Some(occupied(&declared.owner, &entry)));
+    }
+
+    // A new space purges the deleted records under its prefix, but only if their histories are
+    // short. They are longer if a vote has removed an earlier space. This looks at one page only.
+    let query = Query::histories(declared.prefix.clone(), None);
+    let page = records.scan.first(query).await?;
+    let versions = page.map(|page| page.answer.entries).unwrap_or_default();
+    for history in versions.chunk_by(|one, next| one.key == next.key) {
+        if history.len() as u64 > u64::from(Keep::OUTSIDE.versions) {
+            return Ok(Some(format!(
+                "A new space needs a prefix without records, but the deleted record {} has too \
+                 long a history. Choose another prefix.",
+                shown(&history[0].key)
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// Explains what the `owner` of a new space can do about an `entry` under its prefix.
