@@ -112,8 +112,9 @@ impl Writer {
         id: Option<&str>,
         prepared: Result<T, Failure>,
     ) -> Result<T, Failure> {
+        // A field that takes no attachment is a usage error, but a rulebook may have changed it.
         if let (Err(failure), Some(id)) = (&prepared, id)
-            && failure.exit == Exit::Refused
+            && (failure.exit == Exit::Refused || *failure.name == ErrorName::CannotAttach)
             && *failure.name != ErrorName::Code("id_in_use".into())
         {
             let checked = Box::pin(require_no_effect(&self.entries, id)).await;
