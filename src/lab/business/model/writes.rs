@@ -53,6 +53,12 @@ impl Model {
             let protection = self.protection_now(write.record.space, marker);
             let value = &mut self.values[marker.0];
 
+            // A value that is written back is treated like a new one, which the rulebook gives to
+            // the companies that it names itself.
+            value
+                .permitted
+                .extend(protection.readers(Parties::default()));
+
             // A party knows its partners, so it need not name them.
             let mut named = stated.parties;
             named.holder = named.holder.or(write.expected_holder);
