@@ -15,9 +15,6 @@ use super::medium::{Directory, Medium, MediumFile};
 use super::recovery::{TRUNCATED, is_truncated, read_header};
 use super::store::StoreId;
 
-/// The size of one read.
-const READ_BYTES: usize = 1 << 20;
-
 /// A corrupt or missing part of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -167,7 +164,7 @@ impl Check<'_> {
             self.problem(name.clone(), offset, error.to_string(), false);
         }
 
-        let Some(mut data) = self.read(medium, &name) else {
+        let Some(mut data) = self.read(medium, &name, is_last) else {
             return;
         };
         if data.len() < FILE_HEADER_BYTES as usize {
@@ -219,7 +216,7 @@ impl Check<'_> {
     }
 
     fn spare<M: Medium>(&mut self, medium: &M, name: &str) {
-        let Some(data) = self.read(medium, name) else {
+        let Some(data) = self.read(medium, name, false) else {
             return;
         };
 
@@ -245,8 +242,8 @@ impl Check<'_> {
         }
     }
 
-    fn read<M: Medium>(&mut self, medium: &M, name: &str) -> Option<Vec<u8>> {
-        match read_backwards(medium, name) {
+    fn read<M: Medium>(&mut self, medium: &M, name: &str, may_grow: bool) -> Option<Vec<u8>> {
+        match read_prefix(medium, name, may_grow) {
             Ok(data) => Some(data),
             // A running writer pruned or renamed the file after we listed the directory.
             Err(error) if is_gone(&error) => None,
@@ -262,16 +259,16 @@ fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
-/// Reads a whole file from back to front. This order is safe with a concurrent writer: if a frame
-/// says that earlier bytes are durable, we read those bytes after the frame, so they are complete.
-fn read_backwards<M: Medium>(medium: &M, name: &str) -> io::Result<Vec<u8>> {
+/// Reads a whole file. If it `may_grow`, the result is still a prefix of what its writer appends.
+fn read_prefix<M: Medium>(medium: &M, name: &str, may_grow: bool) -> io::Result<Vec<u8>> {
     let file = medium.open(name)?;
     let mut data = vec![0; file.size()?.min(u64::from(super::FILE_BYTES_MAX)) as usize];
+    file.read_at(0, &mut data)?;
 
-    let mut offset = data.len() as u64;
-    for chunk in data.rchunks_mut(READ_BYTES) {
-        offset -= chunk.len() as u64;
-        file.read_at(offset, chunk)?;
+    // A read is not atomic, so the writer can overtake it and leave a hole of zeros before later
+    // frames. Everything before the last byte that we saw is complete by now.
+    if may_grow && let Some(last) = frame::last_non_zero(&data) {
+        file.read_at(0, &mut data[..=last])?;
     }
     Ok(data)
 }
