@@ -1,6 +1,6 @@
 //! The oracles of copies and of progress: each job catches up, or reports that it cannot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::World;
@@ -207,6 +207,17 @@ impl World {
                         records,
                         &office.desk().list(space, &prefix).await?,
                     ));
+
+                    // The rulebook is a part of the copy, and decides which fields a token sees.
+                    let declared = BTreeSet::from_iter(self.model.rulebook.fields(space));
+                    if let Some(fields) = office.desk().fields(space).await?
+                        && fields != declared
+                    {
+                        differences.push(Difference::Other {
+                            key: prefix,
+                            detail: format!("it declares {fields:?} instead of {declared:?}"),
+                        });
+                    }
                 }
             }
             Program::Apply => {

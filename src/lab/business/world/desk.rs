@@ -1,6 +1,6 @@
 //! Starts a company's desk, and calls its API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::Result;
 use crate::machines::process::Process;
 use crate::machines::{Patience, files};
 use crate::model::{Content, Operation, View, Write};
-use crate::plan::{Company, Slip, Space};
+use crate::plan::{Company, Field, Slip, Space};
 
 pub(super) struct Desk {
     pub(super) process: Process,
@@ -113,6 +113,20 @@ impl Desk {
             reply.outcome = Outcome::Refused(reply.body["problem"].to_string());
         }
         Ok(reply)
+    }
+
+    /// Returns the fields with markers that the desk's copy of the rulebook gives `space`, if it has
+    /// that space.
+    pub(super) async fn fields(&self, space: Space) -> Result<Option<BTreeSet<Field>>> {
+        let body = self.get("/v1/rulebook").await?.body;
+        let mut spaces = body["spaces"].as_array().into_iter().flatten();
+        let Some(found) = spaces.find(|listed| listed["name"] == space.word()) else {
+            return Ok(None);
+        };
+
+        let declared = found["fields"].as_array().into_iter().flatten();
+        let names = declared.filter_map(|field| field["name"].as_str());
+        Ok(Some(names.filter_map(|name| name.parse().ok()).collect()))
     }
 
     /// Returns the desk's own copy of a space, by whole keys.
