@@ -5,6 +5,7 @@ Invariants:
   bytes have been signed before.
 - A condition on a value becomes a condition on the version that has that value.
 - With an id, the same input gives the same bytes, so a repeated write executes once.
+- A stand-in is sent only if its envelope can be uploaded, or if it has executed already.
 """
 
 import hashlib
@@ -120,6 +121,7 @@ class Write:
                 sealer = self._sealer(id, client._saved_operation(id))
                 sealed = sealer.seal(self._plain)
                 prepared.result()
+            sealer.require_deliverable(id)
             return self._finish(sealer, outcome_of(lambda: client._submit(sealed, id, guard)))
         except Refused as error:
             # A condition cannot read the value of a closed key any more.
@@ -149,6 +151,7 @@ class Write:
             raise ids.id_in_use() from error
         if sealed != first.operation:
             raise conflict()
+        sealer.require_deliverable(id)
         return self._finish(sealer, first_attempt.repeat(self._client, id, first))
 
     def _sealer(
@@ -291,6 +294,20 @@ class Sealer(Opener):
         """Makes forgettable values use the nonce that is kept for `id`."""
         signer = self.client._own_key().public
         self._pending = erasable.pending_nonce(self.pins, signer, id, not self._saved)
+
+    def require_deliverable(self, id: str | None) -> None:
+        """Fails if a saved attempt could still execute, but its envelopes cannot be computed."""
+        if id is None or not self._repeated:
+            return
+
+        first = first_attempt.find(self.client, id)
+        if first and first.outcome is None:
+            message = (
+                "the ledger does not know the first attempt with this id, and its erasable values "
+                "can no longer be uploaded, so nothing more was written. Check the history of its "
+                "keys, and repeat the write with a new id if it has had no effect."
+            )
+            raise Refused(410, "expired", message)
 
     def deliver(self, height: int, *, is_proposed: bool) -> None:
         """Uploads the forgettable values of a successful operation."""

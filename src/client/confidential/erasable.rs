@@ -9,11 +9,13 @@
 //! - A write with an id keeps that nonce in a file, but only until the envelope is delivered. If
 //!   the write is never finished, a later write with an id or a `forget` removes the file after 24
 //!   hours. Enforced by `deliver` and `deliveries_of`.
+//! - A stand-in is sent only if its envelope can be uploaded, or if it has executed already. It
+//!   would otherwise replace a value with nothing. Enforced by `require_deliverable`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::Submitted;
+use consortium_api::{Problem, Submitted};
 use consortium_application::records::{
     Agreement, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in, stand_in,
     with_size_class,
@@ -237,6 +239,30 @@ impl Keyring {
             file: Some((memory, name)),
             ..Deliveries::default()
         })
+    }
+
+    /// Fails if the write with the id in `named` repeats a saved attempt that could still execute,
+    /// but can no longer compute that attempt's envelopes.
+    pub(super) async fn require_deliverable(
+        &self,
+        deliveries: &Deliveries,
+        named: (&Keystore, &str),
+    ) -> Result<(), ClientError> {
+        if deliveries.repeated.is_empty() {
+            return Ok(());
+        }
+
+        let first = self.client().first_attempt(named, Vec::new()).await?;
+        if first.is_none_or(|first| first.outcome.is_some()) {
+            return Ok(());
+        }
+
+        let message = "the ledger does not know the first attempt with this id, and its erasable \
+                       values can no longer be uploaded, so nothing more was written";
+        let help = "Check the history of its keys, and repeat the write with a new id if it has \
+                    had no effect.";
+        let problem = Problem::new(410, "expired", message, help);
+        Err(ClientError::Refused { problem })
     }
 
     /// Saves the `documents` of the write with `id` like its nonce, or removes them if it has none.

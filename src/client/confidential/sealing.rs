@@ -293,7 +293,10 @@ impl Keyring {
         let of_id = sha256(&[id.as_bytes()]).0;
         if write.is_erasable {
             deliveries = self.deliveries_of(keystore, attempt_id, earlier.is_none())?;
-            return self.seal_with(write, &of_id, earlier, deliveries).await;
+            let (sealed, deliveries) = self.seal_with(write, &of_id, earlier, deliveries).await?;
+            self.require_deliverable(&deliveries, (keystore, attempt_id))
+                .await?;
+            return Ok((sealed, deliveries));
         }
         if !write.forgettable.is_empty() {
             let sealed = self.seal_with(write, &of_id, earlier, Deliveries::default());

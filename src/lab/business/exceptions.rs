@@ -54,16 +54,6 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "retry-after-erasure",
-        symptoms: &[ValueLost],
-        when: &[&[Unconfirmed], &[Repeated], &[Erased]],
-        unless: &[SecondEdition],
-        reason: Reason::Limit(
-            "use/forgetting.md",
-            "On edition 1, the same can happen after an erasure of the record.",
-        ),
-    },
-    Exception {
         name: "follower-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],
@@ -112,6 +102,16 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit(
             "use/older-ledgers.md",
             "do not load data before the last approval.",
+        ),
+    },
+    Exception {
+        name: "early-write-with-mistyped-prefix",
+        symptoms: &[Published],
+        when: &[&[OnlyProposed], &[Slip(Mistake::CapitalPrefix)]],
+        unless: &[SecondEdition],
+        reason: Reason::Limit(
+            "use/older-ledgers.md",
+            "Nothing notices a mistyped prefix of a space that does not exist yet.",
         ),
     },
     Exception {

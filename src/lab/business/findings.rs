@@ -113,8 +113,6 @@ pub(crate) enum Fact {
     Interrupted,
     /// The finding comes from the step in which a writer was killed after its transaction.
     JustKilled,
-    /// The finding comes from a write that was neither acknowledged nor refused.
-    Unconfirmed,
     /// The value is uploaded separately, so that it can be erased.
     Erasable,
     /// A reader has found the value missing.

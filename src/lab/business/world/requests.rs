@@ -326,9 +326,6 @@ impl World {
             if !is_answered && step.arguments.fault == Some(Fault::CrashAfter) {
                 finding.facts.insert(Fact::JustKilled);
             }
-            if matches!(outcome, Outcome::Undelivered(_) | Outcome::Uncertain(_)) {
-                finding.facts.insert(Fact::Unconfirmed);
-            }
         }
 
         self.requests[index].is_answered = is_answered;

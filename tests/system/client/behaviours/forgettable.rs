@@ -1,6 +1,7 @@
 //! Writing and reading values that can be erased.
 
 use std::fs;
+use std::path::PathBuf;
 
 use consortium::application::kv;
 use consortium::application::records::{Operation, ReaderChange};
@@ -22,6 +23,7 @@ fn all_clients_behave_alike() {
         an_interrupted_forgettable_write_can_be_repeated,
         a_secret_value_is_agreed_disclosed_and_erased,
         an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce,
+        a_retry_without_its_nonce_does_not_replace_a_value_with_nothing,
         unsigned_readers_and_reading_keys_stop_a_client,
     ]);
 }
@@ -244,17 +246,6 @@ fn an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce(scene: &mut S
     scene.ok(&create_space(&space, &settings));
     let key = format!("{space}1");
     let call = with(write("put", &key, "flu"), &json!({ "id": key }));
-    let nonces = || {
-        let ledgers = fs::read_dir(place.path("home/confidential")).expect("the pins");
-        let files = ledgers
-            .flatten()
-            .flat_map(|it| fs::read_dir(it.path()))
-            .flatten();
-        let names = files.flatten().map(|it| it.file_name());
-        names
-            .filter(|it| it.as_encoded_bytes().starts_with(b"pending-"))
-            .count()
-    };
     let losing = Liar::asking(&scene.members[0], "/v1/forgettable", "/v1/unknown");
     place.until("a stand-in without its value", || {
         scene.settle();
@@ -264,11 +255,58 @@ fn an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce(scene: &mut S
         let entries = &fetch(&scene.members[0], &format!("/v1/record?key={key}"))["entries"];
         entries.get(0).map(drop)
     });
-    assert_eq!(nonces(), 1);
+    assert_eq!(nonce_files(scene).len(), 1);
     scene.connect_to_all();
     scene.ok(&call);
     assert_eq!(scene.ok(&read("history", &key)), json!(["flu"]));
-    assert_eq!(nonces(), 0);
+    assert_eq!(nonce_files(scene).len(), 0);
+}
+
+fn a_retry_without_its_nonce_does_not_replace_a_value_with_nothing(scene: &mut Scene<'_>) {
+    scene.sign_as_client_of("member-0", "owner");
+    let space = format!("_private/member-0/{}", scene.key("late/"));
+    let settings = json!({ "readers": [], "forgettable": true });
+    scene.ok(&create_space(&space, &settings));
+    let key = format!("{space}1");
+    scene.ok(&write("put", &key, "cold"));
+
+    let call = with(write("put", &key, "flu"), &json!({ "id": key }));
+    let losing = Liar::asking(&scene.members[0], "/v1/transactions", "/v1/unknown");
+    let files = scene.place.until("an attempt that was lost", || {
+        scene.settle();
+        scene.connect_within(&[losing.url()], 2);
+        assert!(scene.call(&call).get("error").is_some());
+        Some(nonce_files(scene)).filter(|files| !files.is_empty())
+    });
+
+    // A client removes these files after 24 hours.
+    for file in files {
+        fs::remove_file(file).expect("a nonce");
+    }
+    scene.connect_to_all();
+    let reply = scene.call(&call);
+    let history = scene.ok(&read("history", &key));
+
+    // A client that saves no signed bytes encrypts the value again.
+    if let Some(message) = reply["message"].as_str() {
+        assert!(message.contains("nothing more was written"), "{message}");
+        assert_eq!(history, json!(["cold"]));
+    } else {
+        assert_eq!(history, json!(["flu", "cold"]));
+    }
+}
+
+fn nonce_files(scene: &Scene<'_>) -> Vec<PathBuf> {
+    let ledgers = fs::read_dir(scene.place.path("home/confidential")).expect("the pins");
+    let files = ledgers
+        .flatten()
+        .flat_map(|ledger| fs::read_dir(ledger.path()))
+        .flatten();
+    files
+        .flatten()
+        .filter(|file| file.file_name().as_encoded_bytes().starts_with(b"pending-"))
+        .map(|file| file.path())
+        .collect()
 }
 
 /// The ledger accepts unsigned operations for earlier clients, so they stand in for a quorum here.
