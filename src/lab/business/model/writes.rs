@@ -261,7 +261,12 @@ impl Model {
                 .facts
                 .extend(write.origin.facts.get(&Fact::SecondEdition));
             let is_current = current.fields.get(&value.field) == Some(&Marker(index));
-            let is_foreign = is_current && !value.entitled.contains(&write.company);
+
+            // After a rulebook has changed the readers, the value can still be in its first part.
+            let first_readers = value.protection.readers(current.parties);
+            let is_party =
+                value.entitled.contains(&write.company) || first_readers.contains(&write.company);
+            let is_foreign = is_current && !is_party;
             if is_complete && value.erasers.contains(&write.company) {
                 value.presence = Presence::Erased;
                 if is_current {
