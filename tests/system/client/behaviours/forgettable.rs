@@ -271,7 +271,7 @@ fn a_retry_without_its_nonce_does_not_replace_a_value_with_nothing(scene: &mut S
     scene.ok(&write("put", &key, "cold"));
 
     let call = with(write("put", &key, "flu"), &json!({ "id": key }));
-    let losing = Liar::asking(&scene.members[0], "/v1/transactions", "/v1/unknown");
+    let losing = Liar::asking(&scene.members[0], "/v1/transactions?", "/v1/unknown?");
     let files = scene.place.until("an attempt that was lost", || {
         scene.settle();
         scene.connect_within(&[losing.url()], 2);
