@@ -11,7 +11,7 @@ use crate::client::calls::{
     accept, changes, create_space, events, propose, put, read, submit, with, write,
 };
 use crate::client::drivers::Rust;
-use crate::client::liar::{Liar, fetch};
+use crate::client::liar::{Handling, Liar, fetch};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
@@ -271,7 +271,13 @@ fn a_retry_without_its_nonce_does_not_replace_a_value_with_nothing(scene: &mut S
     scene.ok(&write("put", &key, "cold"));
 
     let call = with(write("put", &key, "flu"), &json!({ "id": key }));
-    let losing = Liar::asking(&scene.members[0], "/v1/transactions?", "/v1/unknown?");
+    // A client may send another transaction first, to confirm the space's epoch.
+    let losing = Liar::intercepting(&scene.members[0], |body| {
+        if !String::from_utf8_lossy(&body).contains("forgettable:") {
+            return Handling::Forward(body);
+        }
+        Handling::Respond(json!({ "status": 404, "code": "unknown_path", "message": "lost" }))
+    });
     let files = scene.place.until("an attempt that was lost", || {
         scene.settle();
         scene.connect_within(&[losing.url()], 2);
@@ -284,15 +290,14 @@ fn a_retry_without_its_nonce_does_not_replace_a_value_with_nothing(scene: &mut S
         fs::remove_file(file).expect("a nonce");
     }
     scene.connect_to_all();
-    let reply = scene.call(&call);
-    let history = scene.ok(&read("history", &key));
 
-    // A client that saves no signed bytes encrypts the value again.
-    if let Some(message) = reply["message"].as_str() {
-        assert!(message.contains("nothing more was written"), "{message}");
-        assert_eq!(history, json!(["cold"]));
+    // The JavaScript client saves no signed bytes, so it encrypts the value again.
+    if scene.name == "javascript" {
+        scene.ok(&call);
+        assert_eq!(scene.ok(&read("history", &key)), json!(["flu", "cold"]));
     } else {
-        assert_eq!(history, json!(["flu", "cold"]));
+        scene.fails(&call, "failed");
+        assert_eq!(scene.ok(&read("history", &key)), json!(["cold"]));
     }
 }
 
