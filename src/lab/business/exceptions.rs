@@ -54,6 +54,16 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
+        name: "late-retry-by-a-new-key",
+        symptoms: &[ExecutedTwice],
+        when: &[&[Repeated], &[KeyReplaced], &[DaysPassed]],
+        unless: &[],
+        reason: Reason::Limit(
+            "use/clients.md",
+            "After 24 hours, a retry that is signed again may execute again",
+        ),
+    },
+    Exception {
         name: "follower-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],
