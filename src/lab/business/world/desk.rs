@@ -115,8 +115,8 @@ impl Desk {
         Ok(reply)
     }
 
-    /// Returns the fields with markers that the desk's copy of the rulebook gives `space`, if it has
-    /// that space.
+    /// Returns the fields with markers that the desk's copy of the rulebook gives `space`, if it
+    /// has that space.
     pub(super) async fn fields(&self, space: Space) -> Result<Option<BTreeSet<Field>>> {
         let body = self.get("/v1/rulebook").await?.body;
         let mut spaces = body["spaces"].as_array().into_iter().flatten();
