@@ -300,14 +300,20 @@ class Sealer(Opener):
         if id is None or not self._repeated:
             return
 
-        first = first_attempt.find(self.client, id)
-        if first and first.outcome is None:
-            message = (
-                "the ledger does not know the first attempt with this id, and its erasable values "
-                "can no longer be uploaded, so nothing more was written. Check the history of its "
-                "keys, and repeat the write with a new id if it has had no effect."
-            )
-            raise Refused(410, "expired", message)
+        client = self.client
+        key = client._own_key()
+        if not key.saved_operation(client.genesis.chain, id):
+            return
+        proved = ids.executed(client._members, client.genesis, key.public, key._sequence(id))
+        if proved or first_attempt.is_id_used(client, id):
+            return
+
+        message = (
+            "the ledger does not know the first attempt with this id, and its erasable values can "
+            "no longer be uploaded, so nothing more was written. Check the history of its keys, "
+            "and repeat the write with a new id if it has had no effect."
+        )
+        raise Refused(410, "expired", message)
 
     def deliver(self, height: int, *, is_proposed: bool) -> None:
         """Uploads the forgettable values of a successful operation."""

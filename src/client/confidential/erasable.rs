@@ -9,8 +9,9 @@
 //! - A write with an id keeps that nonce in a file, but only until the envelope is delivered. If
 //!   the write is never finished, a later write with an id or a `forget` removes the file after 24
 //!   hours. Enforced by `deliver` and `deliveries_of`.
-//! - A stand-in is sent only if its envelope can be uploaded, or if it has executed already. It
-//!   would otherwise replace a value with nothing. Enforced by `require_deliverable`.
+//! - A stand-in is sent only if its envelope can be uploaded, if it has executed already, or if
+//!   a dry run rejects it. It would otherwise replace a value with nothing. Enforced by
+//!   `require_deliverable`.
 
 use std::time::Duration;
 
@@ -241,19 +242,30 @@ impl Keyring {
         })
     }
 
-    /// Fails if the write with the id in `named` repeats a saved attempt that could still execute,
-    /// but can no longer compute that attempt's envelopes.
+    /// Fails if the write with `id` repeats a saved attempt that could still succeed, but can no
+    /// longer compute that attempt's envelopes.
     pub(super) async fn require_deliverable(
         &self,
         deliveries: &Deliveries,
-        named: (&Keystore, &str),
+        keystore: &Keystore,
+        id: &str,
     ) -> Result<(), ClientError> {
         if deliveries.repeated.is_empty() {
             return Ok(());
         }
 
-        let first = self.client().first_attempt(named, Vec::new()).await?;
-        if first.is_none_or(|first| first.outcome.is_some()) {
+        let client = self.client();
+        let shared = &client.shared;
+        let Some(saved) = shared.saved_operation(keystore, shared.rules.chain(), id)? else {
+            return Ok(());
+        };
+        if shared.proved_attempt(id).await.is_some() || client.is_id_used(id).await? {
+            return Ok(());
+        }
+
+        // A rejection needs no upload, and tells the caller for certain what became of its id.
+        let tried = client.dry_run_unchecked(&saved).await;
+        if tried.is_ok_and(|tried| tried.result.code != 0) {
             return Ok(());
         }
 

@@ -294,7 +294,7 @@ impl Keyring {
         if write.is_erasable {
             deliveries = self.deliveries_of(keystore, attempt_id, earlier.is_none())?;
             let (sealed, deliveries) = self.seal_with(write, &of_id, earlier, deliveries).await?;
-            self.require_deliverable(&deliveries, (keystore, attempt_id))
+            self.require_deliverable(&deliveries, keystore, attempt_id)
                 .await?;
             return Ok((sealed, deliveries));
         }
