@@ -64,6 +64,23 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
+        name: "late-retry-after-a-restore",
+        symptoms: &[ExecutedTwice, EffectDenied],
+        when: &[
+            &[Repeated],
+            &[Restored],
+            &[DaysPassed],
+            // A desk that still has its journal must recognise the request.
+            &[Via(Interface::Library), Via(Interface::Command), DeskLost],
+        ],
+        unless: &[],
+        reason: Reason::Limit(
+            "use/clients.md",
+            "It counts as a new write, so it may also be refused although the first attempt has \
+             succeeded.",
+        ),
+    },
+    Exception {
         name: "follower-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],
@@ -166,7 +183,7 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "loss-unlocks-fixed-field",
         symptoms: &[FixedFieldChanged],
-        when: &[&[WasMissing]],
+        when: &[&[WasMissing, MayBeRemoved]],
         unless: &[],
         reason: Reason::Limit(
             "reference/private-fields.md",

@@ -306,6 +306,7 @@ impl Model {
         for value in self.values.iter_mut().filter(|value| value.key == key) {
             if value.presence == Presence::Stored && value.permitted.contains(&company) {
                 value.presence = Presence::Doubtful;
+                value.origin.facts.insert(Fact::MayBeRemoved);
             }
         }
 
