@@ -120,6 +120,11 @@ fn with_the_entry_that_share_prints_its_slot_outlives_a_restart_under_patroni() 
         let created = rig.alice.try_sql("postgres", "CREATE DATABASE alice");
         created.is_ok()
     });
+    // Patroni drops unlisted slots in its first cycle too, so the test must not create one earlier.
+    let log = rig.alice.socket().join("patroni.log");
+    rig.until("the end of Patroni's first cycle", |_| {
+        fs::read_to_string(&log).is_ok_and(|text| text.contains("no action. I am (one)"))
+    });
     rig.holds("EXISTS (SELECT FROM pg_stat_activity WHERE application_name ^@ 'Patroni')");
     rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     rig.share(&["--tables=t"]);
