@@ -10,7 +10,7 @@
 //!   the write is never finished, a later write with an id or a `forget` removes the file after 24
 //!   hours. Enforced by `deliver` and `deliveries_of`.
 //! - A stand-in is sent only if its envelope can be uploaded, if it has executed already, or if
-//!   a dry run rejects it. It would otherwise replace a value with nothing. Enforced by
+//!   it can never succeed. It would otherwise replace a value with nothing. Enforced by
 //!   `require_deliverable`.
 
 use std::time::Duration;
@@ -18,8 +18,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{Problem, Submitted};
 use consortium_application::records::{
-    Agreement, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in, stand_in,
-    with_size_class,
+    Agreement, Code, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in,
+    stand_in, with_size_class,
 };
 use consortium_committee::Height;
 use consortium_confidential::{Names, Space};
@@ -263,9 +263,10 @@ impl Keyring {
             return Ok(());
         }
 
-        // A rejection needs no upload, and tells the caller for certain what became of its id.
+        // The ledger's verdict tells the caller for certain what became of its id. Only an erasure
+        // guarantees a rejection, because another write could remove any other reason meanwhile.
         let tried = client.dry_run_unchecked(&saved).await;
-        if tried.is_ok_and(|tried| tried.result.code != 0) {
+        if tried.is_ok_and(|tried| tried.result.code == Code::Erased as u16) {
             return Ok(());
         }
 
