@@ -139,6 +139,19 @@ impl Keyring {
         Ok(prefixes)
     }
 
+    /// Fails if one of `companies` has a new identity key that the user has not accepted. It
+    /// remembers and changes nothing, and leaves all other errors to the write.
+    pub(crate) async fn require_accepted(
+        &self,
+        companies: BTreeSet<String>,
+    ) -> Result<(), ConfidentialError> {
+        let identities = companies.into_iter().map(Who::Member).collect();
+        match self.resolve(identities, &BTreeSet::new()).await {
+            Err(error @ ConfidentialError::OtherKey { .. }) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     /// Returns the name of the keyring's own key.
     pub(crate) async fn own_name(&self) -> Result<Who, ConfidentialError> {
         let own = self.client().public();

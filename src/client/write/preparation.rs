@@ -179,6 +179,12 @@ pub(crate) fn ask_ahead(requests: BoxFuture<'static, ()>) {
     }
 }
 
+/// Returns whether the caller is a step of a write, and not of a dry run that stands alone.
+#[cfg(feature = "confidential")]
+pub(crate) fn will_sign() -> bool {
+    PREPARATION.try_with(|preparation| preparation.will_sign) == Ok(true)
+}
+
 /// Stops bundles from waiting for the current write, because it is being sent or must wait itself.
 pub(crate) fn withdraw_announcement() {
     let withdraw = |preparation: &Arc<Preparation>| lock(&preparation.announcement).take();

@@ -321,4 +321,7 @@ async fn a_partners_new_identity_key_fails_a_check_and_stops_private_writes() {
         text(&refused["message"]).contains("bob has a new key"),
         "{refused}"
     );
+
+    let tried = erp.try_out(&[visit("2")]).await.unwrap();
+    assert_eq!(tried["problem"]["message"], refused["message"], "{tried}");
 }

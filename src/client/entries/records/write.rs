@@ -32,7 +32,7 @@ use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
 use crate::write::preparation::{
-    Question, ask_once, forget_answers, sharing_facts, withdraw_announcement,
+    Question, ask_once, forget_answers, sharing_facts, will_sign, withdraw_announcement,
 };
 use crate::{ClientError, Keystore, lock};
 
@@ -332,7 +332,15 @@ impl Entries {
         let seed = ask_once(Question::Seed, random.boxed()).await?;
         let marked = &checked.with_private_fields;
         let plan = self.plan_write(checked.operation(), marked, seed, None);
-        self.with_placeholders(Box::pin(plan).await?).await
+        let plan = Box::pin(plan).await?;
+
+        // The ledger does not know which keys the user has accepted. A write checks that itself,
+        // when it seals its parts.
+        if !plan.parts.is_empty() && !will_sign() {
+            let accepted = self.writer()?.keyring()?.require_accepted(plan.readers());
+            accepted.boxed().await.map_err(Error::of_confidential)?;
+        }
+        self.with_placeholders(plan).await
     }
 
     async fn with_placeholders(&self, mut plan: Plan) -> Result<Bytes, Error> {
