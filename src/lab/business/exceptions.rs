@@ -32,8 +32,15 @@ const EXCEPTIONS: &[Exception] = &[
         symptoms: &[Decrypted],
         when: &[
             &[Named],
-            // An import with the wrong key column writes a record that the model does not follow.
-            &[Proposal, Closing, JustKilled, Slip(Mistake::KeyColumn)],
+            &[
+                Proposal,
+                Closing,
+                JustKilled,
+                // A client learns of a new key from the rejection, if its keys are still cached.
+                UnacceptedIdentity,
+                // Such an import writes a record that the model does not follow.
+                Slip(Mistake::KeyColumn),
+            ],
         ],
         unless: &[],
         reason: Reason::Limit(

@@ -121,6 +121,8 @@ pub(crate) enum Fact {
     MayBeRemoved,
     /// The write is an import's update of a version whose value was never uploaded.
     UpdatesLostValue,
+    /// The writer's company had yet to accept a new identity key.
+    UnacceptedIdentity,
     /// The write has created its record.
     NewRecord,
     /// Only a proposed rulebook declared the field.

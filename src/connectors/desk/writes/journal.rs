@@ -5,8 +5,8 @@
 //! It keeps results for longer, and knows when an attempt is too old to be repeated safely.
 //!
 //! Invariants:
-//! - A refusal reaches the caller only if it is the ledger's verdict on the id, or if no attempt is
-//!   known to have used the id. Enforced by `Failure` and `unless_attempted`.
+//! - A refusal reaches the caller only if it is the ledger's verdict on the id, or if every attempt
+//!   that is known to have used the id has failed. Enforced by `Failure` and `unless_attempted`.
 
 use std::time::Duration;
 
@@ -290,7 +290,7 @@ impl Desk {
         if problem.code.is_inconclusive() || problem.code == Code::OutcomeUnknown {
             return problem;
         }
-        match self.is_signed(id, is_repeated).await {
+        match self.may_have_effect(id, is_repeated).await {
             Ok(false) => problem,
             Ok(true) => outcome_unknown(),
             Err(unanswered) => unanswered,

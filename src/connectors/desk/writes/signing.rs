@@ -3,12 +3,14 @@
 //! Writes and proposals always have an id. An acceptance or a rejection needs none, because the
 //! agreement's own state lets it happen only once.
 
+use std::fmt::Display;
+
 use consortium_api::{Submitted, Wait};
 use consortium_application::records::{Agreement, Operation, Proposal, Query, RULEBOOK, Update};
 use consortium_client::ClientError;
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries::{Error, Written};
-use consortium_client::unstable::Acceptance;
+use consortium_client::unstable::{Acceptance, require_no_effect};
 use consortium_crypto::Digest;
 use tokio::time::Instant;
 
@@ -32,9 +34,28 @@ impl Desk {
 
         self.await_quorum().await?;
         let asked = Box::pin(self.client.is_id_used(&id)).await;
-        asked.map_err(|error| {
-            Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
-        })
+        asked.map_err(unavailable)
+    }
+
+    /// Like [`Desk::is_signed`], but does not count transactions that the ledger has rejected. One
+    /// request can have several, because the client starts again after a lost race or a new epoch.
+    pub(super) async fn may_have_effect(
+        &self,
+        id: Digest,
+        is_repeated: bool,
+    ) -> Result<bool, Problem> {
+        if !self.is_signed(id, is_repeated).await? {
+            return Ok(false);
+        }
+
+        self.await_quorum().await?;
+        match Box::pin(require_no_effect(&self.entries, &id.to_string())).await {
+            Ok(()) => Ok(false),
+            Err(Error::Client(ClientError::Refused { problem })) if problem.code == "id_in_use" => {
+                Ok(true)
+            }
+            Err(error) => Err(unavailable(error)),
+        }
     }
 
     pub(crate) async fn sign_write(
@@ -190,6 +211,10 @@ impl Desk {
         result_of(&submitted, &Update::default(), book)?;
         Ok(())
     }
+}
+
+fn unavailable(error: impl Display) -> Problem {
+    Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
 }
 
 fn failure_of(error: Error, terms: &Update, book: &Book) -> Failure {

@@ -55,10 +55,16 @@ fn the_saved_plans_pass_without_an_exception() {
 }
 
 #[test]
-fn the_plans_with_an_interrupted_upload_need_no_other_exception() {
-    for (_, arguments) in saved("plans/uploads") {
-        let output = business(&arguments, 0).replace("needs the exception interrupted-upload", "");
-        assert!(!output.contains("needs the exception"), "{output}");
+fn the_plans_that_meet_a_limit_need_no_other_exception() {
+    for (dir, exception) in [
+        ("plans/uploads", "interrupted-upload"),
+        ("plans/rejections", "named-in-a-proposal"),
+    ] {
+        for (_, arguments) in saved(dir) {
+            let allowed = format!("needs the exception {exception}");
+            let output = business(&arguments, 0).replace(&allowed, "");
+            assert!(!output.contains("needs the exception"), "{output}");
+        }
     }
 }
 

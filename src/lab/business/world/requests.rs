@@ -52,6 +52,10 @@ impl World {
         if step.has(Flag::Rewrite) {
             origin.facts.insert(Fact::Rewrite);
         }
+        let mut unaccepted = self.office(step.company).unaccepted.keys();
+        if unaccepted.any(|name| !name.contains('/')) {
+            origin.facts.insert(Fact::UnacceptedIdentity);
+        }
         origin.facts.insert(match operation {
             Operation::Put => Fact::Put,
             Operation::Set => Fact::Set,
