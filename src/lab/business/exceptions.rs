@@ -36,6 +36,8 @@ const EXCEPTIONS: &[Exception] = &[
                 Proposal,
                 Closing,
                 JustKilled,
+                // A retry must send what was signed, even if the record has changed since.
+                Interrupted,
                 // A client learns of a new key from the rejection, if its keys are still cached.
                 UnacceptedIdentity,
                 // Such an import writes a record that the model does not follow.

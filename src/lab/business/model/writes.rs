@@ -52,6 +52,9 @@ impl Model {
         for &marker in stated.fields.values() {
             let protection = self.protection_now(write.record.space, marker);
             let value = &mut self.values[marker.0];
+            if write.origin.facts.contains(&Fact::Interrupted) {
+                value.origin.facts.insert(Fact::Interrupted);
+            }
 
             // A value that is written back is treated like a new one, which the rulebook gives to
             // the companies that it names itself.
