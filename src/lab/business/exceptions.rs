@@ -64,8 +64,8 @@ const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         name: "late-retry-by-a-new-key",
-        symptoms: &[ExecutedTwice],
-        when: &[&[Repeated], &[KeyReplaced], &[DaysPassed]],
+        symptoms: &[ExecutedTwice, EffectDenied],
+        when: &[&[Repeated], &[KeyReplaced, IdentityReplaced], &[DaysPassed]],
         unless: &[],
         reason: Reason::Limit(
             "use/clients.md",
