@@ -63,6 +63,16 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
+        name: "erasure-keeps-a-reader-out",
+        symptoms: &[ValueLost],
+        when: &[&[AddedReader], &[Erased], &[RulebookChanged]],
+        unless: &[],
+        reason: Reason::Limit(
+            "use/spaces.md",
+            "An unchanged value is not passed on while a field with the same readers is erased.",
+        ),
+    },
+    Exception {
         name: "late-retry-by-a-new-key",
         symptoms: &[ExecutedTwice, EffectDenied],
         when: &[&[Repeated], &[KeyReplaced, IdentityReplaced], &[DaysPassed]],

@@ -117,6 +117,8 @@ pub(crate) enum Fact {
     Erasable,
     /// A reader has found the value missing.
     WasMissing,
+    /// That reader was to get the value from a write that repeated it unchanged.
+    AddedReader,
     /// A vote has removed the data of a company that may have stored the value.
     MayBeRemoved,
     /// The write is an import's update of a version whose value was never uploaded.

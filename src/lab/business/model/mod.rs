@@ -67,6 +67,8 @@ struct Value {
     named: BTreeSet<Company>,
     /// The companies that must be able to read it while it is current.
     entitled: BTreeSet<Company>,
+    /// Those of them that were added when the value was written again unchanged.
+    added: BTreeSet<Company>,
     /// The companies whose `forget` must erase it from all versions.
     erasers: BTreeSet<Company>,
     /// Whether any version may have stored it as erasable.
@@ -243,6 +245,7 @@ impl Model {
             permitted,
             named: BTreeSet::new(),
             entitled: BTreeSet::new(),
+            added: BTreeSet::new(),
             erasers: BTreeSet::new(),
             may_be_erasable: protection.is_erasable,
             origin,

@@ -186,7 +186,11 @@ impl Model {
     fn store(&mut self, write: &Write, marker: Marker, parties: Parties) {
         let protection = self.protection_now(write.record.space, marker);
         let value = &mut self.values[marker.0];
-        value.entitled = protection.readers(parties);
+        let readers = protection.readers(parties);
+        if value.presence == Presence::Stored {
+            value.added.extend(readers.difference(&value.entitled));
+        }
+        value.entitled = readers;
         value.permitted.extend(&value.entitled);
 
         // If an erased value returns, the circumstances of this write are the explanation.
