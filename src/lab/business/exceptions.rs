@@ -63,13 +63,14 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "erasure-keeps-a-reader-out",
+        name: "added-reader-misses-a-value",
         symptoms: &[ValueLost],
-        when: &[&[AddedReader], &[Erased], &[RulebookChanged]],
+        when: &[&[AddedReader], &[Erased, PartlyUnseen], &[RulebookChanged]],
         unless: &[],
         reason: Reason::Limit(
             "use/spaces.md",
-            "An unchanged value is not passed on while a field with the same readers is erased.",
+            "An unchanged value is not passed on while another field with the same readers is \
+             erased, or is hidden from the writer.",
         ),
     },
     Exception {

@@ -125,6 +125,10 @@ pub(crate) enum Fact {
     UpdatesLostValue,
     /// The writer's company had yet to accept a new identity key.
     UnacceptedIdentity,
+    /// The record is secret, and the writer may have checked its fields against an older rulebook.
+    MayBeUnchecked,
+    /// The record had a value that the writer was not entitled to read.
+    PartlyUnseen,
     /// The write has created its record.
     NewRecord,
     /// Only a proposed rulebook declared the field.

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use consortium_client::Keystore;
+use tokio::time::Instant;
 
 use super::ledger::{APP, archive, home};
 use super::observer::Observer;
@@ -100,6 +101,10 @@ impl World {
         if answer["state"] == "in_effect"
             && let Some(rulebook) = self.model.proposed.take()
         {
+            if !self.model.rulebook.spaces.is_empty() {
+                self.revised_at = Some(Instant::now());
+            }
+
             // On edition 1, the manual tells writers to pause until their desks know the prefix.
             let moves_space = rulebook.prefixes().into_iter().any(|(space, prefix)| {
                 let earlier = self.model.rulebook.prefix(space);

@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use self::agreements::Proposal;
 use self::ledger::{APP, Ledger};
@@ -97,6 +98,8 @@ struct World {
     ids: usize,
     /// The id of the last ballot, while it is open.
     ballot: Option<String>,
+    /// When a rulebook has last replaced another.
+    revised_at: Option<Instant>,
 }
 
 /// Executes `plan` in the working directory, which must be empty.
@@ -175,6 +178,7 @@ impl World {
             proposals: Vec::new(),
             ids: 0,
             ballot: None,
+            revised_at: None,
         };
 
         let mut rulebook = Rulebook::default();

@@ -1,6 +1,7 @@
 //! The steps on one record, with the oracles of single execution and of previews.
 
 use std::fs;
+use std::time::Duration;
 
 use consortium_client::entries::{Content, Unreadable};
 use serde_json::{Value, json};
@@ -16,6 +17,9 @@ use crate::plan::{Fault, Field, Flag, Kind, Number, Record, Slip, Space, Step, V
 
 /// A decomposed accent, a character outside the basic plane, and signs that CSV must quote.
 const AWKWARD_TEXT: &str = "-Rene\u{301}e,\"\u{1f4e6}\"";
+
+/// How long a running client may check the fields of a secret record against an earlier rulebook.
+const FIELD_CHECK_LAG: Duration = Duration::from_secs(10);
 
 /// A write that its sender can repeat.
 pub(super) struct Request {
@@ -51,6 +55,14 @@ impl World {
         }
         if step.has(Flag::Rewrite) {
             origin.facts.insert(Fact::Rewrite);
+        }
+        let is_secret = matches!(record.space, Space::People | Space::Claims);
+        if is_secret
+            && self
+                .revised_at
+                .is_some_and(|at| at.elapsed() < FIELD_CHECK_LAG)
+        {
+            origin.facts.insert(Fact::MayBeUnchecked);
         }
         let mut unaccepted = self.office(step.company).unaccepted.keys();
         if unaccepted.any(|name| !name.contains('/')) {
@@ -366,6 +378,7 @@ impl World {
                 // Nothing checks the names of fields before a space exists, or after its removal.
                 if self.model.rulebook.prefix(write.record.space).is_none()
                     || self.model.has_happened(&write.key, Fact::OwnerRemoved)
+                    || write.origin.facts.contains(&Fact::MayBeUnchecked)
                 {
                     write.fields = write.typed_fields();
                 }
