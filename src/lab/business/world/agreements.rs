@@ -150,6 +150,17 @@ impl World {
     }
 
     async fn answer_at_desk(&mut self, company: Company, id: &str, verb: &str) -> Result<Reply> {
+        let reply = self.read_and_answer(company, id, verb).await?;
+        if reply.body["code"] != "changed" {
+            return Ok(reply);
+        }
+
+        // A desk that learns of a new rulebook or record between the two requests would show other
+        // terms, so it asks the person to read them again.
+        self.read_and_answer(company, id, verb).await
+    }
+
+    async fn read_and_answer(&mut self, company: Company, id: &str, verb: &str) -> Result<Reply> {
         self.prepare(company, Via::Desk).await?;
         let desk = self.offices[&company].desk();
 
