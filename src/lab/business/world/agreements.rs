@@ -149,7 +149,12 @@ impl World {
         Ok(reply.outcome)
     }
 
-    async fn answer_at_desk(&mut self, company: Company, id: &str, verb: &str) -> Result<Reply> {
+    pub(super) async fn answer_at_desk(
+        &mut self,
+        company: Company,
+        id: &str,
+        verb: &str,
+    ) -> Result<Reply> {
         let reply = self.read_and_answer(company, id, verb).await?;
         if reply.body["code"] != "changed" {
             return Ok(reply);

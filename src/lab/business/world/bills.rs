@@ -193,12 +193,21 @@ impl World {
             .await?
             .map_or(1, |newest| newest.version);
         let request = json!({"key": key.strip_prefix(BILLS), "version": version});
-        let first = desk.perform("bills/actions/pay", &request).await?.outcome;
+        let first = desk.perform("bills/actions/pay", &request).await?;
         let second = desk.perform("bills/actions/pay", &request).await?.outcome;
+
+        // If a vote has removed costs, the desk proposes the payment to a company that may still
+        // check them. The model does not follow such an agreement, so the desk withdraws it.
+        if first.body["state"] == "open" && self.model.has_happened(ORDER, Fact::DataRemoved) {
+            let id = first.body["id"].as_str().unwrap_or_default();
+            let withdrawn = self.answer_at_desk(company, id, "reject").await?;
+            self.check_bills().await?;
+            return Ok(withdrawn.outcome);
+        }
 
         self.check_bills().await?;
         let is_paid = self.model.bills.due_key().as_deref() != Some(key);
-        for outcome in [&first, &second] {
+        for outcome in [&first.outcome, &second] {
             let symptom = match (is_paid, outcome) {
                 (false, Outcome::Done) => Symptom::AcknowledgedInVain,
                 (true, Outcome::Refused(_) | Outcome::Undelivered(_)) => Symptom::EffectDenied,
@@ -207,7 +216,7 @@ impl World {
             self.report_bills(symptom, &format!("the payment of {key}: {outcome:?}"));
         }
         self.check_bills_at_desk(company).await?;
-        Ok(first)
+        Ok(first.outcome)
     }
 
     /// Requires the company's desk to show exactly the tasks and sums that follow from the bills.
