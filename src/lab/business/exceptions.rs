@@ -201,6 +201,16 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit("use/older-ledgers.md", "an erasure unlocks a fixed field"),
     },
     Exception {
+        name: "fixed-value-in-an-erasable-part",
+        symptoms: &[FixedFieldChanged],
+        when: &[&[Erased], &[Erasable], &[RulebookChanged]],
+        unless: &[],
+        reason: Reason::Limit(
+            "use/spaces.md",
+            "Until then, a reader can erase the value and write another.",
+        ),
+    },
+    Exception {
         name: "loss-unlocks-fixed-field",
         symptoms: &[FixedFieldChanged],
         when: &[&[WasMissing, MayBeRemoved]],
