@@ -119,8 +119,15 @@ impl World {
         bill.awaited.remove(&step.company);
 
         let line = format!("agreement accept {}", bill.id);
-        let outcome = Outcome::from(&self.ledger.run_as(step.company, &line).await?);
+        let output = self.ledger.run_as(step.company, &line).await?;
+        let outcome = Outcome::from(&output);
         self.check_bills().await?;
+
+        // An acceptance no longer counts once its key has been replaced.
+        let may_have_lapsed = self.model.has_happened(ORDER, Fact::IdentityReplaced);
+        if bill.awaited.is_empty() && may_have_lapsed && output.json()["state"] == "open" {
+            return Ok(outcome);
+        }
         if bill.awaited.is_empty() || outcome != Outcome::Done {
             self.check_bill_once(bill.gross, &outcome);
         } else {
