@@ -211,16 +211,6 @@ const EXCEPTIONS: &[Exception] = &[
         ),
     },
     Exception {
-        name: "hand-over-replaces-fixed-value",
-        symptoms: &[FixedFieldChanged],
-        when: &[&[Uncompared]],
-        unless: &[],
-        reason: Reason::Fault(
-            "a client asks only for a second signer if it cannot read a fixed value, even if that \
-             signer cannot read the new one.",
-        ),
-    },
-    Exception {
         name: "loss-unlocks-fixed-field",
         symptoms: &[FixedFieldChanged],
         when: &[&[WasMissing, MayBeRemoved]],

@@ -129,8 +129,6 @@ pub(crate) enum Fact {
     MayBeUnchecked,
     /// The record had a value that the writer was not entitled to read.
     PartlyUnseen,
-    /// An agreement has replaced the value, and neither party could read both it and the new one.
-    Uncompared,
     /// The write has created its record.
     NewRecord,
     /// Only a proposed rulebook declared the field.

@@ -1,4 +1,4 @@
-//! A private field that successive rulebooks move, remove and declare again.
+//! A private field that is handed over, or that rulebooks move, remove and declare again.
 
 use super::shell::{Shell, assert_lacks};
 
@@ -21,6 +21,7 @@ fields.y = { type = 'text', optional = true, readers = ['bob'] }
 }
 
 const OTHER_SPACE: &str = "[spaces.notes]\nowner = 'alice'\n";
+const NO_COMMON_READER: &str = "record_unchecked: no signer can read both";
 const FOR_ALICE: Option<&str> = Some("readers = ['alice']");
 const FOR_BOB: Option<&str> = Some("readers = ['bob']");
 
@@ -40,7 +41,7 @@ fn a_moved_value_neither_returns_nor_gets_lost() {
 
     a_replaced_value_stays_replaced_until_its_reader_drops_it(&shell);
     an_open_agreement_does_not_lose_a_field_that_is_declared_again(&shell);
-    a_new_reader_cannot_replace_a_fixed_value_alone(&shell);
+    a_new_reader_cannot_replace_a_fixed_value(&shell);
 }
 
 fn a_replaced_value_stays_replaced_until_its_reader_drops_it(shell: &Shell) {
@@ -67,8 +68,51 @@ fn an_open_agreement_does_not_lose_a_field_that_is_declared_again(shell: &Shell)
     shell.says("get deals/2 --as alice", 0, &["older"]);
 }
 
-fn a_new_reader_cannot_replace_a_fixed_value_alone(shell: &Shell) {
+fn a_new_reader_cannot_replace_a_fixed_value(shell: &Shell) {
     let set = "submit set deals/3 price=newer --as bob";
-    shell.says(set, 1, &["propose the write to a company that can"]);
+    shell.fails(set, 1, NO_COMMON_READER);
+    let propose = "agreement propose --with alice set deals/3 price=newer --as bob";
+    shell.fails(propose, 1, NO_COMMON_READER);
     shell.says("get deals/3 --as alice", 0, &["older"]);
+}
+
+/// Returns a rulebook in which only the holder of a pack reads its account.
+fn packs(is_fixed: bool) -> String {
+    format!(
+        "
+[spaces.packs]
+owner = 'alice'
+writers = ['alice', 'bob']
+fields.holder = 'member'
+fields.account = {{ type = 'text', readers = ['holder'], fixed = {is_fixed} }}
+"
+    )
+}
+
+#[test]
+fn a_hand_over_cannot_replace_a_fixed_value() {
+    let shell = Shell::start();
+    shell.adopt(&packs(false));
+    let record = r#"{"holder":"alice","account":"older"}"#;
+    shell.run(&format!("submit put packs/1 '{record}' --as alice"), 0);
+
+    // These terms are like those of a client that does not check the rule.
+    let terms = "set packs/1 holder=bob account=newer";
+    let take = format!("agreement propose --with alice {terms} --as bob");
+    let id = shell.json(&take, 0)["id"].take();
+    let id = id.as_str().expect("an id");
+    shell.adopt(&packs(true));
+
+    let accept = format!("agreement accept {id} --as alice");
+    shell.fails(&accept, 1, NO_COMMON_READER);
+    shell.fails(&take, 1, NO_COMMON_READER);
+
+    // The old holder reads both values, so it can check the rule.
+    let give = "agreement propose --with bob set packs/1 holder=bob --as alice";
+    let changed = format!("{give} account=newer");
+    shell.fails(&changed, 1, "invalid_record: account cannot change");
+    let id = shell.json(&format!("{give} account=older"), 0)["id"].take();
+    let id = id.as_str().expect("an id");
+    shell.run(&format!("agreement accept {id} --as bob"), 0);
+    shell.says("get packs/1 --as bob", 0, &["older"]);
 }

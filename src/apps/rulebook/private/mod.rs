@@ -144,4 +144,9 @@ impl PrivateRule {
         let mut uses = self.uses.iter();
         uses.any(|(record, field)| matches!(record, Record::Old | Record::New) && field == name)
     }
+
+    /// Returns whether the rule uses the value that this field has before the write.
+    pub fn uses_old_field(&self, name: &str) -> bool {
+        self.uses.contains(&(Record::Old, name.to_owned()))
+    }
 }

@@ -58,6 +58,8 @@ pub(super) struct Record {
     /// The group whose part has each readable private field. After a change of the rulebook, that
     /// need not be the field's present group.
     pub(super) sources: BTreeMap<String, String>,
+    /// The part that counts for each private field, even if it is hidden or has no value for it.
+    pub(super) field_parts: BTreeMap<String, PartReference>,
     /// The groups whose part is known to be erased, whatever their fields are called now.
     pub(super) erased_groups: BTreeSet<String>,
     /// The fields that had their values in those parts.
@@ -75,6 +77,7 @@ impl Record {
         Seen::Value {
             json: self.fields.to_json(),
             hidden: self.hidden.clone(),
+            field_parts: self.field_parts.clone(),
             time_us: None,
         }
     }
@@ -102,6 +105,8 @@ impl Record {
                 continue;
             }
 
+            let reference = self.references[&group.name].clone();
+            self.field_parts.insert(name.clone(), reference);
             match part {
                 Ok(part) => {
                     if let Some(value) = part.get(name) {

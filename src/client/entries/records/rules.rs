@@ -1,9 +1,10 @@
 //! Checks the private rules of a write, and reads the other keys that they need.
 //!
-//! A rule that needs the fields of other companies is for them to check, so it is skipped,
-//! unless it is a limit on a total and none of them signs. A rule that needs something which the
-//! reader has *lost*, such as a closed or erased record, is reported as not checked. To tell the
-//! two apart, an undecided rule is tried again as if nothing were lost.
+//! A rule that needs the fields of other companies is for them to check, so it is skipped. One of
+//! them must sign if it is a limit on a total, or if it needs a value that the write replaces. A
+//! rule that needs something which the reader has *lost*, such as a closed or erased record, is
+//! reported as not checked. To tell the two apart, an undecided rule is tried again as if nothing
+//! were lost.
 //!
 //! Invariants:
 //! - A closing, or an erasure in another record, never turns a broken rule into a met one. Tested
@@ -18,8 +19,9 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use consortium_application::records::unstable::is_total_key;
-use consortium_application::records::{Mode, Moment};
+use consortium_application::records::{Mode, Moment, PartReference};
 use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Space, Verdict, View};
+use consortium_rules::names_signer;
 
 use super::object::Object;
 use super::open::{Depth, Opening, read_boxed, state_of};
@@ -41,6 +43,8 @@ pub(super) enum Seen {
     Value {
         json: Bytes,
         hidden: BTreeMap<String, Hidden>,
+        /// The part that counts for each private field. It is empty for a key that a rule reads.
+        field_parts: BTreeMap<String, PartReference>,
         /// When it was written, unless that has yet to happen.
         time_us: Option<u64>,
     },
@@ -134,6 +138,7 @@ impl Seen {
         Self::Value {
             json: json.clone(),
             hidden: BTreeMap::new(),
+            field_parts: BTreeMap::new(),
             time_us: None,
         }
     }
@@ -179,6 +184,7 @@ impl Seen {
                 Self::Value {
                     json: json.clone(),
                     hidden: hidden.collect(),
+                    field_parts: BTreeMap::new(),
                     time_us: entry.time_us,
                 }
             }
@@ -201,6 +207,13 @@ impl Seen {
             },
             Self::Unknown | Self::Lost(_) => View::Unknown,
         }
+    }
+
+    fn part_of(&self, field: &str) -> Option<&PartReference> {
+        let Self::Value { field_parts, .. } = self else {
+            return None;
+        };
+        field_parts.get(field)
     }
 
     fn hides_for(&self, reason: Hidden) -> bool {
@@ -246,21 +259,6 @@ pub(super) fn affects_limit(rule: &PrivateRule, old: &Seen, new: &Seen) -> bool 
     })
 }
 
-/// Returns whether `rule` compares `old` with `new`, and uses a field that is replaced by a company
-/// which could not read it. That happens after a rulebook has given the field other readers.
-fn replaces_unread(rule: &PrivateRule, old: &Seen, new: &Seen) -> bool {
-    let (Seen::Value { hidden: before, .. }, Seen::Value { hidden: after, .. }) = (old, new) else {
-        return false;
-    };
-
-    let is_replaced =
-        |name: &str| before.get(name) == Some(&Hidden::NotParty) && !after.contains_key(name);
-    needs_old(rule)
-        && rule
-            .used_fields()
-            .any(|name| rule.uses_field(name) && is_replaced(name))
-}
-
 impl Write<'_> {
     fn to_private(&self) -> PrivateWrite {
         let mut write = PrivateWrite::default();
@@ -272,6 +270,46 @@ impl Write<'_> {
         write.now = i64::try_from(self.time_us / 1_000_000).unwrap_or(i64::MAX);
         write.height = i64::try_from(self.height).unwrap_or(i64::MAX);
         write
+    }
+
+    /// Returns whether no signer can read both the old and the new part of `field`. That can happen
+    /// in a hand-over, or after a rulebook has given the field other readers.
+    fn is_replaced_unseen(&self, field: &str) -> bool {
+        let (Some(old), Some(new)) = (self.old.part_of(field), self.new.part_of(field)) else {
+            return false;
+        };
+
+        let readers_of_both = &old.space.companies() & &new.space.companies();
+        let signs = |company: &str| {
+            let mut signers = self.signers.iter();
+            signers.any(|signer| names_signer(company, signer))
+        };
+        old != new && !readers_of_both.into_iter().any(signs)
+    }
+
+    /// Returns why no signer can check `rule`, which this key has not been able to decide. `seen`
+    /// has the keys that it has read.
+    fn lack_of_checker(&self, rule: &PrivateRule, seen: &PrivateWrite) -> Option<String> {
+        // Nobody could notice such a breach later, because no reader has both values.
+        let mut compared = rule.used_fields().filter(|name| rule.uses_old_field(name));
+        if let Some(field) = compared.find(|name| self.is_replaced_unseen(name)) {
+            return Some(format!(
+                "rule \"{}\" needs the old and the new {field}, but no signer can read both. A \
+                 company that can read the old value must make or propose this write",
+                rule.message
+            ));
+        }
+
+        // Passing a limit would block the writes of all its readers.
+        let has_read_limit = rule.reads_total() && !seen.others.is_empty();
+        if self.signers.len() == 1 && (has_read_limit || affects_limit(rule, self.old, self.new)) {
+            return Some(format!(
+                "rule \"{}\" needs values that this key cannot read, so propose the write to a \
+                 company that can",
+                rule.message
+            ));
+        }
+        None
     }
 
     /// Returns what `rule` lacks, if only a loss keeps it from being decided for `seen`.
@@ -455,21 +493,10 @@ impl Opening {
                 unchecked = Some(Mismatch::new(rule.field.clone(), message));
             }
 
-            // Passing a limit would block the writes of all its readers, so a signer must check it.
-            // A new reader of a field cannot compare it with its earlier value either.
-            let is_alone = matches!(write.state, State::Pending(_)) && write.signers.len() == 1;
-            let has_read_limit = rule.reads_total() && !seen.others.is_empty();
             if verdict.is_none()
-                && is_alone
-                && (has_read_limit
-                    || affects_limit(rule, write.old, write.new)
-                    || replaces_unread(rule, write.old, write.new))
+                && matches!(write.state, State::Pending(_))
+                && let Some(message) = write.lack_of_checker(rule, &seen)
             {
-                let message = format!(
-                    "rule \"{}\" needs values that this key cannot read, so propose the write to a \
-                     company that can",
-                    rule.message
-                );
                 unchecked.get_or_insert(Mismatch::new(None, message));
             }
         }

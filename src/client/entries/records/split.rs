@@ -112,6 +112,7 @@ impl Write<'_> {
             fields: self.new.clone(),
             hidden: self.old.hidden.clone(),
             references: self.old.references.clone(),
+            field_parts: self.old.field_parts.clone(),
             ..Record::default()
         };
         let mut parts = Vec::new();
@@ -127,6 +128,9 @@ impl Write<'_> {
             let reference = self.reference(group, parties)?;
             let part = self.fields_of(group, &self.new);
             parts.push((reference.key(self.key), part.to_json()));
+            for name in &group.fields {
+                record.field_parts.insert(name.clone(), reference.clone());
+            }
             record.references.insert(group.name.clone(), reference);
             record.hidden.retain(|name, _| !group.fields.contains(name));
         }

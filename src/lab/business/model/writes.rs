@@ -169,13 +169,6 @@ impl Model {
         if let Some(&earlier) = old.fields.get(&field)
             && protection.is_fixed
         {
-            let can_compare = &protection.readers(old.parties) & &protection.readers(parties);
-            if let Some(partner) = write.partner
-                && !can_compare.contains(&partner)
-                && !can_compare.contains(&write.company)
-            {
-                self.values[earlier.0].origin.facts.insert(Fact::Uncompared);
-            }
             self.report_value(
                 Symptom::FixedFieldChanged,
                 earlier,
