@@ -1,5 +1,7 @@
 //! Finds the rules of a space that no write could meet, and those that deserve a warning.
 
+use std::collections::BTreeSet;
+
 use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{Keep, Who};
 use consortium_rules::warnings::{self, Protection};
@@ -11,7 +13,7 @@ use super::{Finding, Report};
 use crate::book::Edition;
 use crate::book::Rulebook;
 use crate::compile::RuleKind;
-use crate::private::is_key;
+use crate::private::{Group, PrivateRule, is_key};
 use crate::space::Space;
 
 const KEY_IN_PRIVATE_RULE: &str = "uses a private field, so it cannot name a key in signed(). \
@@ -41,10 +43,11 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         let line = space.rule_lines[written];
         let about_rule = |what: &String| format!("rule \"{}\" {what}", rule.message());
         let mut notes = Analysis::notes(book, space, term);
-        if is_private(space, rule) && signers.iter().copied().any(is_key) {
+        let is_private = private_rule(space, rule).is_some();
+        if is_private && signers.iter().copied().any(is_key) {
             notes.mistakes.push(KEY_IN_PRIVATE_RULE.into());
         }
-        if is_private(space, rule) && rule.is_for_forget() && book.edition >= Edition::Second {
+        if is_private && rule.is_for_forget() && book.edition >= Edition::Second {
             notes.mistakes.push(PRIVATE_ERASURE_RULE.into());
         }
         notes.doubts.extend(signer_doubts(book, &signers));
@@ -90,9 +93,9 @@ fn formula_problem(book: &Rulebook, space: &Space, index: usize) -> Option<Strin
     ))
 }
 
-fn is_private(space: &Space, rule: &Rule) -> bool {
+fn private_rule<'a>(space: &'a Space, rule: &Rule) -> Option<&'a PrivateRule> {
     let mut private = space.private_rules.iter();
-    private.any(|private| private.expression == rule.expression())
+    private.find(|private| private.expression == rule.expression())
 }
 
 /// Returns the rest of a sentence that says why the rule cannot work.
@@ -153,7 +156,7 @@ fn read_warnings(book: &Rulebook, space: &Space, rule: &Rule, reads: &[&Read]) -
         found.extend(warnings::read(rule, read, &prefix, protection));
 
         let has_short_history = target.is_some_and(|to| to.settings.keep != Keep::default());
-        if has_short_history && is_private(space, rule) {
+        if has_short_history && private_rule(space, rule).is_some() {
             found.push(format!(
                 "rule \"{}\" is checked by the readers, but reads {prefix} in a space that drops \
                  earlier versions. Records become \"not checked\" when the version that they need \
@@ -190,5 +193,31 @@ fn other_warnings(space: &Space, rule: &Rule) -> Vec<String> {
             rule.message()
         ));
     }
+
+    if lacks_common_reader(space, rule) {
+        found.push(format!(
+            "rule \"{}\" uses private fields that have no reader in common, so nobody may be able \
+             to check it. Split the rule, or give them a common reader",
+            rule.message()
+        ));
+    }
     found
+}
+
+/// Returns whether `rule` uses private fields of its own record, and no reader is named for all.
+fn lacks_common_reader(space: &Space, rule: &Rule) -> bool {
+    let Some(private) = private_rule(space, rule) else {
+        return false;
+    };
+
+    let is_used = |group: &&Group| group.fields.iter().any(|name| private.uses_field(name));
+    let mut common: Option<BTreeSet<&String>> = None;
+    for group in space.groups.iter().filter(is_used) {
+        let readers = BTreeSet::from_iter(group.reader_fields.iter().chain(&group.companies));
+        common = Some(match common {
+            Some(common) => &common & &readers,
+            None => readers,
+        });
+    }
+    common.is_some_and(|common| common.is_empty())
 }

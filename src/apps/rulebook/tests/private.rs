@@ -285,3 +285,23 @@ fn the_rules_of_a_group_are_frozen() {
         expected
     );
 }
+
+#[test]
+fn a_rule_whose_fields_have_no_common_reader_gets_a_warning() {
+    for (readers, has_warning) in [("['bob']", true), ("['bob', 'holder']", false)] {
+        let text = format!(
+            "[spaces.packs]
+            owner = 'alice'
+            writers = ['alice', 'bob']
+            fields.holder = 'member'
+            fields.price = {{ type = 'integer', readers = ['holder'] }}
+            fields.cap = {{ type = 'integer', readers = {readers} }}
+            rules.capped = 'new.price <= new.cap'"
+        );
+        let report = Rulebook::parse(&text).expect("a valid rulebook").check();
+
+        let mut messages = report.warnings.iter().map(|found| &found.message);
+        let is_found = messages.any(|message| message.contains("no reader in common"));
+        assert_eq!(is_found, has_warning, "{report:?}");
+    }
+}
