@@ -116,3 +116,25 @@ fn a_hand_over_cannot_replace_a_fixed_value() {
     shell.run(&format!("agreement accept {id} --as bob"), 0);
     shell.says("get packs/1 --as bob", 0, &["older"]);
 }
+
+#[test]
+fn a_new_holder_can_propose_only_a_hand_over_that_the_rules_exempt() {
+    let shell = Shell::start();
+    let rule = r#"'old == null || get("sales/1") != null || new.account >= old.account'"#;
+    let sales = "[spaces.sales]\nowner = 'alice'\n";
+    shell.adopt(&format!(
+        "{}rules.ascending = {rule}\n{sales}",
+        packs(false)
+    ));
+    let record = r#"{"holder":"alice","account":"b"}"#;
+    shell.run(&format!("submit put packs/1 '{record}' --as alice"), 0);
+
+    let take = "agreement propose --with alice set packs/1 holder=bob account=a --as bob";
+    shell.fails(take, 1, NO_COMMON_READER);
+
+    shell.run("submit put sales/1 {} --as alice", 0);
+    let id = shell.json(take, 0)["id"].take();
+    let id = id.as_str().expect("an id");
+    shell.run(&format!("agreement accept {id} --as alice"), 0);
+    shell.says("get packs/1 --as bob", 0, &[r#""account":"a""#]);
+}

@@ -10,10 +10,11 @@ use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use consortium_rulebook::{Group, Mismatch, Rulebook};
 
+use super::checkers::affects_limit;
 use super::may_have_parts;
 use super::open::{Opening, Record, read_boxed};
 use super::rulebooks::FUTURE;
-use super::rules::{Pending, Seen, affects_limit};
+use super::rules::{Pending, Seen};
 use crate::entries::reader::{Fetching, Stored};
 use crate::entries::{Entries, Error, Hidden, HiddenField};
 

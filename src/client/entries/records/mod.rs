@@ -8,6 +8,7 @@
 
 mod agreements;
 mod breach;
+mod checkers;
 mod derived;
 mod erasure;
 mod facts;

@@ -1,10 +1,9 @@
 //! Checks the private rules of a write, and reads the other keys that they need.
 //!
-//! A rule that needs the fields of other companies is for them to check, so it is skipped. One of
-//! them must sign if it is a limit on a total, or if it needs a value that the write replaces. A
-//! rule that needs something which the reader has *lost*, such as a closed or erased record, is
-//! reported as not checked. To tell the two apart, an undecided rule is tried again as if nothing
-//! were lost.
+//! A rule that needs the fields of other companies is for them to check, so it is skipped, and
+//! `checkers` says when one of them must sign. A rule that needs something which the reader has
+//! *lost*, such as a closed or erased record, is reported as not checked. To tell the two apart, an
+//! undecided rule is tried again as if nothing were lost.
 //!
 //! Invariants:
 //! - A closing, or an erasure in another record, never turns a broken rule into a met one. Tested
@@ -21,9 +20,7 @@ use bytes::Bytes;
 use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{Mode, Moment, PartReference};
 use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Space, Verdict, View};
-use consortium_rules::names_signer;
 
-use super::object::Object;
 use super::open::{Depth, Opening, read_boxed, state_of};
 use crate::entries::reader::Fetching;
 use crate::entries::{Content, Entries, Entry, Error, Hidden, Unreadable};
@@ -122,7 +119,7 @@ pub(super) struct Other {
     pub(super) guard: Option<(Bytes, u64)>,
 }
 
-type Others = BTreeMap<Bytes, Other>;
+pub(super) type Others = BTreeMap<Bytes, Other>;
 
 /// Which record a rule lacks a field of.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -209,13 +206,6 @@ impl Seen {
         }
     }
 
-    fn part_of(&self, field: &str) -> Option<&PartReference> {
-        let Self::Value { field_parts, .. } = self else {
-            return None;
-        };
-        field_parts.get(field)
-    }
-
     fn hides_for(&self, reason: Hidden) -> bool {
         matches!(self, Self::Value { hidden, .. } if hidden.values().any(|why| *why == reason))
     }
@@ -243,24 +233,8 @@ pub(super) fn needs_old(rule: &PrivateRule) -> bool {
             && (words.any(|word| word == "old") || rule.expression.contains("written(key)"))
 }
 
-/// Returns whether `rule` reads a total, and uses a field that visibly differs in `old` and `new`.
-pub(super) fn affects_limit(rule: &PrivateRule, old: &Seen, new: &Seen) -> bool {
-    let (Seen::Value { json, hidden, .. }, Some(new)) = (old, new.json()) else {
-        return false;
-    };
-    if !rule.reads_total() {
-        return false;
-    }
-
-    let old = Object::parse(json).unwrap_or_default();
-    let new = Object::parse(new).unwrap_or_default();
-    rule.used_fields().any(|name| {
-        rule.uses_field(name) && !hidden.contains_key(name) && old.get(name) != new.get(name)
-    })
-}
-
 impl Write<'_> {
-    fn to_private(&self) -> PrivateWrite {
+    pub(super) fn to_private(&self) -> PrivateWrite {
         let mut write = PrivateWrite::default();
         write.key = self.key.clone();
         write.old = self.old.view();
@@ -270,46 +244,6 @@ impl Write<'_> {
         write.now = i64::try_from(self.time_us / 1_000_000).unwrap_or(i64::MAX);
         write.height = i64::try_from(self.height).unwrap_or(i64::MAX);
         write
-    }
-
-    /// Returns whether no signer can read both the old and the new part of `field`. That can happen
-    /// in a hand-over, or after a rulebook has given the field other readers.
-    fn is_replaced_unseen(&self, field: &str) -> bool {
-        let (Some(old), Some(new)) = (self.old.part_of(field), self.new.part_of(field)) else {
-            return false;
-        };
-
-        let readers_of_both = &old.space.companies() & &new.space.companies();
-        let signs = |company: &str| {
-            let mut signers = self.signers.iter();
-            signers.any(|signer| names_signer(company, signer))
-        };
-        old != new && !readers_of_both.into_iter().any(signs)
-    }
-
-    /// Returns why no signer can check `rule`, which this key has not been able to decide. `seen`
-    /// has the keys that it has read.
-    fn lack_of_checker(&self, rule: &PrivateRule, seen: &PrivateWrite) -> Option<String> {
-        // Nobody could notice such a breach later, because no reader has both values.
-        let mut compared = rule.used_fields().filter(|name| rule.uses_old_field(name));
-        if let Some(field) = compared.find(|name| self.is_replaced_unseen(name)) {
-            return Some(format!(
-                "rule \"{}\" needs the old and the new {field}, but no signer can read both. A \
-                 company that can read the old value must make or propose this write",
-                rule.message
-            ));
-        }
-
-        // Passing a limit would block the writes of all its readers.
-        let has_read_limit = rule.reads_total() && !seen.others.is_empty();
-        if self.signers.len() == 1 && (has_read_limit || affects_limit(rule, self.old, self.new)) {
-            return Some(format!(
-                "rule \"{}\" needs values that this key cannot read, so propose the write to a \
-                 company that can",
-                rule.message
-            ));
-        }
-        None
     }
 
     /// Returns what `rule` lacks, if only a loss keeps it from being decided for `seen`.
@@ -452,28 +386,10 @@ impl Opening {
                 continue;
             }
 
-            // What another rule has read must not keep this one from being decided.
-            seen.others.clear();
-            let mut verdict = rule.decide(&seen);
-            while let Some(Verdict::Needs(key)) = verdict {
-                if !others.contains_key(&key) {
-                    if others.len() >= OTHERS_MAX {
-                        let message =
-                            format!("the private rules may read at most {OTHERS_MAX} keys");
-                        return Ok(Some(Finding::Broken(Mismatch::new(None, message))));
-                    }
-                    let values = self.other(&key, write).await?;
-                    others.insert(key.clone(), values);
-                }
-
-                let other = &others[&key];
-                if let State::Pending(pending) = write.state
-                    && rule.reads_total()
-                {
-                    pending.rely_on(other.guard.clone());
-                }
-                other.before.add_to(&key, &other.after, &mut seen);
-                verdict = rule.decide(&seen);
+            let verdict = self.decide(rule, write, &mut seen, others).await?;
+            if let Some(Verdict::Needs(_)) = verdict {
+                let message = format!("the private rules may read at most {OTHERS_MAX} keys");
+                return Ok(Some(Finding::Broken(Mismatch::new(None, message))));
             }
 
             if let Some(Verdict::Broken(broken)) = verdict {
@@ -495,12 +411,46 @@ impl Opening {
 
             if verdict.is_none()
                 && matches!(write.state, State::Pending(_))
-                && let Some(message) = write.lack_of_checker(rule, &seen)
+                && let Some(message) =
+                    Box::pin(self.lack_of_checker(rule, write, &seen, others)).await?
             {
                 unchecked.get_or_insert(Mismatch::new(None, message));
             }
         }
         Ok(unchecked.map(Finding::Unchecked))
+    }
+
+    /// Evaluates `rule`, and adds the keys that it reads to `seen` and `others`. The verdict still
+    /// needs a key only if `others` is full.
+    pub(super) async fn decide(
+        &self,
+        rule: &PrivateRule,
+        write: &Write<'_>,
+        seen: &mut PrivateWrite,
+        others: &mut Others,
+    ) -> Result<Option<Verdict>, Error> {
+        // What another rule has read must not keep this one from being decided.
+        seen.others.clear();
+        let mut verdict = rule.decide(seen);
+        while let Some(Verdict::Needs(key)) = &verdict {
+            if !others.contains_key(key) {
+                if others.len() >= OTHERS_MAX {
+                    break;
+                }
+                let values = self.other(key, write).await?;
+                others.insert(key.clone(), values);
+            }
+
+            let other = &others[key];
+            if let State::Pending(pending) = write.state
+                && rule.reads_total()
+            {
+                pending.rely_on(other.guard.clone());
+            }
+            other.before.add_to(key, &other.after, seen);
+            verdict = rule.decide(seen);
+        }
+        Ok(verdict)
     }
 
     /// Returns whether the writer may have seen a record that `seen` lacks. A ballot removes a
