@@ -278,6 +278,8 @@ const EXCEPTIONS: &[Exception] = &[
             &[Slip(Mistake::OtherSpace)],
             &[
                 Set,
+                // Only the fields of the rulebook in effect can be recognised.
+                Retired,
                 In(Space::People),
                 In(Space::Claims),
                 Via(Interface::Python),
