@@ -260,6 +260,14 @@ impl Model {
         }
     }
 
+    /// Moves `origin` to before the preceding event, if that was a change of the rulebook.
+    pub(crate) fn backdate_past_rulebook_change(&self, origin: &mut Origin) {
+        let preceding = self.events[..origin.first_event].last();
+        if preceding.is_some_and(|event| event.fact == Fact::RulebookChanged) {
+            origin.first_event -= 1;
+        }
+    }
+
     /// Records an event that concerns all records.
     pub(crate) fn note(&mut self, fact: Fact) {
         self.note_under("", fact);

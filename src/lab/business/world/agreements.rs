@@ -46,6 +46,11 @@ impl World {
         let reply = self.send_under_fault(step, &mut write, mode).await?;
         self.require_no_effect(&write).await?;
 
+        // A desk follows the ledger, so it may have made the draft with the previous rulebook.
+        if is_draft {
+            self.model.backdate_past_rulebook_change(&mut write.origin);
+        }
+
         if let Some(id) = reply.body["id"].as_str() {
             self.proposals.push(Proposal {
                 write,
