@@ -50,8 +50,12 @@ impl World {
         }
         let line = format!("rulebook propose draft.toml --as {}", step.company);
         let output = self.ledger.run_procedure(step, step.company, &line).await?;
+        // A plan has no signer, so it cannot know which keys the proposer has still to accept.
+        let mut unaccepted = self.office(step.company).unaccepted.values();
+        let needs_acceptance = unaccepted.any(|key| output.stderr.contains(key));
         if let Some(preview) = preview
             && preview.code != output.code
+            && !(preview.code == 0 && needs_acceptance)
         {
             let detail = format!(
                 "the plan gave {:?}, and proposing {:?}",
