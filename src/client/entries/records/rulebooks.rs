@@ -278,6 +278,25 @@ impl Entries {
         Ok(all)
     }
 
+    /// Returns the prefixes of the spaces to which any rulebook has given erasable fields.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::list`].
+    #[doc(hidden)]
+    pub async fn prefixes_ever_erasable(&self) -> Result<BTreeSet<Bytes>, Error> {
+        groups_of_all_rulebooks(self, b"").await?;
+
+        let known = self.ledger_reader().rulebooks.known();
+        let mut all = BTreeSet::new();
+        for (prefix, groups) in known.groups.values().flatten() {
+            if groups.iter().any(|group| group.is_erasable) {
+                all.insert(prefix.clone());
+            }
+        }
+        Ok(all)
+    }
+
     /// Returns the groups of the space of `key` in the newest rulebook that `company` has approved.
     /// It considers only the rulebooks that an earlier call has listed.
     pub(super) async fn approved_groups(

@@ -229,7 +229,7 @@ impl Judge {
         if found == Found::Other
             && existing != Existing::Keep
             && (private::fills_erased_field(entry, records.get(stored_key))
-                || !is_current && self.was_ever_forgotten(stored_key, now).await?)
+                || !is_current && self.was_ever_forgotten(stored_key, now, None).await?)
         {
             found = Found::Forgotten;
         }
@@ -290,15 +290,16 @@ impl Judge {
         Ok((found, content))
     }
 
-    /// Returns whether a version before `now` was forgotten.
+    /// Returns whether a version before `now` was forgotten, or has lost private fields. If there
+    /// are `fields`, only the loss of those counts.
     pub(super) async fn was_ever_forgotten(
         &self,
         stored_key: &[u8],
         now: &Version,
+        fields: Option<&[String]>,
     ) -> Result<bool, Error> {
-        let space = self.private_space(stored_key);
-        if space.is_some_and(private::has_erasable_fields) {
-            return Box::pin(self.has_forgotten_fields(stored_key, None)).await;
+        if Box::pin(self.has_forgotten_fields(stored_key, fields)).await? {
+            return Ok(true);
         }
 
         let is_ordinary = |version: &Version| {

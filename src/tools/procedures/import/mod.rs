@@ -40,6 +40,7 @@ use consortium_client::entries::{self, Entries};
 use consortium_client::{Client, ClientError, Keystore};
 use consortium_rulebook::Rulebook;
 use consortium_sheets::{Entry, Reader};
+use tokio::sync::OnceCell;
 
 pub use self::decision::Decision;
 pub use self::derived::Numbering;
@@ -292,6 +293,8 @@ pub struct Judge {
     /// Only the size of batches, the comparison and the search for slips depend on it, because
     /// `entries` find the private fields themselves.
     rulebook: Option<Rulebook>,
+    /// The spaces that have had erasable fields. An erasure outlasts the rulebook that allowed it.
+    erasable_prefixes: OnceCell<BTreeSet<Bytes>>,
     options: Options,
 }
 
@@ -306,6 +309,7 @@ impl Judge {
             client,
             entries,
             rulebook,
+            erasable_prefixes: OnceCell::new(),
             options,
         }
     }

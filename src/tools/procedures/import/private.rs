@@ -185,6 +185,15 @@ impl Judge {
         key: &[u8],
         names: Option<&[String]>,
     ) -> Result<bool, Error> {
+        if self.rulebook.is_none() {
+            return Ok(false);
+        }
+        let look_up = || self.entries.prefixes_ever_erasable();
+        let prefixes = self.erasable_prefixes.get_or_try_init(look_up).await?;
+        if !prefixes.iter().any(|prefix| key.starts_with(prefix)) {
+            return Ok(false);
+        }
+
         let key = Bytes::copy_from_slice(key);
         let erased = self.entries.erased_fields(&key).await?;
         Ok(match names {

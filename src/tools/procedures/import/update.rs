@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 
 use super::decision::{Decision, filled_fields, readers};
 use super::plan::{Found, Plan};
-use super::private::{Records, fields_of, fills_erased_field, has_erasable_fields};
+use super::private::{Records, fields_of, fills_erased_field};
 use super::{Error, Existing, Judge};
 
 /// Why a row cannot update its record. The message includes the next step.
@@ -91,7 +91,7 @@ impl Judge {
                 Ok(self.plan_creation(row, now.number))
             } else if has_value {
                 refuse(Refusal::Unreadable)
-            } else if self.was_ever_forgotten(stored_key, now).await? {
+            } else if self.was_ever_forgotten(stored_key, now, None).await? {
                 skip(Plan::Keep)
             } else {
                 refuse(Refusal::Deleted)
@@ -106,9 +106,10 @@ impl Judge {
 
         // An export of the current version cannot have anything that was forgotten before it.
         let changed = &merged.changed_fields;
+        let fields = Some(changed.as_slice());
         let is_current = row.exported_version == Some(now.number);
         if fills_erased_field(row, record)
-            || !is_current && self.may_restore(stored_key, now, changed).await?
+            || !is_current && self.was_ever_forgotten(stored_key, now, fields).await?
         {
             return skip(Plan::Keep);
         }
@@ -184,20 +185,6 @@ impl Judge {
             }
         }
         Ok((found, content))
-    }
-
-    /// Returns whether writing the `changed` fields could bring back a value that was erased.
-    async fn may_restore(
-        &self,
-        stored_key: &[u8],
-        now: &Version,
-        changed: &[String],
-    ) -> Result<bool, Error> {
-        let space = self.private_space(stored_key);
-        if space.is_some_and(has_erasable_fields) {
-            return Box::pin(self.has_forgotten_fields(stored_key, Some(changed))).await;
-        }
-        self.was_ever_forgotten(stored_key, now).await
     }
 
     /// Returns whether the rulebook declares the fields of `key`, and `name` is not one of them.
