@@ -298,7 +298,7 @@ const EXCEPTIONS: &[Exception] = &[
         symptoms: &[Stuck],
         when: &[
             &[OwnerRemoved],
-            &[In(Space::Claims), In(Space::Stock)],
+            &[In(Space::Claims), In(Space::Stock), NoPrivateFields],
             // Edition 1 takes public values outside every space.
             &[In(Space::Claims), SecondEdition],
         ],

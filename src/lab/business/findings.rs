@@ -99,6 +99,8 @@ pub(crate) enum Fact {
     Copy(Program),
     /// The value was written or erased under a rulebook of edition 2.
     SecondEdition,
+    /// The rulebook in effect gives the record's space no private field.
+    NoPrivateFields,
     /// The write is meant to follow an erasure.
     Rewrite,
     Put,

@@ -147,6 +147,10 @@ impl Rulebook {
         fields
     }
 
+    pub(crate) fn has_no_private_fields(&self, space: Space) -> bool {
+        self.fields(space) == [Field::Note]
+    }
+
     /// Returns `None` if the rulebook does not declare the field.
     pub(crate) fn protection(&self, space: Space, field: Field) -> Option<Protection> {
         if !self.spaces.contains_key(&space) || !self.fields(space).contains(&field) {

@@ -124,6 +124,9 @@ impl World {
                     if self.model.rulebook.is_second_edition {
                         origin.facts.insert(Fact::SecondEdition);
                     }
+                    if self.model.rulebook.has_no_private_fields(record.space) {
+                        origin.facts.insert(Fact::NoPrivateFields);
+                    }
                     if step.kind == Kind::Forget {
                         origin.facts.insert(Fact::Forget);
                     }
