@@ -29,6 +29,7 @@ use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
 use consortium_membership::register::Register;
 use consortium_replica::{Command, Consortium, Event, Heard, Message, Timer};
 use consortium_storage::{LogError, Position};
+use tokio::sync::watch;
 
 use self::deferred::Deferred;
 pub(crate) use self::links::SparseLinks;
@@ -82,6 +83,8 @@ pub(crate) struct Driver {
     tended: (Height, Height),
     /// When the replica is next told the round trips to its peers.
     round_trips_at: Time,
+    /// Tells when a link opens or closes, and when a peer's first report arrives.
+    presence: watch::Receiver<()>,
 }
 
 impl Driver {
@@ -97,6 +100,10 @@ impl Driver {
         clock: Clock,
     ) -> Self {
         let register = Arc::clone(replica.ledger().register());
+        // Reports may have arrived already.
+        let mut presence = ports.net.presence_changes();
+        presence.mark_changed();
+
         Self {
             others: others(&register, &observers, &replica),
             register,
@@ -115,6 +122,7 @@ impl Driver {
             surplus_votes: SurplusVotes::default(),
             tended: Default::default(),
             round_trips_at: Time(0),
+            presence,
         }
     }
 
@@ -140,7 +148,11 @@ impl Driver {
     /// Runs one turn.
     fn turn(&mut self, sources: &Sources, runner: Runner) -> Result<Drained, LogError> {
         let height = self.replica.ledger().height();
-        self.shared_status.lag.beat(Instant::now(), height);
+        let lag = &self.shared_status.lag;
+        lag.beat(Instant::now(), height);
+        if self.presence.borrow_and_update().has_changed() {
+            lag.on_presence(self.ports.net.presence());
+        }
 
         self.tend_overlay();
         self.report_round_trips();

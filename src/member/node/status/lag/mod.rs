@@ -5,8 +5,9 @@
 //! f + 1 peers claim it, so f liars cannot block reads.
 //!
 //! After a start, or after the process was suspended, we must learn the heights of a quorum before
-//! we serve reads. If a peer sends nothing for [`SILENCE`] after connecting, we assume that it has
-//! no certificate yet. Once we have heard from a quorum, we reject reads if we still lack a block
+//! we serve reads. A peer first sends what it has queued while we were away, so its first claims
+//! can be old. Its [`Report`] is never queued, and we know its height when its claims have reached
+//! that of its report. Once we have heard from a quorum, we reject reads if we still lack a block
 //! that we heard of more than [`GRACE`] ago. If the ledger cannot order blocks, reads are still
 //! served.
 
@@ -17,15 +18,18 @@ use std::time::{Duration, Instant};
 use consortium_committee::{Ballot, Height, MemberId, View, ViewId};
 use consortium_fsm as fsm;
 use consortium_machine::Input;
+use consortium_net::{PeerId, Presence};
 use consortium_replica::{Command, Consortium, Heard};
+
+use super::report::Report;
 
 /// How long we may lack a block that we have heard of before we stop serving reads.
 const GRACE: Duration = Duration::from_secs(1);
-/// How long a newly connected peer must be silent before we assume that it has no certificate.
-const SILENCE: Duration = Duration::from_secs(1);
-/// How long a peer must have been connected before we believe that it has no block. It first sends
-/// what it has queued while we were away, which can be from before the ledger's first block.
-const BACKLOG: Duration = Duration::from_millis(150);
+/// How long we wait for the report of a newly connected peer, which earlier releases do not send.
+const REPORT_WAIT: Duration = Duration::from_secs(1);
+/// How long we wait for the claims of a newly connected peer to reach the height of its report.
+/// Without a limit, a peer could block reads by reporting a height that does not exist.
+const BACKLOG_WAIT: Duration = Duration::from_secs(5);
 /// On a running ledger, consecutive certificates are fewer than this many blocks apart. If the
 /// newest known height jumps further, we have been out of touch for an unknown time. We then stop
 /// serving reads at once, without the usual grace period.
@@ -60,11 +64,13 @@ pub(crate) struct Lag(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    /// The connected peers, and when the silence of each began. Only known peers can connect, so
-    /// the map is bounded.
+    /// The connected peers, and since when we can read each one's messages. Only known peers can
+    /// connect, so the map is bounded.
     linked: BTreeMap<MemberId, Instant>,
     /// The height that each peer last claimed.
     said: BTreeMap<MemberId, Height>,
+    /// The height that each peer has reported on its latest connection.
+    reported: BTreeMap<MemberId, Height>,
     /// Maps each peer that is in a later view than ours to that view, and to the time at which we
     /// learned of it.
     later: BTreeMap<MemberId, (ViewId, Instant)>,
@@ -92,6 +98,7 @@ impl Lag {
         Self(Mutex::new(State {
             linked: BTreeMap::new(),
             said: BTreeMap::new(),
+            reported: BTreeMap::new(),
             later: BTreeMap::new(),
             top: Height(0),
             due: Height(0),
@@ -142,6 +149,15 @@ impl Lag {
             }
             Input::Timer(_) => {}
         }
+    }
+
+    /// Records the peers' reports.
+    pub(crate) fn on_presence(&self, presence: BTreeMap<PeerId, Presence>) {
+        let reported = presence.into_iter().filter_map(|(peer, presence)| {
+            let report = Report::from_bytes(&presence.report?)?;
+            Some((MemberId(peer), report.height))
+        });
+        self.state().reported = reported.collect();
     }
 
     /// Returns why a read from this member could be stale, or `None` if the member is up to date.
@@ -307,10 +323,11 @@ impl State {
             return claim.is_some();
         };
 
-        match claim {
-            None => now.duration_since(*since) >= SILENCE,
-            Some(Height(0)) => now.duration_since(*since) >= BACKLOG,
-            Some(_) => true,
+        let waited = now.duration_since(*since);
+        let claim = claim.copied().unwrap_or(Height(0));
+        match self.reported.get(member) {
+            Some(reported) => claim >= *reported || waited >= BACKLOG_WAIT,
+            None => waited >= REPORT_WAIT,
         }
     }
 }

@@ -3,6 +3,7 @@
 use consortium_committee::{Ballot, Certificate, Kind, Regency, SeatSet};
 use consortium_crypto::Digest;
 use consortium_crypto::internal::vouch;
+use consortium_net::Reach;
 
 use super::*;
 use crate::status::view_health::tests::{member, view};
@@ -59,6 +60,25 @@ impl Member {
         let from = member(from);
         self.lag
             .on_input(self.now, &Input::Message { from, message });
+    }
+
+    /// The peers 1 to 3 have connected, and each reports `height`.
+    fn connect_with_reports(&self, height: u64) {
+        let report = Report {
+            height: Height(height),
+            is_halted: false,
+            has_directory: true,
+            has_attestations: true,
+            version: None,
+        };
+        let presence = Presence {
+            reach: Reach::Up,
+            report: Some(report.to_bytes()),
+        };
+
+        (1..4).for_each(|peer| self.command(Command::Connected(member(peer))));
+        let all = (1..4).map(|peer| (member(peer).0, presence.clone()));
+        self.lag.on_presence(all.collect());
     }
 
     fn command(&self, command: Command) {
@@ -128,20 +148,46 @@ fn a_newcomer_does_not_take_its_silence_for_an_empty_ledger() {
 }
 
 #[test]
-fn claims_that_were_queued_before_a_connection_do_not_show_an_empty_ledger() {
+fn claims_that_were_queued_before_a_connection_do_not_show_the_present_height() {
+    for old in [0, 30] {
+        let mut tested = Member::new(4, true);
+        tested.connect_with_reports(60);
+        (1..4).for_each(|peer| tested.status(peer, old));
+        tested.pass(2_000, old);
+        let why = tested.behind(old).expect("newer messages follow");
+        assert!(why.contains("0 of the 2 required"), "{why}");
+
+        (1..3).for_each(|peer| tested.certificate(peer, 60));
+        let why = tested.behind(old).expect("it lacks blocks");
+        assert!(why.contains(&format!("{old} of 60")), "{why}");
+        assert_eq!(tested.behind(60), None);
+    }
+}
+
+#[test]
+fn peers_that_report_an_empty_ledger_are_believed_at_once() {
+    let tested = Member::new(4, true);
+    tested.connect_with_reports(0);
+    assert_eq!(tested.behind(0), None);
+}
+
+#[test]
+fn a_missing_or_exaggerated_report_only_delays_reads() {
     let mut tested = Member::new(4, true);
     for peer in 1..4 {
         tested.command(Command::Connected(member(peer)));
-        tested.status(peer, 0);
+        tested.status(peer, 30);
     }
-    let why = tested.behind(0).expect("newer messages may follow");
-    assert!(why.contains("0 of the 2 required"), "{why}");
+    assert!(tested.behind(30).is_some(), "a report may follow");
+    tested.pass(1_000, 30);
+    assert_eq!(tested.behind(30), None);
 
-    tested.certificate(1, 60);
-    tested.pass(200, 0);
-    let why = tested.behind(0).expect("it lacks every block");
-    assert!(why.contains("0 of 60"), "{why}");
-    assert_eq!(tested.behind(60), None);
+    let mut tested = Member::new(4, true);
+    tested.connect_with_reports(u64::MAX);
+    (1..4).for_each(|peer| tested.status(peer, 30));
+    assert!(tested.behind(30).is_some());
+    tested.pass(5_000, 30);
+    assert_eq!(tested.behind(30), None);
 }
 
 #[test]
@@ -163,8 +209,8 @@ fn who_follows_may_lack_the_last_second_and_no_more() {
 #[test]
 fn certificates_of_a_view_that_the_peers_have_left_do_not_tell_their_heights() {
     let mut tested = Member::new(4, true);
+    tested.connect_with_reports(42);
     for n in 1..4 {
-        tested.command(Command::Connected(member(n)));
         tested.command(Command::Elsewhere(member(n), ViewId(1)));
     }
     (1..4).for_each(|n| tested.certificate(n, 40));
