@@ -169,6 +169,8 @@ impl World {
         self.observer.make_block().await?;
         for write in &mut *writes {
             write.origin.facts.insert(Fact::Interrupted);
+            // It may have been killed between a rejected attempt and the next one.
+            self.model.sent(write);
         }
 
         // An outbox would continue at its next start, in the middle of another step.
