@@ -250,10 +250,8 @@ impl World {
             self.model.note(Fact::IdentityReplaced);
             self.model.approvers.clear();
 
-            let key = self.ledger.identity(company)?;
-            let reader = self.observer.readers[&company].read_as(key.clone());
-            self.observer.readers.insert(company, reader);
-            (company.to_string(), key)
+            self.restart_reader(company)?;
+            (company.to_string(), self.ledger.identity(company)?)
         } else {
             self.model.note(Fact::KeyReplaced);
             let office = self.office(company);
@@ -273,6 +271,13 @@ impl World {
         Ok(Outcome::from(&output))
     }
 
+    /// Gives the observer a reader with the company's present identity key, and without caches.
+    fn restart_reader(&mut self, company: Company) -> Result<()> {
+        let reader = self.observer.readers[&company].read_as(self.ledger.identity(company)?);
+        self.observer.readers.insert(company, reader);
+        Ok(())
+    }
+
     pub(super) async fn accept_keys(&mut self, companies: &[Company]) -> Result<Outcome> {
         let mut outcome = Outcome::Skipped;
         for &company in companies {
@@ -283,6 +288,12 @@ impl World {
                     .await?;
                 if output.code == 0 {
                     self.office(company).unaccepted.remove(&name);
+
+                    // A reader remembers for some seconds that the owner has granted it nothing.
+                    let partner = Company::ALL.iter().find(|partner| partner.word() == name);
+                    if let (Company::Alice, Some(&partner)) = (company, partner) {
+                        self.restart_reader(partner)?;
+                    }
                 }
                 if !matches!(outcome, Outcome::Refused(_)) {
                     outcome = Outcome::from(&output);
