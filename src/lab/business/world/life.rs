@@ -271,7 +271,7 @@ impl World {
         Ok(Outcome::from(&output))
     }
 
-    /// Gives the observer a reader with the company's present identity key, and without caches.
+    /// Recreates the observer's client for `company`, with its current key and empty caches.
     fn restart_reader(&mut self, company: Company) -> Result<()> {
         let reader = self.observer.readers[&company].read_as(self.ledger.identity(company)?);
         self.observer.readers.insert(company, reader);
