@@ -11,12 +11,8 @@ pub const VARIABLE: &str = "CONSORTIUM_PLANT";
 /// A bug that can be planted in the code above consensus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A member orders a private field in plain text while its rulebook awaits the last approval.
-    EarlyWrite,
     /// An import asks the members about its keys before it checks that they are not private.
     ImportAsksFirst,
-    /// A client writes back a value that was erased after it was read.
-    Refill,
     /// A client replaces a part that holds a former field, although it cannot read that field.
     FormerFieldLost,
     /// A follower does not notice that its key has been replaced.
@@ -31,10 +27,8 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 8] = [
-        Self::EarlyWrite,
+    pub const ALL: [Self; 6] = [
         Self::ImportAsksFirst,
-        Self::Refill,
         Self::FormerFieldLost,
         Self::ReplacedKeyIgnored,
         Self::IdFromClock,
@@ -45,9 +39,7 @@ impl Bug {
     /// Returns the name that selects this bug in [`VARIABLE`].
     pub fn name(self) -> &'static str {
         match self {
-            Self::EarlyWrite => "early-write",
             Self::ImportAsksFirst => "import-asks-first",
-            Self::Refill => "refill",
             Self::FormerFieldLost => "former-field-lost",
             Self::ReplacedKeyIgnored => "replaced-key-ignored",
             Self::IdFromClock => "id-from-clock",
