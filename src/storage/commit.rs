@@ -10,7 +10,7 @@
 //!   `group_commit_answers_every_batch_once_in_order_and_only_when_durable`. Asserted in `finish`.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
@@ -24,8 +24,7 @@ use super::spare_files::{Fill, Pool};
 /// Limits for the queue and for the size of one group of batches that share a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupOptions {
-    /// The capacity of the queue, in batches. When it is full, `submit` blocks and `try_submit`
-    /// fails.
+    /// The capacity of the queue, in batches. When it is full, `submit` blocks.
     pub waiting_max: usize,
     /// The log is synced once the unsynced batches have this many payload bytes, even if more
     /// batches are queued. This bounds the latency of the first batch.
@@ -41,25 +40,6 @@ impl Default for GroupOptions {
     }
 }
 
-/// A batch that could not be queued. It is returned to the caller.
-#[derive(Debug, thiserror::Error)]
-pub enum Rejected {
-    /// The queue is full. Try again later.
-    #[error("the log has {} batches waiting to be written, so its queue is full", .waiting)]
-    Busy {
-        /// The number of queued batches.
-        waiting: usize,
-        /// The rejected batch.
-        batch: Vec<(u8, Bytes)>,
-    },
-    /// The commit thread has stopped.
-    #[error("the log is closed")]
-    Closed {
-        /// The rejected batch.
-        batch: Vec<(u8, Bytes)>,
-    },
-}
-
 type Answer = Result<Vec<Position>, LogError>;
 type Done<T> = Box<dyn FnOnce(Result<T, LogError>) + Send>;
 
@@ -72,7 +52,6 @@ enum Job {
 /// the thread.
 pub struct GroupCommit<M: Medium = Directory> {
     jobs: Option<SyncSender<Job>>,
-    waiting_max: usize,
     reader: LogReader<M>,
     counts: Arc<LogCounts>,
     threads: Vec<JoinHandle<()>>,
@@ -108,7 +87,6 @@ impl<M: Medium> GroupCommit<M> {
 
         Ok(Self {
             jobs: Some(jobs),
-            waiting_max,
             reader,
             counts,
             threads: vec![commit, spare],
@@ -128,30 +106,6 @@ impl<M: Medium> GroupCommit<M> {
     ) {
         if let Err(refused) = self.jobs().send(Job::Batch(batch, Box::new(done))) {
             refused.0.refuse(&LogError::Closed);
-        }
-    }
-
-    /// Like [`GroupCommit::submit`], but returns the batch instead of blocking. In that case `done`
-    /// is not called.
-    pub fn try_submit(
-        &self,
-        batch: Vec<(u8, Bytes)>,
-        done: impl FnOnce(Result<Vec<Position>, LogError>) + Send + 'static,
-    ) -> Result<(), Rejected> {
-        match self.jobs().try_send(Job::Batch(batch, Box::new(done))) {
-            Ok(()) => Ok(()),
-            Err(TrySendError::Full(Job::Batch(batch, _))) => {
-                let waiting = self.waiting_max;
-                Err(Rejected::Busy { waiting, batch })
-            }
-            Err(TrySendError::Disconnected(Job::Batch(batch, _))) => {
-                Err(Rejected::Closed { batch })
-            }
-            Err(
-                TrySendError::Full(Job::Prune(..)) | TrySendError::Disconnected(Job::Prune(..)),
-            ) => {
-                unreachable!("a failed send must return the job that was sent")
-            }
         }
     }
 

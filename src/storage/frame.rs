@@ -223,12 +223,16 @@ pub(super) fn encode_mark(salt: Salt, offset: u32) -> [u8; FRAME_HEADER_BYTES as
 
 /// Why a place in a log file cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum FrameDamage {
+    /// There are bytes after the last record.
     TrailingBytes,
+    /// The header of a record is invalid.
     Header,
+    /// A record is longer than its file.
     Length,
+    /// A record does not match its checksum.
     Checksum,
+    /// The padding after a record is not zero.
     Padding,
 }
 

@@ -28,14 +28,12 @@ mod store;
 mod tables;
 mod verify;
 
-pub use commit::{GroupCommit, GroupOptions, Rejected};
+pub use commit::{GroupCommit, GroupOptions};
 pub use error::LogError;
 pub use follow::Follower;
-#[doc(hidden)]
 pub use frame::FrameDamage;
 pub use log::{FILE_BYTES_MAX, FILE_BYTES_MIN, Log, LogCounts, Options, Position, Record};
 pub use medium::{Directory, Medium, MediumFile};
-#[doc(hidden)]
 pub use objects::OLD_VERSIONS_ADVICE;
 pub use objects::{Access, Listed, Objects, ObjectsError, without_secrets};
 pub use objects::{PARALLEL_REQUESTS, ReadAhead, in_parallel};
@@ -43,7 +41,6 @@ pub use packs::{PackError, Packs, is_pack_name};
 pub use reader::LogReader;
 pub use recovery::{Reading, Recovered};
 pub use sealed::{SealedError, read_sealed, write_sealed};
-#[doc(hidden)]
 pub use store::Requirement;
 pub use store::{Store, StoreError, StoreId};
 #[cfg(any(test, feature = "testing"))]
@@ -53,12 +50,8 @@ pub use tables::{
     VALUE_BYTES_MAX, check_engine, damaged_tables, engines, open_tables, remade_tables,
     remove_tables, verify_tables,
 };
-#[doc(hidden)]
 pub use tables::{PAGE_FILE, PageFile, PageSlot, TEMPORARY_PAGE_FILE, pages_need_verification};
-#[doc(hidden)]
 pub use tables::{TemporaryRows, TemporaryTable};
-#[doc(hidden)]
-pub use verify::{DetailedReport, verify_log_in_detail};
 pub use verify::{Problem, Report, verify_log};
 
 pub use self::spare_files::Pool;

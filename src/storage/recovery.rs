@@ -75,7 +75,8 @@ pub struct Recovered {
 }
 
 impl Log<Directory> {
-    /// Opens or creates the log of `store` in `dir`, and passes every record to `visit` in order.
+    /// Opens or creates the log of `store` in `dir`, and passes the records that `reading` selects
+    /// to `visit` in order.
     ///
     /// # Errors
     ///
@@ -85,44 +86,33 @@ impl Log<Directory> {
         dir: &Path,
         store: StoreId,
         options: Options,
-        visit: impl FnMut(Record<'_>),
-    ) -> Result<(Self, Recovered), LogError> {
-        Self::open_from(Reading::ALL, (dir, store), options, visit)
-    }
-
-    /// Like [`Log::open`], but replays only the files that the options in `reading` select.
-    pub fn open_from(
         reading: Reading<'_>,
-        location: (&Path, StoreId),
-        options: Options,
         visit: impl FnMut(Record<'_>),
     ) -> Result<(Self, Recovered), LogError> {
-        let (dir, store) = location;
         let shown = dir.display().to_string();
         let medium = Directory::create(dir).map_err(failed(&shown, "create the directory"))?;
-        Self::open_from_on(reading, Arc::new(medium), (store, options), visit)
+        Self::recover(Arc::new(medium), store, options, reading, visit)
     }
 }
 
 impl<M: Medium> Log<M> {
-    /// Like [`Log::open`], but on any medium.
+    /// Opens or creates a log on any medium, and passes every record to `visit` in order.
     pub fn open_on(
         medium: Arc<M>,
         store: StoreId,
         options: Options,
         visit: impl FnMut(Record<'_>),
     ) -> Result<(Self, Recovered), LogError> {
-        Self::open_from_on(Reading::ALL, medium, (store, options), visit)
+        Self::recover(medium, store, options, Reading::ALL, visit)
     }
 
-    /// Like [`Log::open_from`], but on any medium.
-    pub fn open_from_on(
-        reading: Reading<'_>,
+    pub(crate) fn recover(
         medium: Arc<M>,
-        settings: (StoreId, Options),
+        store: StoreId,
+        options: Options,
+        reading: Reading<'_>,
         mut visit: impl FnMut(Record<'_>),
     ) -> Result<(Self, Recovered), LogError> {
-        let (store, options) = settings;
         let options = options.clamped();
         let names = medium.names().map_err(failed("directory", "list"))?;
 

@@ -29,7 +29,6 @@ const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The rules of the ledger that a program must support to use a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Requirement {
     /// The ledger's format.
     pub format: u8,
@@ -152,13 +151,11 @@ impl Store {
     }
 
     /// Reads the requirement of `dir`, if it has one.
-    #[doc(hidden)]
     pub fn requirement(dir: &Path) -> Result<Option<Requirement>, StoreError> {
         Ok(Self::read(dir)?.1)
     }
 
     /// Durably sets the requirement of `dir`, which the caller must have locked.
-    #[doc(hidden)]
     pub fn require(dir: &Path, requirement: Requirement) -> Result<(), StoreError> {
         let path = dir.join(STORE_FILE);
         let id = Self::read_id(dir)?;

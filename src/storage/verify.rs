@@ -40,6 +40,8 @@ pub struct Report {
     pub files: u64,
     /// All problems, ordered by file and offset.
     pub problems: Vec<Problem>,
+    /// The kind of damage behind each unreadable record.
+    pub damage: BTreeMap<Position, FrameDamage>,
 }
 
 /// Verifies the log in `dir` and passes every readable record to `visit`, in order.
@@ -53,26 +55,8 @@ pub struct Report {
 pub fn verify_log(
     dir: &Path,
     store: StoreId,
-    visit: impl FnMut(Record<'_>),
-) -> Result<Report, LogError> {
-    verify_log_in_detail(dir, store, visit).map(|detailed| detailed.report)
-}
-
-/// A [`Report`] together with the kind of damage behind each unreadable record.
-#[derive(Debug)]
-#[doc(hidden)]
-pub struct DetailedReport {
-    pub report: Report,
-    pub damage: BTreeMap<Position, FrameDamage>,
-}
-
-/// Like [`verify_log`], for callers that treat some kinds of damage differently.
-#[doc(hidden)]
-pub fn verify_log_in_detail(
-    dir: &Path,
-    store: StoreId,
     mut visit: impl FnMut(Record<'_>),
-) -> Result<DetailedReport, LogError> {
+) -> Result<Report, LogError> {
     let medium = Directory::read_only(dir);
     verify_on(&medium, store, &mut visit)
 }
@@ -82,7 +66,7 @@ pub(super) fn verify_on<M: Medium>(
     medium: &M,
     store: StoreId,
     visit: &mut dyn FnMut(Record<'_>),
-) -> Result<DetailedReport, LogError> {
+) -> Result<Report, LogError> {
     let mut names = medium.names().map_err(failed("directory", "list"))?;
     names.sort_unstable();
     let numbers = log_numbers(&names);
@@ -91,7 +75,6 @@ pub(super) fn verify_on<M: Medium>(
         store,
         visit,
         report: Report::default(),
-        damage: BTreeMap::new(),
     };
 
     for (index, file) in numbers.iter().enumerate() {
@@ -110,17 +93,13 @@ pub(super) fn verify_on<M: Medium>(
         check.discard_if_gone(medium, name, before);
     }
 
-    Ok(DetailedReport {
-        report: check.report,
-        damage: check.damage,
-    })
+    Ok(check.report)
 }
 
 struct Check<'a> {
     store: StoreId,
     visit: &'a mut dyn FnMut(Record<'_>),
     report: Report,
-    damage: BTreeMap<Position, FrameDamage>,
 }
 
 impl Check<'_> {
@@ -209,7 +188,9 @@ impl Check<'_> {
             let is_tail = is_last && !flaw.was_durable;
             let offset = flaw.offset;
             let what = flaw.what.text().into();
-            self.damage.insert(Position { file, offset }, flaw.what);
+            self.report
+                .damage
+                .insert(Position { file, offset }, flaw.what);
             self.problem(log_name(file), offset.into(), what, is_tail);
         }
         scan

@@ -73,8 +73,8 @@ fn folder(rest: &str) -> Option<PathBuf> {
         .to_file_path()
         .ok()?;
 
-    // Earlier versions did not percent-decode addresses, so they may have created a directory with
-    // the undecoded name. Keep using that directory if it exists and the decoded path does not.
+    // An existing archive may be in a directory with the undecoded name. Use that directory if it
+    // exists and the decoded path does not.
     let literal = PathBuf::from(rest.strip_prefix("//").unwrap_or(rest));
     if literal.is_dir() && !decoded.exists() {
         Some(literal)

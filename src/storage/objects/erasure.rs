@@ -21,14 +21,12 @@ const NOTE_BYTES_MAX: u64 = 4096;
 const NULL_VERSION: &str = "null";
 
 /// What an operator can do about the versions that [`Objects::old_versions`] counts.
-#[doc(hidden)]
 pub const OLD_VERSIONS_ADVICE: &str = "Add a lifecycle rule that expires noncurrent versions, or \
     delete those versions when no lock protects them. This warning then ends by itself, if the job \
     may read versions (s3:GetObjectVersion in S3)";
 
 impl ObjectsError {
     /// Returns whether an object could not be deleted for an erasure.
-    #[doc(hidden)]
     pub fn is_failed_erasure(&self) -> bool {
         matches!(self, Self::Failed { act, .. } | Self::Refused { act, .. } if *act == ERASE)
     }
@@ -41,7 +39,6 @@ impl Objects {
     /// # Errors
     ///
     /// Fails if the object cannot be deleted or overwritten.
-    #[doc(hidden)]
     pub fn erase(&self, name: &str) -> Result<(), ObjectsError> {
         let Some(folder) = &self.folder else {
             self.remove(name).map_err(as_failed_erasure)?;
@@ -69,7 +66,6 @@ impl Objects {
 
     /// Like [`Objects::erase`], but if the store retains a version of the object, the folder
     /// `notes` gets a note for [`Objects::old_versions`].
-    #[doc(hidden)]
     pub fn erase_and_note(&self, name: &str, notes: &str) -> Result<(), ObjectsError> {
         if self.folder.is_some() {
             return self.erase(name);
@@ -142,7 +138,6 @@ impl Objects {
     /// # Errors
     ///
     /// Fails if the notes cannot be read or removed.
-    #[doc(hidden)]
     pub fn old_versions(&self, notes: &str) -> Result<usize, ObjectsError> {
         // Cloud consoles create empty objects to represent directories.
         let mut listed = self.list(notes)?;

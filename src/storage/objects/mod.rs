@@ -163,7 +163,6 @@ pub enum ObjectsError {
 
 impl ObjectsError {
     /// Returns whether the store has said that the bucket or container does not exist.
-    #[doc(hidden)]
     pub fn is_missing_bucket(&self) -> bool {
         matches!(self, Self::Refused { next, .. } if next == refusal::NO_BUCKET)
     }
@@ -216,7 +215,6 @@ impl Objects {
 
     /// Returns the local directory that `address` names, or `None` for a cloud store or an invalid
     /// address. Nothing is opened.
-    #[doc(hidden)]
     pub fn directory_of(address: &str) -> Option<PathBuf> {
         match parse_address(address).ok()? {
             Location::Folder(path) => Some(path),
@@ -312,7 +310,6 @@ impl Objects {
     }
 
     /// Like [`Objects::list`], but holds only the objects whose names `is_wanted` accepts.
-    #[doc(hidden)]
     pub fn list_only(
         &self,
         folder: &str,
@@ -339,7 +336,6 @@ impl Objects {
     }
 
     /// Like [`Objects::list`], but does not descend into the folders within `folder`.
-    #[doc(hidden)]
     pub fn list_level(&self, folder: &str) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
         let listing = self.store.list_with_delimiter(Some(&prefix));
@@ -417,7 +413,6 @@ impl Objects {
     }
 
     /// Deletes the object `name` if it exists.
-    #[doc(hidden)]
     pub fn remove(&self, name: &str) -> Result<(), ObjectsError> {
         let key = self.key(name)?;
         match self.act("remove", name, self.store.delete(&key)) {

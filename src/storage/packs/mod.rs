@@ -157,7 +157,7 @@ impl<M: Medium> Packs<M> {
     }
 
     /// Like [`Packs::open_while`], but on any medium.
-    pub fn open_on_while(medium: M, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
+    fn open_on_while(medium: M, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
         let mut state = load(&medium, go_on)?;
         for digest in unfinished(&state, go_on)? {
             state.segments.remove(&digest);

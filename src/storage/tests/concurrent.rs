@@ -10,7 +10,8 @@ fn a_follower_continues_after_a_file_that_is_recycled_while_it_reads_it() {
         ..SMALL
     };
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut log, _) = Log::open(dir.path(), STORE, options, |_| {}).expect("opens");
+    let (mut log, _) =
+        Log::open(dir.path(), STORE, options, crate::Reading::ALL, |_| {}).expect("opens");
     let mut last = log.end();
     while last.file < 3 {
         last = log.append(1, &vec![1; 100_000]).expect("fits");

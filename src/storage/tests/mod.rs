@@ -64,7 +64,6 @@ fn fill(log: &mut Log<SimulatedDisk>, count: usize, chance: &mut ChaCha8Rng) -> 
 fn problems(disk: &SimulatedDisk) -> Vec<Problem> {
     verify_on(disk, STORE, &mut |_| {})
         .expect("the folder can be listed")
-        .report
         .problems
 }
 
@@ -555,38 +554,6 @@ fn group_commit_answers_every_batch_once_in_order_and_only_when_durable() {
 }
 
 #[test]
-fn group_commit_refuses_when_too_many_wait_and_gives_the_batch_back() {
-    let (_, log, _) = new_log(0);
-    let options = GroupOptions {
-        waiting_max: 1,
-        ..GroupOptions::default()
-    };
-    let group = GroupCommit::start(log, options).expect("a thread");
-    let (release, released) = mpsc::sync_channel::<()>(1);
-    let (started, has_started) = mpsc::sync_channel(1);
-    group.submit(vec![(1, Bytes::from_static(b"one"))], move |_| {
-        started.send(()).expect("the test listens");
-        released.recv().expect("the test lets go");
-    });
-    has_started.recv().expect("the first is being answered");
-    group
-        .try_submit(vec![(2, Bytes::from_static(b"two"))], |_| {})
-        .expect("one may wait");
-    match group.try_submit(vec![(3, Bytes::from_static(b"three"))], |_| {}) {
-        Err(Rejected::Busy { waiting: 1, batch }) => assert_eq!(batch[0].0, 3),
-        other => panic!("{other:?}"),
-    }
-    release.send(()).expect("the log waits");
-    assert_eq!(
-        group
-            .commit(vec![(4, Bytes::new())])
-            .expect("durable")
-            .len(),
-        1
-    );
-}
-
-#[test]
 fn syncs_and_appended_bytes_are_counted() {
     let (_, log, _) = new_log(0);
     let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
@@ -648,7 +615,7 @@ fn a_log_that_is_being_written_and_pruned_is_seen_as_a_consistent_prefix() {
         file_bytes: 64 * 1024,
         ..SMALL
     };
-    let (log, _) = Log::open(&dir, STORE, options, |_| {}).expect("opens");
+    let (log, _) = Log::open(&dir, STORE, options, Reading::ALL, |_| {}).expect("opens");
     let group = Arc::new(GroupCommit::start(log, GroupOptions::default()).expect("a thread"));
     let writer = Arc::clone(&group);
     let first_kept = Arc::new(std::sync::Mutex::new(0));
@@ -793,7 +760,7 @@ fn open_from(disk: &SimulatedDisk, file: u64) -> Result<(Log<SimulatedDisk>, Rec
         file,
         ..Reading::ALL
     };
-    let (log, _) = Log::open_from_on(reading, Arc::new(disk.clone()), (STORE, SMALL), give)?;
+    let (log, _) = Log::recover(Arc::new(disk.clone()), STORE, SMALL, reading, give)?;
     Ok((log, records))
 }
 
@@ -813,7 +780,7 @@ fn an_opening_that_is_ended_changes_nothing_and_the_next_one_gives_every_record(
         };
         let mut given = 0_usize;
         let count = |_: Record<'_>| given += 1;
-        let opened = Log::open_from_on(reading, Arc::new(disk.clone()), (STORE, SMALL), count);
+        let opened = Log::recover(Arc::new(disk.clone()), STORE, SMALL, reading, count);
         (opened.map(drop), given, asked.get())
     };
     let (opened, given, asks) = ended_at(u64::MAX);

@@ -10,7 +10,7 @@ use super::*;
 /// Opens the log in `dir`; gives its records.
 pub(super) fn open_in(dir: &Path) -> Result<(Log, Records), LogError> {
     let mut records = Records::new();
-    let (log, _) = Log::open(dir, STORE, SMALL, |record| {
+    let (log, _) = Log::open(dir, STORE, SMALL, crate::Reading::ALL, |record| {
         records.insert(record.position, (record.kind, record.payload.to_vec()));
     })?;
     Ok((log, records))

@@ -131,7 +131,7 @@ impl PageFile {
         claimed.sort_unstable();
         let claimed_blocks = self.check_claims(&claimed, verifies)?;
 
-        // Earlier releases saved no bitmap, and claimed every page instead.
+        // If the tables have no bitmap, the caller has claimed every page instead.
         if used.saved.runs().next().is_none() {
             used.saved = claimed_blocks;
         }

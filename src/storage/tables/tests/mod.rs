@@ -612,7 +612,7 @@ fn flusher(act: &str, dir: &Path) -> Box<dyn FnMut(u32)> {
             file_bytes: 1 << 20,
             ..Default::default()
         };
-        let opened = super::super::Log::open(dir, store, options, |_| {});
+        let opened = super::super::Log::open(dir, store, options, crate::Reading::ALL, |_| {});
         let mut log = opened.expect("opens").0;
         return Box::new(move |key| {
             log.append(1, &key.to_be_bytes()).expect("appends");
