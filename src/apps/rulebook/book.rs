@@ -29,7 +29,7 @@ const DOCUMENT_FIELDS: [&str; 6] = ["name", "size", "sha256", "id", "secret", "a
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Edition {
-    /// Keys outside the rulebook are public, and an erased value can be written again.
+    /// A text without the setting. It can be read from a ledger, but it cannot be proposed.
     #[default]
     First,
     /// Undeclared values are refused, and erasures are final. It needs a ledger of format 6.

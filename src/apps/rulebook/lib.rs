@@ -38,7 +38,7 @@ pub use self::derive::{
     Completed, Incomplete, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal,
 };
 pub use self::error::Error;
-pub use self::export::{ExistingSpace, ExportError, export};
+pub use self::export::{ExportError, export};
 pub use self::field::{Derivation, Field};
 pub use self::finished::Finished;
 pub use self::key::KeyTemplate;

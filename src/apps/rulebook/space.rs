@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_application::records::unstable::Total;
-use consortium_application::records::{Rules, Who, raw_fields};
+use consortium_application::records::{Rules, SpaceTerms, Who, raw_fields};
 use consortium_confidential::PRIVATE;
 use consortium_rules::Record;
 use consortium_rules::{Context, Reason, RuleSet, Scratch, Steps, Stopped, Stored};
@@ -114,6 +114,16 @@ impl Space {
     /// confidential or forgettable space, because they do not see its values.
     pub fn is_enforced(&self) -> bool {
         !self.settings.is_forgettable && !self.prefix.starts_with(PRIVATE.as_bytes())
+    }
+
+    /// Returns what the ledger is to enforce for this space.
+    pub fn terms(&self) -> SpaceTerms {
+        let prefix = self.prefix.clone();
+        let mut terms = SpaceTerms::new(prefix, self.owner.clone(), self.settings.clone());
+        terms.rule_set = self.rule_set.to_bytes().into();
+        terms.readers.clone_from(&self.readers);
+        terms.hides_keys = self.hides_keys;
+        terms
     }
 
     /// Returns whether the records have fields that only their parties can read.

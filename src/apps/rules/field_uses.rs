@@ -29,7 +29,6 @@ pub type FieldUses = BTreeSet<(Record, String)>;
 
 impl RuleSet {
     /// Returns the fields that each rule uses, if the rules belong to the space with this prefix.
-    #[doc(hidden)]
     pub fn field_uses(&self, space: &[u8]) -> Vec<FieldUses> {
         let mut all = Vec::new();
         for (index, rule) in self.rules().iter().enumerate() {
@@ -53,7 +52,6 @@ impl RuleSet {
     }
 
     /// Returns whether a rule uses anything besides `key` and `new`.
-    #[doc(hidden)]
     pub fn depends_on_context(&self) -> bool {
         self.rules().iter().any(|rule| uses_context(&rule.root))
     }

@@ -63,7 +63,6 @@ pub mod unstable {
 pub use self::cases::{Case, read_cases, read_cases_at, timestamp_seconds};
 pub use self::context::{ChangeVisitor, Context, Stopped, Stored, names_signer};
 pub use self::example::{Example, Trial};
-#[doc(hidden)]
 pub use self::field_uses::{FieldUses, Record};
 #[cfg(feature = "files")]
 pub use self::file::add_entry;
@@ -71,7 +70,6 @@ pub use self::json::JsonProblem;
 pub use self::outline::{Term, outline};
 pub use self::reads::Read;
 pub use self::rejection::{Origin, Reason, Rejection};
-#[doc(hidden)]
 pub use self::revealed::Revealed;
 pub use self::revision::Revision;
 pub use self::set::{

@@ -68,27 +68,23 @@ impl Rule {
     }
 
     /// Returns whether the rule examines `key`, which ends in a hash if the space hides its names.
-    #[doc(hidden)]
     pub fn uses_key_name(&self) -> bool {
         self.uses_key_name
     }
 
     /// Returns whether the rule examines the old value, the transaction's other changes or the list
     /// of signers. It can then be false for one write of a value, and true for another.
-    #[doc(hidden)]
     pub fn depends_on_transaction(&self) -> bool {
         self.root.uses_contents(&[Input::Old])
             || self.root.mentions(&[Input::Changes, Input::Signers])
     }
 
     /// Returns whether the rule mentions `height`, which starts again on a successor ledger.
-    #[doc(hidden)]
     pub fn uses_height(&self) -> bool {
         self.root.mentions(&[Input::Height])
     }
 
     /// Returns whether the rule divides a stored number without converting it to an integer first.
-    #[doc(hidden)]
     pub fn divides_amount(&self) -> bool {
         divides_amount(&self.root)
     }
@@ -279,7 +275,6 @@ impl RuleSet {
     }
 
     /// Returns what the rules can reveal to a writer, if they belong to the space with this prefix.
-    #[doc(hidden)]
     pub fn revealed(&self, space: &[u8]) -> Revealed {
         let mut revealed = Revealed::default();
         for (rule, Rule { root, .. }) in self.rules.iter().enumerate() {
@@ -294,7 +289,6 @@ impl RuleSet {
     }
 
     /// Returns each rule with the literal names that it passes to `signed`, in ascending order.
-    #[doc(hidden)]
     pub fn signers(&self) -> impl Iterator<Item = (&Rule, Vec<&str>)> {
         self.rules.iter().map(|rule| {
             let mut names = Vec::new();
@@ -409,15 +403,6 @@ pub struct Expression {
 }
 
 impl Expression {
-    /// Like [`Expression::compile_in`], for the first revision.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SourceError`] if the expression is invalid or longer than a rule can be.
-    pub fn compile(source: &str) -> Result<Self, SourceError> {
-        Self::compile_in(source, Revision::First)
-    }
-
     /// Compiles an expression.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use consortium_rules::{Rule, outline};
 
 use super::shapes::{Analysis, Write};
 use super::{Finding, Report};
-use crate::book::{Edition, Rulebook};
+use crate::book::Rulebook;
 use crate::kind::Kind;
 use crate::space::{Space, owners};
 
@@ -121,16 +121,6 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
 
     warnings.extend(changes_by_strangers(book, space));
 
-    let takes_anything = space.is_enforced() && space.fields.is_empty();
-    let has_secrets = book.spaces.iter().any(Space::has_private_fields);
-    if takes_anything && has_secrets && book.edition != Edition::First {
-        warnings.push(
-            "has no fields, so it would publish a private record that gets one of its keys by \
-             mistake. Declare its fields"
-                .into(),
-        );
-    }
-
     if !space.is_enforced() && !space.fields.is_empty() {
         warnings.push(
             "hides its values from the members, so they do not enforce its fields. Only programs \
@@ -179,13 +169,9 @@ fn changes_by_strangers(book: &Rulebook, space: &Space) -> Option<String> {
         return None;
     }
 
-    let edition = match book.edition {
-        Edition::First => " with edition = 2",
-        Edition::Second => "",
-    };
     Some(format!(
         "lets a writer change a record without being its party. If only the parties should, use \
-         writers = [{}]{edition}, or add a rule with signed()",
+         writers = [{}], or add a rule with signed()",
         parties.join(", ")
     ))
 }

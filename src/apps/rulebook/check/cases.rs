@@ -7,7 +7,6 @@ use consortium_application::records::{Mode, Who, raw_fields};
 use consortium_rules::{Case, Example, Rule, names_signer};
 
 use super::{Finding, Report};
-use crate::book::Edition;
 use crate::book::Rulebook;
 use crate::derive::rules::formula_message;
 use crate::derive::{Fields, Incomplete, is_same};
@@ -119,7 +118,7 @@ impl Ledger<'_> {
                 .or_insert_with(|| Some(zero()));
         }
 
-        outcome(&mut case, space, self.book.edition)?;
+        outcome(&mut case, space)?;
         if case.rejected.is_none() && case.example.forgetting.is_none() {
             self.records = after;
             let written = changes.into_keys().map(|key| (key, case.example.now));
@@ -266,10 +265,10 @@ fn complete(space: &Space, example: &mut Example) -> Result<(), String> {
     }
 }
 
-fn outcome(case: &mut Case, space: &Space, edition: Edition) -> Result<(), String> {
+fn outcome(case: &mut Case, space: &Space) -> Result<(), String> {
     let Some(expected) = &case.rejected else {
         case.run(&space.whole_rules)?;
-        return match refusal(&case.example, space, edition) {
+        return match refusal(&case.example, space) {
             Some(why) => Err(format!("expected the write to be accepted, but {why}")),
             None => Ok(()),
         };
@@ -288,7 +287,7 @@ fn outcome(case: &mut Case, space: &Space, edition: Edition) -> Result<(), Strin
 
 /// Returns why the ledger would refuse the write before it comes to the rules. A case that names no
 /// signers leaves open who writes.
-fn refusal(write: &Example, space: &Space, edition: Edition) -> Option<&'static str> {
+fn refusal(write: &Example, space: &Space) -> Option<&'static str> {
     if write.forgetting.is_some() {
         return None;
     }
@@ -301,8 +300,7 @@ fn refusal(write: &Example, space: &Space, edition: Edition) -> Option<&'static 
         return Some("none of its signers is a writer of the space");
     }
 
-    if edition >= Edition::Second
-        && !write.signers.is_empty()
+    if !write.signers.is_empty()
         && let (None, Some(new)) = (&write.old, &write.new)
         && !space
             .groups

@@ -15,7 +15,7 @@ mod types;
 
 use std::fmt;
 
-use crate::book::Rulebook;
+use crate::book::{Edition, Rulebook};
 use crate::space::Space;
 
 /// The result of [`Rulebook::check`]. Each list is in the order of the file's spaces.
@@ -70,9 +70,46 @@ impl fmt::Display for Finding {
 }
 
 impl Rulebook {
+    /// Returns the reasons why no ledger accepts a proposal of this rulebook. The parser allows
+    /// them, because a ledger may have stored such a text and still has to enforce it.
+    pub fn refusals(&self) -> Vec<Finding> {
+        let mut refusals = Vec::new();
+        if self.edition == Edition::First {
+            refusals.push(Finding {
+                line: 1,
+                space: String::new(),
+                message: "the file must begin with the line `edition = 2`".into(),
+            });
+        }
+
+        if !self.spaces.iter().any(Space::has_private_fields) {
+            return refusals;
+        }
+        for space in &self.spaces {
+            if space.is_enforced() && space.fields.is_empty() {
+                let message = format!(
+                    "the space {} has no fields, so it would publish a private record that gets \
+                     one of its keys by mistake. Declare its fields",
+                    space.name
+                );
+                refusals.push(Finding::new(space, space.line, &message));
+            }
+        }
+        refusals
+    }
+
     /// Runs the test cases, and looks for settings and rules that cannot work. It needs no ledger.
     pub fn check(&self) -> Report {
-        let mut report = Report::default();
+        let mut report = Report {
+            problems: self.refusals(),
+            ..Report::default()
+        };
+
+        // Edition 1 gives some settings another meaning, so further findings could mislead.
+        if self.edition == Edition::First {
+            return report;
+        }
+
         if self.spaces.is_empty() {
             report.warnings.push(Finding {
                 line: 1,

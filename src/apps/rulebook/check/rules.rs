@@ -10,7 +10,6 @@ use consortium_rules::{Read, Rule, Term, outline};
 use super::shapes::{Analysis, Notes, Write, can_sign};
 use super::types::simplify;
 use super::{Finding, Report};
-use crate::book::Edition;
 use crate::book::Rulebook;
 use crate::compile::RuleKind;
 use crate::private::{Group, PrivateRule, is_key};
@@ -47,7 +46,7 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         if is_private && signers.iter().copied().any(is_key) {
             notes.mistakes.push(KEY_IN_PRIVATE_RULE.into());
         }
-        if is_private && rule.is_for_forget() && book.edition >= Edition::Second {
+        if is_private && rule.is_for_forget() {
             notes.mistakes.push(PRIVATE_ERASURE_RULE.into());
         }
         notes.doubts.extend(signer_doubts(book, &signers));

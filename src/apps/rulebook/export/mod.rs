@@ -1,116 +1,30 @@
-//! Writes the rulebook that describes the spaces of a ledger.
+//! Writes the rulebook that a ledger can adopt next.
 //!
 //! The ledger stores only compiled rules, so types, comments and test cases can come only from the
-//! previous rulebook. The export therefore edits that text, and a first export edits an empty one.
-//! It parses the result to find the spaces whose types no longer compile to their rules, and lists
-//! the rules of those in full.
+//! rulebook in effect. The export therefore edits that text, and a first export edits an empty one.
+//! It sets the edition, and adds each space that the text lacks, with its rules listed in full.
 
-mod draft;
 #[cfg(test)]
 mod tests;
 mod values;
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
-use consortium_application::records::{self, Rules, Who};
-use consortium_rules::RuleSet;
+use consortium_application::records::SpaceTerms;
+use consortium_rules::{RuleSet, is_deceptive};
+use toml_edit::{DocumentMut, Item, Table, Value};
 
-use self::draft::Draft;
-use crate::book::Rulebook;
+use crate::book::{Edition, Rulebook};
 use crate::error::Error;
+use crate::read::{default_prefix, normalized};
 use crate::space::{Space, owners};
-
-/// A space as a ledger has it.
-#[derive(Clone, Debug)]
-pub struct ExistingSpace {
-    prefix: Bytes,
-    owner: Who,
-    settings: Rules,
-    rule_set: RuleSet,
-    readers: Option<BTreeSet<Who>>,
-    hides_keys: bool,
-}
-
-impl ExistingSpace {
-    /// Describes a space. It has `readers` if it is confidential, and its owners count among them.
-    pub fn new(
-        space: records::Space,
-        rule_set: RuleSet,
-        readers: Option<BTreeSet<Who>>,
-        hides_keys: bool,
-    ) -> Self {
-        Self::from_parts(
-            space.prefix,
-            space.owner,
-            space.rules,
-            rule_set,
-            readers,
-            hides_keys,
-        )
-    }
-
-    /// Like [`ExistingSpace::new`], for a space that was not read from a ledger.
-    pub fn from_parts(
-        prefix: Bytes,
-        owner: Who,
-        settings: Rules,
-        rule_set: RuleSet,
-        readers: Option<BTreeSet<Who>>,
-        hides_keys: bool,
-    ) -> Self {
-        Self {
-            readers: readers.map(|readers| &readers | &owners(&owner)),
-            prefix,
-            owner,
-            settings,
-            rule_set,
-            hides_keys,
-        }
-    }
-
-    fn is_private_in(&self, book: &Rulebook) -> bool {
-        let declared = book.space_of(&self.prefix);
-        declared.is_some_and(|space| space.prefix == self.prefix && space.has_private_fields())
-    }
-
-    /// Without its totals, the members would stop keeping figures that the ledger's rules read.
-    fn has_totals_in(&self, book: &Rulebook) -> bool {
-        let declared = book.space_of(&self.prefix);
-        declared.is_some_and(|space| !space.totals.is_empty())
-    }
-
-    /// Returns whether the ledger or the rulebook `before` gives the space private fields.
-    fn has_private_fields(&self, before: Option<&Rulebook>) -> bool {
-        self.settings.has_private_fields() || before.is_some_and(|book| self.is_private_in(book))
-    }
-
-    fn private_fields_error(&self) -> ExportError {
-        let prefix = self.prefix.clone();
-        ExportError::PrivateFields { prefix }
-    }
-
-    fn is_described_by(&self, space: &Space) -> bool {
-        self.prefix == space.prefix
-            && self.owner == space.owner
-            && self.settings == space.settings
-            && self.rule_set.rules() == space.rule_set.rules()
-            && self.readers == space.readers
-            && self.hides_keys == space.hides_keys
-    }
-}
 
 /// No rulebook can describe the spaces.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExportError {
-    /// The rulebook would be invalid, which happens if the spaces exceed its limits.
-    #[error("the spaces do not fit into a rulebook: {}", cause.message)]
-    #[non_exhaustive]
-    Invalid {
-        /// The error that the rulebook would have.
-        cause: Error,
-    },
+    /// The previous text is invalid, or the spaces exceed the limits of a rulebook.
+    #[error("the spaces do not fit into a rulebook: {}", .0.message)]
+    Invalid(#[from] Error),
     /// The rulebook would declare something else than the ledger has.
     #[error("a rulebook cannot describe the space '{}'", prefix.escape_ascii())]
     #[non_exhaustive]
@@ -118,11 +32,10 @@ pub enum ExportError {
         /// The prefix of the space.
         prefix: Bytes,
     },
-    /// The private fields of a space cannot be declared so that they give the ledger's rules. A
-    /// rulebook without them would have clients send their values as plain text.
+    /// The ledger does not store which fields are private. A rulebook without them would have
+    /// clients send their values as plain text.
     #[error(
-        "the space '{}' has private fields, whose rules on the ledger would differ from the \
-         exported ones",
+        "the space '{}' has private fields, which the rulebook in effect does not declare",
         prefix.escape_ascii()
     )]
     #[non_exhaustive]
@@ -132,67 +45,124 @@ pub enum ExportError {
     },
 }
 
-/// Returns a rulebook that declares exactly `spaces`. It keeps what still applies of `previous`,
-/// which is the ledger's current rulebook, and returns that text unchanged if nothing has drifted.
+/// Returns the text `previous` in edition 2, together with those of `spaces` that it lacks.
+///
+/// A text of edition 1 can have settings that edition 2 refuses, and only its authors can replace
+/// them. The caller finds those by parsing the result, and with [`Rulebook::refusals`].
 ///
 /// # Errors
 ///
-/// Returns [`ExportError`] if the spaces, together with what is kept of `previous`, exceed the
-/// limits of a rulebook.
-pub fn export(previous: Option<&str>, spaces: &[ExistingSpace]) -> Result<String, ExportError> {
-    // If the edit fails, a new text might fit, but it would lack all types, comments and tests.
-    if let Some(previous) = previous
-        && Rulebook::parse(previous).is_ok()
-    {
-        return updated(previous, spaces);
-    }
-
-    match spaces.iter().find(|space| space.has_private_fields(None)) {
-        Some(space) => Err(space.private_fields_error()),
-        None => updated("", spaces),
-    }
-}
-
-fn updated(previous: &str, spaces: &[ExistingSpace]) -> Result<String, ExportError> {
-    let parse = |text: &str| Rulebook::parse(text).map_err(|cause| ExportError::Invalid { cause });
-    let before = parse(previous)?;
-    if before.spaces.len() == spaces.len() && drifted(&before, spaces).is_none() {
+/// Returns [`ExportError`] if a space cannot be declared exactly as the ledger has it.
+pub fn export(previous: &str, spaces: &[SpaceTerms]) -> Result<String, ExportError> {
+    let before = Rulebook::parse(previous)?;
+    let is_new = |terms: &&SpaceTerms| declared(&before, terms).is_none();
+    let added = Vec::from_iter(spaces.iter().filter(is_new));
+    if added.is_empty() && before.edition == Edition::Second {
         return Ok(previous.into());
     }
 
-    let mut draft =
-        Draft::new(previous, &before).map_err(|cause| ExportError::Invalid { cause })?;
-    draft.describe(spaces);
+    let document = normalized(previous).parse::<DocumentMut>();
+    let mut document = document.map_err(|error| Error::at(previous, 0, error.message()))?;
+    for terms in &added {
+        add_space(&mut document, terms)?;
+    }
 
-    // A space's generated rules also depend on the spaces that it refers to.
-    let mut untyped = BTreeSet::new();
-    loop {
-        let text = draft.to_text();
-        let after = parse(&text)?;
-        let has_lost_them = |space: &&ExistingSpace| {
-            space.is_private_in(&before) && !space.is_private_in(&after)
-                || space.has_totals_in(&before) && !space.has_totals_in(&after)
-        };
-        let found = spaces.iter().find(has_lost_them);
-        let Some(existing) = found.or(drifted(&after, spaces)) else {
-            return Ok(text);
-        };
-
-        if existing.has_private_fields(Some(&before)) {
-            return Err(existing.private_fields_error());
+    // The edition is set afterwards, so that its own errors do not make the export fail.
+    let after = Rulebook::parse(&document.to_string())?;
+    for terms in added {
+        // A rulebook counts the owners among the readers.
+        let mut expected = terms.clone();
+        if let Some(readers) = &mut expected.readers {
+            readers.extend(owners(&terms.owner));
         }
-        if !untyped.insert(&existing.prefix) {
-            let prefix = existing.prefix.clone();
+
+        if declared(&after, terms).map(Space::terms) != Some(expected) {
+            let prefix = terms.prefix.clone();
             return Err(ExportError::Inexact { prefix });
         }
-        draft.remove_types(existing);
     }
+
+    let Some(edition) = document.get_mut("edition").and_then(Item::as_value_mut) else {
+        let text = document.to_string();
+        return Ok(format!("edition = 2\n\n{}", text.trim_start_matches('\n')));
+    };
+    let comments = edition.decor().clone();
+    *edition = Value::from(2);
+    *edition.decor_mut() = comments;
+    Ok(document.to_string())
 }
 
-/// Returns the first of `spaces` that `book` does not describe exactly.
-fn drifted<'a>(book: &Rulebook, spaces: &'a [ExistingSpace]) -> Option<&'a ExistingSpace> {
-    spaces.iter().find(|existing| {
-        let declared = book.space_of(&existing.prefix);
-        !declared.is_some_and(|space| existing.is_described_by(space))
-    })
+fn declared<'a>(book: &'a Rulebook, terms: &SpaceTerms) -> Option<&'a Space> {
+    let space = book.space_of(&terms.prefix);
+    space.filter(|space| space.prefix == terms.prefix)
+}
+
+fn add_space(document: &mut DocumentMut, terms: &SpaceTerms) -> Result<(), ExportError> {
+    let prefix = terms.prefix.clone();
+    if terms.settings.has_private_fields() {
+        return Err(ExportError::PrivateFields { prefix });
+    }
+    let rule_set = RuleSet::from_any_bytes(&terms.rule_set);
+    let rule_set = rule_set.ok_or(ExportError::Inexact { prefix })?;
+
+    let spaces = document.entry("spaces").or_insert_with(|| {
+        let mut table = Table::new();
+        table.set_implicit(true);
+        Item::Table(table)
+    });
+    let spaces = spaces.as_table_like_mut();
+    let spaces = spaces.expect("the parser must have checked that this is a table");
+    let name = values::space_name(&terms.prefix, |name| spaces.contains_key(name));
+
+    let mut table = settings(&name, terms);
+    let mut rules = Table::new();
+    for rule in rule_set.rules() {
+        let expression = Item::Value(values::expression(rule.expression()));
+        rules.insert_formatted(&values::message(rule.message()), expression);
+    }
+    if !rules.is_empty() {
+        table.insert("rules", Item::Table(rules));
+    }
+
+    let mut space = Item::Table(table);
+    if document["spaces"].is_inline_table() {
+        space.make_value();
+    }
+    document["spaces"][&name] = space;
+    Ok(())
+}
+
+/// Returns the settings of the space `name`, without those that have their defaults.
+fn settings(name: &str, terms: &SpaceTerms) -> Table {
+    let mut table = Table::new();
+    let mut set = |setting: &str, value: Option<Value>| {
+        if let Some(value) = value {
+            table.insert(setting, Item::Value(value));
+        }
+    };
+
+    let settings = &terms.settings;
+    set("owner", Some(values::owner(&terms.owner)));
+    set("writers", Some(values::list(settings.actual_writers())));
+    set("readers", terms.readers.as_ref().map(values::list));
+
+    let default = default_prefix(name, &terms.owner, terms.readers.is_some());
+    if default.is_none_or(|default| default != terms.prefix) {
+        match str::from_utf8(&terms.prefix) {
+            Ok(text) if !text.contains(is_deceptive) => set("prefix", Some(values::string(text))),
+            Ok(_) | Err(_) => {
+                let digits = hex::encode(&terms.prefix);
+                set("prefix_hex", Some(values::string(&digits)));
+            }
+        }
+    }
+
+    let flag = |is_set: bool| is_set.then(|| Value::from(true));
+    let versions = i64::from(settings.keep.versions);
+    set("hide_keys", flag(terms.hides_keys));
+    set("forgettable", flag(settings.is_forgettable));
+    set("mode", values::mode(settings.mode));
+    set("keep_versions", (versions > 0).then(|| versions.into()));
+    set("keep_for", values::duration(settings.keep.seconds));
+    table
 }

@@ -1,6 +1,8 @@
-//! Tests that an export describes any spaces exactly, and keeps what it can of the previous text.
+//! Tests that an export describes any spaces exactly, and keeps the previous text.
 
-use consortium_application::records::{Keep, Mode};
+use std::collections::BTreeSet;
+
+use consortium_application::records::{Keep, Mode, Rules, Who};
 use consortium_rules::Revision;
 use consortium_testing::tiered;
 use rand::rngs::ChaCha8Rng;
@@ -15,35 +17,18 @@ fn who(name: &str) -> Who {
 }
 
 /// Returns the spaces of a ledger on which `text` is in effect.
-fn ledger_of(text: &str) -> Vec<ExistingSpace> {
-    let existing = |space: &Space| {
-        let space = space.clone();
-        ExistingSpace::from_parts(
-            space.prefix,
-            space.owner,
-            space.settings,
-            space.rule_set,
-            space.readers,
-            space.hides_keys,
-        )
-    };
-    parse(text).spaces().iter().map(existing).collect()
+fn ledger_of(text: &str) -> Vec<SpaceTerms> {
+    parse(text).spaces().iter().map(Space::terms).collect()
 }
 
-/// Exports `spaces`, and checks that the result declares exactly them.
+/// Exports `spaces`, and checks that the result has edition 2 and declares each of them.
 #[track_caller]
-fn exported(previous: Option<&str>, spaces: &[ExistingSpace]) -> String {
+fn exported(previous: &str, spaces: &[SpaceTerms]) -> String {
     let text = export(previous, spaces).unwrap_or_else(|error| panic!("{error}: {spaces:?}"));
-    let book = parse(&text);
-    assert_eq!(book.spaces().len(), spaces.len(), "{text}");
+    assert_eq!(parse(&text).edition(), Edition::Second, "{text}");
+    let declared = ledger_of(&text);
     for expected in spaces {
-        let space = book.space_of(&expected.prefix).expect(&text);
-        assert_eq!(space.prefix, expected.prefix, "{text}");
-        assert_eq!(space.owner, expected.owner, "{text}");
-        assert_eq!(space.settings, expected.settings, "{text}");
-        assert_eq!(space.readers, expected.readers, "{text}");
-        assert_eq!(space.hides_keys, expected.hides_keys, "{text}");
-        assert_eq!(space.rule_set.to_bytes(), expected.rule_set.to_bytes());
+        assert!(declared.contains(expected), "{expected:?}\n{text}");
     }
     text
 }
@@ -102,7 +87,7 @@ fn random_rules(rng: &mut ChaCha8Rng) -> RuleSet {
 }
 
 /// Returns a space whose prefix overlaps none with another `number`.
-fn random_space(rng: &mut ChaCha8Rng, number: u8) -> ExistingSpace {
+fn random_space(rng: &mut ChaCha8Rng, number: u8) -> SpaceTerms {
     let is_confidential = rng.random_bool(0.3);
     let mut prefix = Vec::new();
     if is_confidential || rng.random_bool(0.1) {
@@ -140,181 +125,68 @@ fn random_space(rng: &mut ChaCha8Rng, number: u8) -> ExistingSpace {
         is_forgettable,
     };
 
-    let rules = random_rules(rng);
-    let readers = is_confidential.then_some(readers);
-    let hides_keys = is_confidential && rng.random();
-    ExistingSpace::from_parts(prefix.into(), owner, settings, rules, readers, hides_keys)
+    let mut terms = SpaceTerms::new(prefix.into(), owner, settings);
+    terms.rule_set = random_rules(rng).to_bytes().into();
+    terms.readers = is_confidential.then(|| &readers | &owners(&terms.owner));
+    terms.hides_keys = is_confidential && rng.random();
+    terms
 }
 
 #[test]
 fn any_spaces_are_exported_exactly() {
-    for seed in 0..tiered(150, 10_000) {
-        println!("seed {seed}");
-        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-        let spaces = Vec::from_iter((0..rng.random_range(0..=4)).map(|n| random_space(rng, n)));
-        let text = exported(None, &spaces);
-        assert_eq!(exported(Some(&text), &spaces), text);
-    }
-}
-
-#[test]
-fn any_drift_is_exported_exactly_by_editing_the_previous_text() {
     let inline = "# Kept\nspaces = { a = { owner = 'alice', fields = { m = 'member' } }, \
                   b.owner = 'bob', b.rules = { r = 'true' }, b.fields.a.refers_to = 'a' }";
-    for seed in 0..tiered(60, 5000) {
+    for seed in 0..tiered(100, 10_000) {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-        let previous = [EVERYTHING, PACKS, inline][seed as usize % 3];
+        let previous = ["", "", "", PACKS, inline][seed as usize % 5];
+        let spaces = Vec::from_iter((0..rng.random_range(0..=4)).map(|n| random_space(rng, n)));
 
-        let mut spaces = ledger_of(previous);
-        spaces.retain(|_| rng.random_bool(0.8));
-        for space in &mut spaces {
-            let other = random_space(rng, 0);
-            match rng.random_range(0..6) {
-                0 => space.rule_set = other.rule_set,
-                1 => space.settings.writers = other.settings.writers,
-                2 => space.settings.keep = other.settings.keep,
-                3 => {
-                    space
-                        .readers
-                        .iter_mut()
-                        .for_each(|readers| readers.extend(owners(&other.owner)));
-                    space.owner = other.owner;
-                }
-                _ => {}
-            }
-        }
-        spaces.push(random_space(rng, 1));
-
-        // The export must not have started again from an empty text.
-        let text = exported(Some(previous), &spaces);
-        assert_eq!(updated(previous, &spaces).as_ref(), Ok(&text));
-        assert_eq!(text.lines().next(), previous.lines().next());
+        let text = exported(previous, &spaces);
+        let count = parse(previous).spaces().len() + spaces.len();
+        assert_eq!(parse(&text).spaces().len(), count, "{text}");
+        assert!(text.contains(previous.lines().next().unwrap_or_default()));
+        assert_eq!(exported(&text, &spaces), text);
     }
 }
 
 #[test]
 fn a_first_export_reads_like_a_written_rulebook() {
-    let written = "[spaces.invoices]\nowner = [\"alice\", \"bob\"]\nwriters = [\"bob\"]\n\
+    let written = "edition = 2\n\n\
+                   [spaces.invoices]\nowner = [\"alice\", \"bob\"]\nwriters = [\"bob\"]\n\
                    mode = \"once\"\nkeep_for = \"90 days\"\n\n\
                    [spaces.invoices.rules]\n\"it is due\" = 'new.status == \"due\"'\n\n\
                    [spaces.deals]\nowner = \"bob\"\nwriters = [\"bob\"]\nreaders = [\"bob\"]\n";
-    assert_eq!(exported(None, &ledger_of(written)), written);
-    assert_eq!(
-        exported(Some("not a rulebook"), &ledger_of(written)),
-        written
-    );
+    assert_eq!(exported("", &ledger_of(written)), written);
 }
 
 #[test]
-fn only_what_has_drifted_is_rewritten() {
-    let windows = EVERYTHING.replace('\n', "\r\n");
-    assert_eq!(exported(Some(&windows), &ledger_of(EVERYTHING)), windows);
+fn a_text_of_edition_1_changes_only_its_edition() {
+    let text = exported(EVERYTHING, &ledger_of(EVERYTHING));
+    assert_eq!(text, format!("edition = 2\n\n{EVERYTHING}"));
 
-    let last_rule = "signed(\"buyer\")\n'''\n";
-    let more_rules = format!("{last_rule}\"added\" = 'true'\n");
-    for (from, to) in [
-        ("keep_versions = 10", "keep_versions = 20"),
-        ("mode = \"append-only\"\n", ""),
-        (last_rule, &more_rules),
-    ] {
-        let expected = EVERYTHING.replace(from, to);
-        assert_eq!(exported(Some(EVERYTHING), &ledger_of(&expected)), expected);
-    }
+    let stated = "edition = 1 # old\nspaces.s.owner = 'a'\n";
+    assert_eq!(exported(stated, &[]), stated.replace('1', "2"));
 }
 
 #[test]
-fn types_and_cases_survive_a_change_of_the_members_or_of_other_spaces() {
-    let with = |change: &dyn Fn(&mut Vec<ExistingSpace>)| {
-        let mut spaces = ledger_of(PACKS);
-        change(&mut spaces);
-        let text = exported(Some(PACKS), &spaces);
-        assert_eq!(parse(&text).check().passed, 2, "{text}");
-        text
-    };
+fn a_setting_that_edition_2_refuses_is_left_to_the_authors() {
+    let previous = "[spaces.s]\nowner = 'a'\n\
+                    fields.f = { type = 'text', readers = ['a'], fixed = true, erasable = true }\n";
+    let text = export(previous, &[]).unwrap();
+    assert_eq!(Rulebook::parse(&text).unwrap_err().line, 5);
 
-    let text = with(&|spaces| spaces[1].settings.writers.extend([who("pharmacy")]));
-    let choice = r#"holder = { one_of = ["haulier", "hospital", "maker", "wholesaler"] }"#;
-    assert!(text.contains(choice), "{text}");
-    let comment = "# In the space packs, the export replaced the type \"member\"";
-    assert_eq!(text.matches(comment).count(), 1, "{text}");
-
-    let text = with(&|spaces| assert!(spaces[1].settings.writers.remove(&who("hospital"))));
-    assert!(text.contains("members = [") && text.contains("type = \"member\""));
-
-    let text = with(&|spaces| spaces[0].rule_set = RuleSet::default());
-    assert!(!text.contains("batches.fields") && text.contains("packs.fields"));
-    assert!(text.contains("removed the types of the space batches"));
+    let result = export("", &ledger_of(previous));
+    assert!(matches!(result, Err(ExportError::PrivateFields { .. })));
 }
 
 #[test]
-fn the_type_member_is_kept_unless_a_company_is_new() {
-    let with = |writers: &str| {
-        format!("[spaces.s]\nowner = 'a'\nwriters = [{writers}]\nfields = {{ m = 'member' }}")
-    };
-    let previous = with("'a', 'd'");
-    for (writers, is_kept) in [
-        (["a", "d/erp"], true),
-        (["a", "a"], true),
-        (["a", "b"], false),
-    ] {
-        let mut spaces = ledger_of(&previous);
-        spaces[0].settings.writers = writers.map(who).into();
-        let text = exported(Some(&previous), &spaces);
-        assert_eq!(text.contains("m = 'member'"), is_kept, "{text}");
-        assert_eq!(text.contains("# In the space s,"), !is_kept, "{text}");
-    }
-}
-
-#[test]
-fn more_spaces_than_a_rulebook_can_have_are_an_error() {
+fn spaces_beyond_the_limits_of_a_rulebook_are_an_error() {
     let space = |number| ledger_of(&format!("spaces.s{number}.owner = 'a'")).remove(0);
-    let error = export(None, &Vec::from_iter((0..65).map(space))).unwrap_err();
+    let error = export("", &Vec::from_iter((0..65).map(space))).unwrap_err();
     assert!(error.to_string().contains("at most 64 spaces"), "{error}");
-}
 
-#[test]
-fn an_edited_text_that_is_too_long_is_an_error() {
-    let start = "[spaces.s]\nowner = 'a'\n#";
-    let previous = format!("{start}{}\n", "x".repeat(65_535 - start.len()));
-    let mut spaces = ledger_of(&previous);
-    spaces[0].settings.writers.insert(who("b"));
-
-    let error = export(Some(&previous), &spaces).unwrap_err();
+    let previous = format!("#{}\n", "x".repeat(65_530));
+    let error = export(&previous, &[space(0)]).unwrap_err();
     assert!(error.to_string().contains("65,536 bytes"), "{error}");
-}
-
-#[test]
-fn formulas_and_totals_are_kept_or_the_export_fails() {
-    let text = "edition = 2
-time_zone = 'Europe/London'
-[spaces.accounts]
-owner = 'alice'
-fields = { limit = { type = 'integer', default = 5 } }
-totals = { spent = { sum = 'payments.gross' } }
-rules = { covered = 'spent <= limit' }
-[spaces.payments]
-owner = 'alice'
-fields.account.refers_to = 'accounts'
-fields.net = 'integer'
-fields.gross = { type = 'integer', computed = 'net * 2' }
-";
-    let mut spaces = ledger_of(text);
-    spaces[0].settings.writers.insert(who("bob"));
-    spaces[0].rule_set.add("added", "true").unwrap();
-    let drifted = exported(Some(text), &spaces);
-    for kept in [
-        "Europe/London",
-        "default = 5",
-        "'spent <= limit'",
-        "net * 2",
-    ] {
-        assert!(drifted.contains(kept), "{drifted}");
-    }
-
-    for index in 0..2 {
-        let mut spaces = ledger_of(text);
-        spaces[index].rule_set = RuleSet::default();
-        assert!(export(Some(text), &spaces).is_err(), "{index}");
-    }
 }

@@ -145,19 +145,20 @@ mod tests {
             "[spaces.limits]
             owner = 'alice'
             keep_versions = 1
+            fields.most = 'integer'
             [spaces.invoices]
             owner = 'alice'
             fields.total = {{ type = 'integer', readers = ['alice'] }}
             rules.limit = 'new.total > 1 || get(\"limits/x\") == null'
             rules.scale = 'new.total > 1 || signed(\"{key}\")'"
         );
-        let book = Rulebook::parse(&text).expect("a valid rulebook");
-        let report = book.check();
+        let report = crate::tests::checked(&text);
         assert_eq!(report.problems.len(), 1, "{report:?}");
         assert!(report.problems[0].message.contains("cannot name a key"));
         let mut warnings = report.warnings.iter();
         assert!(warnings.any(|found| found.message.contains("drops earlier versions")));
 
+        let book = Rulebook::parse(&text).expect("a valid rulebook");
         let space = book.space_of(b"invoices/1").expect("a space");
         let write = PrivateWrite {
             key: "invoices/1".into(),

@@ -114,7 +114,7 @@ fn edition(item: Item<'_>) -> Result<Edition, Error> {
     match item.integer(1, 2) {
         Ok(1_u32) => Ok(Edition::First),
         Ok(_) => Ok(Edition::Second),
-        Err(_) => Err(item.must_be("2, or 1 for a rulebook from before that edition")),
+        Err(_) => Err(item.must_be("2")),
     }
 }
 

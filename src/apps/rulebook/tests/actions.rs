@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use consortium_blocks::time;
-use consortium_rules::RuleSet;
 
 use super::derived::CONSTRUCTION;
 use super::parse;
-use crate::{Availability, ExistingSpace, PrivateWrite, Rulebook, View, export};
+use crate::{Availability, PrivateWrite, Rulebook, View};
 
 /// Notes, and the start of the space `jobs` to which they refer.
 const JOBS: &str = "edition = 2
@@ -202,33 +201,3 @@ fn only_the_payer_is_asked_to_certify_and_only_once() {
     }
 }
 
-#[test]
-fn an_export_keeps_the_actions_whose_spaces_keep_their_types() {
-    let text = format!(
-        "{JOBS}columns = ['day']
-        actions.finish = {{ by = ['worker'], sets.status = 'done' }}
-        actions.note = {{ by = ['worker'], creates = 'notes', asks = ['text'] }}"
-    );
-    for (untyped, removed, expected) in [("notes", "", 1), ("", "notes", 1), ("jobs", "", 0)] {
-        let mut existing = Vec::new();
-        for mut space in parse(&text).spaces {
-            if space.name == untyped {
-                space.rule_set = RuleSet::default();
-            }
-            if space.name != removed {
-                existing.push(ExistingSpace::from_parts(
-                    space.prefix,
-                    space.owner,
-                    space.settings,
-                    space.rule_set,
-                    None,
-                    false,
-                ));
-            }
-        }
-
-        let exported = parse(&export(Some(&text), &existing).unwrap());
-        assert_eq!(exported.space("jobs").actions.len(), expected);
-        assert_eq!(exported.space("jobs").columns.len(), expected);
-    }
-}

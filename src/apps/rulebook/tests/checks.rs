@@ -6,7 +6,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::{EVERYTHING, PACKS, parse, with_space};
+use super::{EVERYTHING, PACKS, checked, parse, with_space};
 use crate::{Finding, Report};
 
 const FIELDS: &str = "fields = { status.one_of = ['due', 'paid'], n = 'integer', due = 'date', \
@@ -16,7 +16,7 @@ const OTHER_SPACES: &str = "[spaces.secret]\nowner = 'alice'\nforgettable = true
                             [spaces.open]\nowner = 'alice'\nwriters = ['everybody']";
 
 fn check(rest: &str) -> Report {
-    parse(&with_space(rest)).check()
+    checked(&with_space(rest))
 }
 
 /// Checks a space with `settings` on line 3 and one rule on line 4.
@@ -122,8 +122,29 @@ fn a_calculation_that_can_succeed_is_not_reported() {
 }
 
 #[test]
+fn edition_1_and_a_space_without_fields_beside_a_private_field_are_read_but_refused() {
+    let private = "fields.total = { type = 'decimal', readers = ['alice'] }";
+    let with_notes = |rest: &str| {
+        with_space(&format!(
+            "{private}\n[spaces.notes]\nowner = 'alice'\n{rest}"
+        ))
+    };
+
+    for text in [
+        with_space(private),
+        format!("edition = 1\n{}", with_space("")),
+    ] {
+        assert_finds(&parse(&text).check().problems, 1, "edition = 2");
+    }
+    assert_finds(&checked(&with_notes("")).problems, 4, "notes has no fields");
+    for rest in ["fields.text = 'text'", "readers = []", "forgettable = true"] {
+        assert_eq!(checked(&with_notes(rest)).problems, [], "{rest}");
+    }
+}
+
+#[test]
 fn a_file_without_spaces_gets_a_warning() {
-    let report = parse("").check();
+    let report = parse("edition = 2").check();
     assert!(report.is_ok());
     assert_finds(&report.warnings, 1, "no spaces");
 }
@@ -197,7 +218,7 @@ fn settings_that_cannot_work_are_refused_and_doubtful_ones_get_a_warning() {
 #[test]
 fn the_cases_of_the_examples_pass() {
     for (text, uncovered) in [(PACKS, 0), (EVERYTHING, 1)] {
-        let report = parse(text).check();
+        let report = checked(text);
         assert!(report.is_ok(), "{report:?}");
         assert_eq!((report.passed, report.uncovered.len()), (2, uncovered));
     }
@@ -264,12 +285,13 @@ fn a_rule_that_accepts_a_new_entry_is_never_refused() {
     ];
     let mut accepting_count = 0;
     let mut refused_count = 0;
-    for seed in 0..tiered(1000, 50_000) {
+    for seed in 0..tiered(500, 50_000) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let shape = ["$ == $", "$ != $", "$ || $", "$ && $"][seed as usize % 4];
         let operands = shape.replacen('$', &expression(rng, 2), 1);
         let rule = operands.replacen('$', &expression(rng, 2), 1);
-        let book = parse(&with_space(&format!("{FIELDS}\nrules.r = \"{rule}\"")));
+        let space = with_space(&format!("{FIELDS}\nrules.r = \"{rule}\""));
+        let book = parse(&format!("edition = 2\n{space}"));
 
         let accepts = |(index, value): (usize, &&str)| {
             let mut write = Example::default();

@@ -203,7 +203,8 @@ fn each_limit_admits_its_value_and_no_more() {
 
 #[test]
 fn a_damaged_file_is_checked_or_rejected_at_one_of_its_lines() {
-    let words = Vec::from_iter(EVERYTHING.split_inclusive([' ', '\n', '"', '.']));
+    let whole = format!("edition = 2\n{EVERYTHING}");
+    let words = Vec::from_iter(whole.split_inclusive([' ', '\n', '"', '.']));
     for seed in 0..tiered(200, 20_000) {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -248,17 +249,16 @@ fn the_schema_accepts_what_the_parser_does_and_finds_malformed_settings() {
         result.map_err(|error| format!("{error:#}"))
     };
 
-    for text in [
-        "",
-        PACKS,
-        EVERYTHING,
-        super::derived::CONSTRUCTION,
-        manual_example(),
-    ] {
+    let second = |text: &str| format!("edition = 2\n{text}");
+    for text in ["", PACKS, EVERYTHING] {
+        assert!(validate(text).is_err());
+        assert_eq!(validate(&second(text)), Ok(()));
+    }
+    for text in [super::derived::CONSTRUCTION, manual_example()] {
         assert_eq!(validate(text), Ok(()));
     }
     for (rest, ..) in MALFORMED {
-        assert!(validate(&with_space(rest)).is_err(), "{rest}");
+        assert!(validate(&second(&with_space(rest))).is_err(), "{rest}");
     }
 }
 

@@ -10,7 +10,7 @@ mod large_sets;
 mod private;
 mod types;
 
-use crate::Rulebook;
+use crate::{Report, Rulebook};
 
 pub(crate) const PACKS: &str = include_str!("packs.toml");
 pub(crate) const EVERYTHING: &str = include_str!("everything.toml");
@@ -18,6 +18,21 @@ pub(crate) const EVERYTHING: &str = include_str!("everything.toml");
 #[track_caller]
 pub(crate) fn parse(text: &str) -> Rulebook {
     Rulebook::parse(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+/// Checks `text` in edition 2. The findings count their lines without the one that is added.
+#[track_caller]
+pub(crate) fn checked(text: &str) -> Report {
+    let mut report = parse(&format!("edition = 2\n{text}")).check();
+    let lists = [
+        &mut report.problems,
+        &mut report.warnings,
+        &mut report.failures,
+    ];
+    for finding in lists.into_iter().flatten() {
+        finding.line -= 1;
+    }
+    report
 }
 
 /// Returns a rulebook whose first space is `s`, owned by alice, with `rest` from line 3 on.

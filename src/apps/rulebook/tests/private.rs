@@ -251,7 +251,7 @@ fn fifty_companies_and_twenty_spaces_fit_into_one_rulebook() {
 
     let book = parse(&text);
     assert_eq!(book.spaces().len(), 20);
-    assert_eq!(book.check().problems, []);
+    assert_eq!(super::checked(&text).problems, []);
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn a_rule_whose_fields_have_no_common_reader_gets_a_warning() {
             fields.cap = {{ type = 'integer', readers = {readers} }}
             rules.capped = 'new.price <= new.cap'"
         );
-        let report = Rulebook::parse(&text).expect("a valid rulebook").check();
+        let report = super::checked(&text);
 
         let mut messages = report.warnings.iter().map(|found| &found.message);
         let is_found = messages.any(|message| message.contains("no reader in common"));

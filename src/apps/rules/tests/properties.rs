@@ -126,7 +126,7 @@ fn logic_is_commutative_and_follows_de_morgan_even_with_errors() {
 fn a_damaged_expression_is_evaluated_or_rejected_at_a_position_inside_it() {
     for_seeds(3000, |seed, rng| {
         let source = damage(&generate(EXPRESSIONS, "V", 3, rng), rng);
-        if let Err(error) = Expression::compile(&source) {
+        if let Err(error) = Expression::compile_in(&source, Revision::First) {
             let line = source.split('\n').nth(error.line - 1).unwrap();
             assert!(error.column <= line.chars().count() + 1, "seed {seed}");
         } else {
