@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 pub use consortium_committee::MEMBERS_MAX;
-use consortium_committee::{Certificate, Height, KeyProof, MemberId, SEATS_MAX, SeatSet, ViewId};
+use consortium_committee::{Height, KeyProof, MemberId, SEATS_MAX, SeatSet, ViewId};
 use consortium_crypto::threshold::SIGNATURE_BYTES;
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};
@@ -460,7 +460,3 @@ impl Writer {
         self.optional(body.compact.as_deref())
     }
 }
-
-/// The certificate of a block: a quorum of PERSIST votes over its header digest. A member sends
-/// PERSIST after it has executed and stored the block.
-pub type BlockCertificate = Certificate;

@@ -46,7 +46,6 @@ impl fmt::Display for Chance {
 
 /// Serializes `fields`, followed by `finality` and `chance` if there is an error bound.
 #[derive(Debug, Serialize)]
-#[doc(hidden)]
 pub struct WithChance<T> {
     #[serde(flatten)]
     fields: T,
@@ -57,6 +56,7 @@ pub struct WithChance<T> {
 }
 
 impl<T> WithChance<T> {
+    /// Adds `chance` to `fields`, if there is one.
     pub fn new(fields: T, chance: Option<Chance>) -> Self {
         Self {
             fields,

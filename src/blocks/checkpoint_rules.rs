@@ -43,7 +43,6 @@ impl CheckpointRules {
 
     /// Checks the ranges. The error contains the name of the invalid parameter and its allowed
     /// values.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), (&'static str, &'static str)> {
         let blocks = self.every_blocks;
         if blocks != 0 && !(8..=100_000_000).contains(&blocks) {

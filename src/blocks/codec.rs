@@ -49,7 +49,6 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 
 /// Like [`encode`], for a large value that is expected to take `size_bytes`. The buffer is
 /// allocated once, instead of being copied as it grows.
-#[doc(hidden)]
 pub fn encode_sized<T: Serialize>(value: &T, size_bytes: usize) -> Vec<u8> {
     let config = bincode::config::standard().with_fixed_int_encoding();
     let mut bytes = Vec::with_capacity(size_bytes);

@@ -77,6 +77,12 @@ pub enum Feature {
     NamedIds,
     /// A field space with closed parts outlasts the removal of its writer's data.
     LastingFieldSpaces,
+    /// A value needs a space, except on a scratch pad.
+    RequiredSpaces,
+    /// A new rulebook must declare its fields, and nothing else changes the spaces afterwards.
+    GovernedSpaces,
+    /// An erasure is counted and final on a ledger without a rulebook too.
+    FinalErasures,
 }
 
 impl Feature {
@@ -115,6 +121,7 @@ impl Feature {
             | Self::ManyClients
             | Self::LargeStates => 5,
             Self::Editions | Self::NamedIds | Self::LastingFieldSpaces => 6,
+            Self::RequiredSpaces | Self::GovernedSpaces | Self::FinalErasures => 7,
         }
     }
 }

@@ -24,14 +24,11 @@ use super::proposal::FORMAT_VERSION;
 use super::transaction::{GROUP_OVERHEAD_BYTES, GROUP_TRANSACTIONS_MAX};
 use super::view_rules::{ViewRules, ViewRulesError};
 
-/// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
-/// operations. Version 3 adds quotas, business rules, confidential spaces and agreements. Version 4
-/// adds closed books and lifetimes that are measured in time. Version 5 adds rulebooks, private
-/// fields, and closings that need the writers' consent and can be cancelled. All versions use
-/// [`FORMAT_VERSION`] for headers and frames.
+/// The format of new ledgers. [`Feature`](crate::Feature) lists what each format adds. All formats
+/// use [`FORMAT_VERSION`] for headers and frames.
 ///
-/// Versions 1 to 6 are frozen, so a change to what a ledger computes must raise this number.
-pub const GENESIS_VERSION: u8 = 6;
+/// Formats 1 to 6 are frozen, so what a ledger computes under them never changes.
+pub const GENESIS_VERSION: u8 = 7;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to
 /// the next certified block in a single catch-up response. The limit is low enough that those
@@ -232,7 +229,6 @@ impl Parameters {
     /// Returns the maximum number of members that this ledger's consensus engines support, or
     /// `None` if only the general limit applies. The ledger admits no members beyond this maximum.
     /// If it did, the engine could never order another reconfiguration block.
-    #[doc(hidden)]
     pub fn members_max(&self) -> Option<usize> {
         let bounds = [
             (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
@@ -242,6 +238,12 @@ impl Parameters {
         bounds
             .into_iter()
             .find_map(|(engine, most)| is_bound(engine).then_some(most))
+    }
+
+    /// Returns whether the ledger was founded to admit any key, as a test ledger is. Such a ledger
+    /// takes keys outside every space for as long as it has nothing to protect.
+    pub fn is_scratch_pad(&self) -> bool {
+        self.clients == Clients::Open
     }
 
     /// Returns the size limits for transactions and batches.
@@ -275,7 +277,7 @@ pub struct Founder {
 #[serde(try_from = "GenesisFile", into = "GenesisFile")]
 pub struct Genesis {
     /// The format with which the ledger was founded, from 1 to [`GENESIS_VERSION`]. In JSON, a
-    /// format above 4 is written in front of the committee engine, so that older clients accept it.
+    /// format above 4 is written in front of the committee engine.
     pub version: u8,
     /// The ledger's human-readable name. It is part of the chain ID, so the same founders can
     /// create distinct ledgers.
@@ -385,7 +387,6 @@ impl Genesis {
 
     /// Returns whether this ledger's version lets members name their client keys and vote on
     /// application operations.
-    #[doc(hidden)]
     pub fn knows_acts(&self) -> bool {
         self.version >= 2
     }

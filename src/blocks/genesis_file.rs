@@ -1,10 +1,9 @@
 //! The form in which a genesis document is written and hashed.
 //!
-//! Clients of release 0.4.0 reject a document with an unknown field or a version above 4, although
-//! they can use a ledger of a later format. A later format is therefore written as version 4, and
-//! named in front of the committee engine, as in `format-5/mod-smart`. Clients only hash that
-//! field. A member of that release finds no such engine and refuses to start, which is right,
-//! because it would compute different results.
+//! A format above 4 is written as version 4, and named in front of the committee engine, as in
+//! `format-5/mod-smart`. Clients only hash that field, so they can use a ledger whose format they
+//! do not know. A member that lacks the format refuses to start, because it would compute different
+//! results.
 
 use serde::{Deserialize, Serialize};
 
@@ -135,7 +134,7 @@ mod tests {
         assert_eq!(Genesis::from_json(&genesis.to_json()), Ok(genesis.clone()));
         assert_ne!(genesis.chain(), genesis_of(4).chain());
 
-        // An older client hashes the fields as they are written.
+        // A client hashes the fields as they are written.
         let mut literal = genesis_of(4);
         literal.parameters.committee_engine = "format-5/mod-smart".into();
         assert_eq!(literal.chain(), genesis.chain());

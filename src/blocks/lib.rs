@@ -15,14 +15,11 @@ mod chance;
 mod checkpoint;
 mod checkpoint_rules;
 pub mod codec;
-mod compat;
 pub mod evidence;
 mod feature;
-#[doc(hidden)]
 pub mod genesis;
 mod genesis_file;
 mod header;
-#[doc(hidden)]
 pub mod json;
 mod ledger_rules;
 mod outcome;
@@ -45,12 +42,8 @@ mod write_limit;
 #[cfg(test)]
 mod tests;
 
-pub use body::{
-    BLOCK_BATCHES_MAX, BatchRef, BlockCertificate, Body, BodyError, MEMBERS_MAX,
-    THRESHOLD_BYTES_MAX,
-};
+pub use body::{BLOCK_BATCHES_MAX, BatchRef, Body, BodyError, MEMBERS_MAX, THRESHOLD_BYTES_MAX};
 pub use chance::Chance;
-#[doc(hidden)]
 pub use chance::WithChance;
 pub use checkpoint::CheckpointError;
 pub use checkpoint_rules::{CheckpointRules, SEGMENT_BYTES_MAX};

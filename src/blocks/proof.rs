@@ -286,7 +286,6 @@ impl TransactionProof {
     }
 
     /// Like [`Self::verify`], but ignores the field `views`. The caller must have verified `view`.
-    #[doc(hidden)]
     pub fn verify_in(
         &self,
         view: &View,
@@ -372,7 +371,6 @@ impl StateProof {
     }
 
     /// Like [`Self::verify`], but ignores the field `views`. The caller must have verified `view`.
-    #[doc(hidden)]
     pub fn verify_in(
         &self,
         view: &View,

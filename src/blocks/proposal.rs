@@ -208,7 +208,6 @@ impl Proposal {
 
     /// Checks that a control block, such as a reconfiguration, is allowed at `height` in `view`,
     /// and returns the signatures in it that the caller must verify.
-    #[doc(hidden)]
     pub fn control_checks(
         body: &Body,
         view: &View,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use consortium_crypto::PublicKey;
 
+use super::genesis::Parameters;
 use super::ledger_rules::LedgerRules;
 use super::quota::{Division, Resource, Shares, UNNAMED};
 use super::write_limit::{WriteLimit, WriteLimits};
@@ -83,6 +84,7 @@ pub struct Signers {
     shares: Arc<Shares>,
     limits: Arc<WriteLimits>,
     names: Names,
+    is_business_ledger: bool,
 }
 
 type NameLookup = dyn Fn(&PublicKey) -> Signer + Send + Sync + RefUnwindSafe;
@@ -126,6 +128,21 @@ impl Signers {
     /// application should ask for each block.
     pub fn rules(&self) -> LedgerRules {
         self.rules
+    }
+
+    /// Says that the block belongs to a ledger that was founded with `parameters`. Without this,
+    /// the ledger counts as a scratch pad.
+    #[must_use]
+    pub fn founded_with(self, parameters: &Parameters) -> Self {
+        Self {
+            is_business_ledger: !parameters.is_scratch_pad(),
+            ..self
+        }
+    }
+
+    /// Returns [`Parameters::is_scratch_pad`] for the block's ledger.
+    pub fn is_scratch_pad(&self) -> bool {
+        !self.is_business_ledger
     }
 
     /// Sets the shares that the members have voted for.
@@ -188,7 +205,6 @@ impl Signers {
     }
 
     /// Returns a copy that has only the signers of the operations at `indexes`.
-    #[doc(hidden)]
     pub fn only(&self, indexes: impl Iterator<Item = usize>) -> Self {
         let mut only = self.clone();
         only.each = indexes.map(|index| self.of(index).clone()).collect();

@@ -130,7 +130,6 @@ impl SignedGroup {
 
     /// Decodes the transactions, and returns them with the client's signature, which the caller
     /// must verify. The bytes are hashed only once.
-    #[doc(hidden)]
     pub fn open(&self, chain: &Digest, bounds: &Bounds) -> Result<(Group, Check), GroupError> {
         let group = Group {
             client: self.client,

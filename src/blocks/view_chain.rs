@@ -218,7 +218,6 @@ impl ViewChain {
     /// Creates a chain that contains only the view that `step` starts. The caller must have
     /// verified `step` earlier, because its signatures are **not** checked. Returns `None` if the
     /// step is damaged or belongs to another ledger.
-    #[doc(hidden)]
     pub fn resume(genesis: &Genesis, step: &Step) -> Option<Self> {
         let header = &step.header;
         let body = &step.body;

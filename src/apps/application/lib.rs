@@ -26,7 +26,6 @@ mod services;
 mod store;
 mod tree;
 mod usage;
-#[doc(hidden)]
 pub mod words;
 #[cfg_attr(not(feature = "workers"), path = "no_workers.rs")]
 mod workers;
@@ -45,21 +44,15 @@ use serde_json::Value;
 
 pub use self::kv::{Handled, Handler, State};
 pub use self::read::ReadError;
-#[doc(hidden)]
 pub use self::records::Image;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
-#[doc(hidden)]
 pub use self::registry::{code_name, offers};
-#[doc(hidden)]
 pub use self::saving::UnstoredPages;
 pub use self::services::{KeyAccess, Reach, Service};
-#[doc(hidden)]
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
-#[doc(hidden)]
 pub use self::tree::Piece;
 pub use self::usage::{ResourceUse, Usage};
-#[doc(hidden)]
 pub use self::workers::with_workers;
 
 /// The part of a block that an application executes.
@@ -104,7 +97,6 @@ pub struct Snapshot {
 }
 
 /// The result of a dry run.
-#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tried {
@@ -168,67 +160,29 @@ pub trait Reader: Send + Sync {
         Vec::new()
     }
 
-    /// Returns the outcome that the only operation of `block` would have in this state, and the
-    /// keys on which it depends. Returns `None` if the application cannot try that operation.
-    #[doc(hidden)]
-    fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<(Outcome, Vec<Bytes>)> {
+    /// Returns the outcome that the only operation of `block` would have in this state. Returns
+    /// `None` if the application cannot try that operation.
+    fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<Tried> {
         let _ = (block, signers);
         None
     }
 
-    /// Like [`Reader::dry_run`], but can also tell which key failed. Members call this method.
-    #[doc(hidden)]
-    fn try_write(&self, block: &Block<'_>, signers: &Signers) -> Option<Tried> {
-        let (outcome, keys) = self.dry_run(block, signers)?;
-        Some(Tried {
-            outcome,
-            keys,
-            failed_key: None,
-        })
-    }
-
-    /// Returns whether any space has private fields. It is called for every submission.
-    #[doc(hidden)]
-    fn has_private_fields(&self) -> bool {
-        false
-    }
-
-    /// Returns whether a rulebook of edition 2 is in effect or proposed. It is called for every
+    /// Returns whether [`Reader::undeclared`] can refuse anything. It is called for every
     /// submission.
-    #[doc(hidden)]
-    fn has_declarations(&self) -> bool {
+    fn limits_values(&self, _intake: &records::Intake) -> bool {
         false
     }
 
-    /// Returns why such a rulebook does not let `operation` be ordered.
-    #[doc(hidden)]
-    fn undeclared(&self, _operation: &[u8], _now_us: u64) -> Option<records::Undeclared> {
-        None
-    }
-
-    /// Returns the prefix of a space whose private fields `operation` may have as plain text. It
-    /// should not read the disk.
-    #[doc(hidden)]
-    fn exposes_private_field(&self, _operation: &[u8]) -> Option<Bytes> {
-        None
-    }
-
-    /// Returns whether an unexpired proposal of a rulebook declares private fields or a forgettable
-    /// space. It is called for every submission.
-    #[doc(hidden)]
-    fn has_proposed_protection(&self, _now_us: u64) -> bool {
-        false
-    }
-
-    /// Returns the prefix of a space for which `operation` has plain text that an open rulebook
-    /// would protect, if `company` has proposed or approved that rulebook.
-    #[doc(hidden)]
-    fn precedes_rulebook(&self, _operation: &[u8], _company: &str, _now_us: u64) -> Option<Bytes> {
+    /// Returns why `operation` must not be ordered, if it could publish a secret.
+    fn undeclared(
+        &self,
+        _operation: &[u8],
+        _intake: &records::Intake,
+    ) -> Option<records::Undeclared> {
         None
     }
 
     /// Returns access to the closed data of `records`. Call it through `Source::of`.
-    #[doc(hidden)]
     fn closed_source(&self) -> Option<records::closed::Source> {
         None
     }
@@ -241,7 +195,6 @@ pub trait Reader: Send + Sync {
 
     /// Counts the confidential spaces of `member` and its clients that reject writes, because a
     /// reader's key has lost its name. It is called for every status request.
-    #[doc(hidden)]
     fn count_blocked_spaces(
         &self,
         _member: &str,
@@ -252,7 +205,6 @@ pub trait Reader: Send + Sync {
 
     /// Returns the companies whose former identity key is still the one that reads private fields
     /// which they share with `member`. It is called for every status request.
-    #[doc(hidden)]
     fn former_field_readers(
         &self,
         _member: &str,
@@ -262,13 +214,11 @@ pub trait Reader: Send + Sync {
     }
 
     /// Returns up to `limit` changes of jointly owned spaces that wait for some of their owners.
-    #[doc(hidden)]
     fn owner_requests(&self, _limit: usize) -> Vec<records::OwnerRequest> {
         Vec::new()
     }
 
     /// Returns the deadlines of the rulebooks that `voters` propose and that concern `member`.
-    #[doc(hidden)]
     fn rulebook_deadlines(&self, _member: &str, _voters: &[String]) -> records::RulebookDeadlines {
         records::RulebookDeadlines::default()
     }
@@ -333,7 +283,6 @@ pub trait Application: Send + Sync {
 
     /// Returns the interface through which a member saves the state of `records`. Other
     /// applications, including those that wrap `records`, are saved through their entries.
-    #[doc(hidden)]
     fn paged(&mut self) -> Option<&mut dyn Paged> {
         None
     }
@@ -341,14 +290,12 @@ pub trait Application: Send + Sync {
     /// Returns the accounts whose operations in the last block caused more work than their sizes
     /// suggest, each with an estimate of that work in microseconds. The leader uses it to give
     /// other accounts a turn. It never affects a result.
-    #[doc(hidden)]
     fn extra_work_us(&self) -> &[(String, u64)] {
         &[]
     }
 
     /// Returns a digest of the numbers that a [`Paged`] application saves, and that neither its
     /// state root nor [`Reader::usage`] covers. `verify` compares it with that of a replay.
-    #[doc(hidden)]
     fn counters_digest(&self) -> Option<Digest> {
         None
     }
@@ -508,7 +455,6 @@ fn is_ever_valid(application: &dyn Application, operation: &[u8]) -> bool {
 }
 
 /// Returns the JSON form of an operation from a block, or hex if the operation is invalid.
-#[doc(hidden)]
 pub fn ordered_json(application: &dyn Application, operation: &[u8]) -> Value {
     if is_ever_valid(application, operation) {
         application.operation_to_json(operation)
@@ -518,7 +464,6 @@ pub fn ordered_json(application: &dyn Application, operation: &[u8]) -> Value {
 }
 
 /// Returns the keys of an operation from a block, or none if the operation is invalid.
-#[doc(hidden)]
 pub fn ordered_keys(application: &dyn Application, operation: &[u8]) -> Vec<Bytes> {
     if is_ever_valid(application, operation) {
         application.keys(operation)

@@ -54,7 +54,6 @@ fn submitted() -> impl Iterator<Item = &'static Plugin> {
 }
 
 /// Returns whether this program has an application called `name` that offers `service`.
-#[doc(hidden)]
 pub fn offers(name: &str, service: Service) -> bool {
     // A client asks several times for every write, and only an instance knows the answer.
     static ANSWERS: Mutex<Vec<((&str, Service), bool)>> = Mutex::new(Vec::new());
@@ -76,7 +75,6 @@ pub fn offers(name: &str, service: Service) -> bool {
 
 /// Returns the name of a result code. If the program includes a third-party application, only code
 /// 0 gets a name, because that application may give the other codes its own meanings.
-#[doc(hidden)]
 pub fn code_name(code: u16) -> Option<&'static str> {
     let is_built_in = |plugin: &Plugin| BUILT_IN.iter().any(|ours| std::ptr::eq(plugin, *ours));
     // Code 0 means success in every application.

@@ -33,7 +33,6 @@ pub trait Store: Debug + Send + Sync {
     }
 
     /// Returns the handle with this [`Stored::address`], or `None` if the store has no addresses.
-    #[doc(hidden)]
     fn claim(&self, address: PageAddress) -> Option<Box<dyn Stored>> {
         let _ = address;
         None
@@ -46,7 +45,6 @@ pub trait Store: Debug + Send + Sync {
     /// # Errors
     ///
     /// Fails if the changes do not fit the image that was saved before.
-    #[doc(hidden)]
     fn save_used_space(
         &self,
         removed: Option<&[PageAddress]>,
@@ -63,14 +61,12 @@ pub trait Store: Debug + Send + Sync {
     /// # Errors
     ///
     /// Fails if the entry is damaged.
-    #[doc(hidden)]
     fn load_used_space(&self, key: &[u8], value: &[u8]) -> io::Result<()> {
         let _ = (key, value);
         Ok(())
     }
 
     /// Returns how many bytes of pages `records` should keep in memory, or `None` for its default.
-    #[doc(hidden)]
     fn cache_bytes(&self) -> Option<usize> {
         None
     }
@@ -78,7 +74,6 @@ pub trait Store: Debug + Send + Sync {
     /// Runs `job`, which moves a few pages from the cache to this store. A store with a thread of
     /// its own runs it there, so that execution does not wait for the disk. It must then run every
     /// job, and block the caller while several wait, because their pages are still in memory.
-    #[doc(hidden)]
     fn offload(&self, job: Box<dyn FnOnce() + Send>) {
         job();
     }
@@ -116,48 +111,39 @@ pub trait Stored: Debug + Send + Sync {
 
     /// Tells the store that [`Stored::read`] will probably be called soon, so that it can start to
     /// fetch the bytes. This must not wait for the disk.
-    #[doc(hidden)]
     fn announce(&self) {}
 
     /// Tells the store that the bytes are wrong although it could read them.
-    #[doc(hidden)]
     fn report_damage(&self, what: &str) {
         let _ = what;
     }
 
     /// Returns the address with which a later process can claim these bytes.
-    #[doc(hidden)]
     fn address(&self) -> Option<PageAddress> {
         None
     }
 }
 
 /// The location of stored bytes, which only their store understands.
-#[doc(hidden)]
 pub type PageAddress = [u8; 16];
 
 /// A key and its value, or `None` if the key has been removed.
-#[doc(hidden)]
 pub type SavedEntry<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Receives the entries that describe an [`Image`], in ascending order of their keys.
-#[doc(hidden)]
 pub type PutEntry<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>);
 
 /// Reads the entries that describe an [`Image`], in ascending order of their keys.
-#[doc(hidden)]
 pub trait SavedEntries {
     /// Returns the next entry, or `None` at the end.
     fn next_entry(&mut self) -> io::Result<Option<SavedEntry<'_>>>;
 }
 
 /// The chunks of a snapshot, which are read only on request.
-#[doc(hidden)]
 pub type Pieces = Box<dyn Iterator<Item = Piece> + Send>;
 
 /// An application whose rows stay in a durable [`Store`] between restarts, so that a member neither
 /// copies them into its local database nor reads them at startup.
-#[doc(hidden)]
 pub trait Paged {
     /// Replaces `Application::use_store`. The member then saves images instead of the result of
     /// `drain_changes`.

@@ -88,7 +88,6 @@ impl GroupProof {
 
     /// Like [`GroupProof::check`], for transactions from several groups. The function `origin` maps
     /// a [`Told::place`] to the digest of a group and an index in it. Unstable.
-    #[doc(hidden)]
     pub fn check_each(
         &self,
         client: &PublicKey,

@@ -44,7 +44,6 @@ impl Frontier {
 
     /// Appends a leaf hash. Also pushes onto the list `completed` the leaf hash and the root of
     /// every subtree that the leaf completes. [`ReceiptTree::adopt`] can then reuse those hashes.
-    #[doc(hidden)]
     pub fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
         self.append_with(leaf, |_, _, node| completed.push(node));
     }
@@ -220,7 +219,6 @@ impl<N: Nodes> ReceiptTree<N> {
 
     /// Appends leaves without hashing them again. The hashes in `completed` must be the output of
     /// [`Frontier::append_into`], starting at this tree's current size.
-    #[doc(hidden)]
     pub fn adopt(&mut self, mut completed: &[Digest]) {
         while !completed.is_empty() {
             let index = self.frontier.size;

@@ -28,7 +28,6 @@ mod encoding;
 mod features;
 mod queries;
 mod state;
-#[doc(hidden)]
 pub mod unstable;
 
 #[cfg(test)]
@@ -56,7 +55,6 @@ pub use self::encoding::closing_request::ClosingRequest;
 pub use self::encoding::code::{Code, code_name};
 pub use self::encoding::declarations::{Declarations, Undeclared};
 pub use self::encoding::declared_fields::DeclaredFields;
-#[doc(hidden)]
 pub use self::encoding::erasable::{ENVELOPE_SALT, sealed_epoch, sealed_stand_in, without_epoch};
 pub use self::encoding::fields::FieldError;
 pub use self::encoding::forgettable::{digest_in, stand_in};
@@ -64,10 +62,7 @@ pub use self::encoding::form::FormError;
 pub use self::encoding::operation::{Operation, SpaceChange};
 pub use self::encoding::paid::Stamp;
 pub use self::encoding::person::{PERSON_BYTES_MAX, is_person};
-pub use self::encoding::private::{
-    is_new_in_format_3, needs_reader, plain_private_key, private_key_with_value,
-};
-#[doc(hidden)]
+pub use self::encoding::private::{needs_reader, plain_private_key, private_key_with_value};
 pub use self::encoding::private_fields::raw_fields;
 pub use self::encoding::private_fields::{
     COMPANY_READERS_MAX, FIELD_PARTIES_MAX, FieldSpace, PARTS_FIELD, PartReference, PublicFields,
@@ -107,21 +102,17 @@ use self::features::removals::Remover;
 pub use self::features::reserved::Effect;
 use self::features::step::Step;
 use self::features::totals::Counter;
-use self::queries::first_edition::early_writes::{ProposalCache, Proposals};
-#[doc(hidden)]
+pub use self::queries::admission::Intake;
 pub use self::queries::open_rulebooks::RulebookDeadlines;
-#[doc(hidden)]
 pub use self::queries::owner_requests::OwnerRequest;
 use self::queries::proof;
 pub use self::queries::proof::check_answer;
-#[doc(hidden)]
 pub use self::queries::{catalog, closed, envelopes, wanted};
 use self::state::counters::{Counters, Tally};
 pub use self::state::draft::ROWS_BYTES_MAX;
 use self::state::draft::{Draft, State};
 use self::state::lookahead::Lookahead;
 use self::state::removals::Removals;
-#[doc(hidden)]
 pub use self::state::saved::Image;
 use self::state::saved::reopen;
 pub use self::state::spaces::SPACES_MAX;
@@ -168,7 +159,6 @@ pub struct Records {
     /// See [`Application::extra_work_us`].
     extra_work_us: Vec<(String, u64)>,
     sealed: Sealed,
-    proposal_cache: ProposalCache,
     /// The durable store for the leaves, if the member saves images of the state.
     pages: Option<Arc<dyn Store>>,
 }
@@ -192,13 +182,11 @@ impl Records {
             work: 0,
             extra_work_us: Vec::new(),
             sealed: Sealed::new(),
-            proposal_cache: ProposalCache::default(),
             pages: None,
         }
     }
 
     /// Creates an empty state with smaller limits for format 3, so that a test can reach them.
-    #[doc(hidden)]
     pub fn with_limits(key_bytes: u64, stored_bytes: u64, spaces: u64) -> Self {
         Self {
             limits: Limits::new(key_bytes, stored_bytes, spaces),
@@ -207,7 +195,6 @@ impl Records {
     }
 
     /// Returns the work that was counted for the last block's operations and removals.
-    #[doc(hidden)]
     pub fn counted_work(&self) -> u64 {
         self.work
     }
@@ -269,7 +256,6 @@ impl Records {
             work: 0,
             extra_work_us: Vec::new(),
             sealed: Sealed::new(),
-            proposal_cache: ProposalCache::default(),
             pages: self.pages.take(),
         };
     }
@@ -449,7 +435,6 @@ impl Application for Records {
             sealed: self.sealed.clone(),
             usage: self.usage(),
             admission: Default::default(),
-            proposals: Proposals::new(self.proposal_cache.clone()),
             derived: Some(Derived::of(
                 &self.draft.counters,
                 &self.spaces,
@@ -475,8 +460,8 @@ impl Application for Records {
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
     }
 
-    /// The operations that came after format 2 are shown in hex. That is how older clients see
-    /// them, and they reject an event that is shown in any other way.
+    /// The operations that came after format 2 are shown in hex, because clients reject an event
+    /// that shows them in any other way.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         match Operation::from_bytes(operation) {
             Ok(_) if Operation::has_later_tag(operation) => hex::encode(operation).into(),

@@ -1,8 +1,11 @@
 //! Helpers for this project's own crates. They can change or disappear in any release.
 
-pub use super::encoding::declarations::{Admission, DECLARATIONS, DERIVED_MARK};
+pub use super::encoding::declarations::{
+    Admission, DECLARATIONS, DERIVED_MARK, Placement, is_for_programs,
+};
 pub use super::encoding::erasure_counts::{erasure_count_key, is_erasure_count, stated_erasures};
 pub use super::encoding::guards::guarded_acceptance;
+pub use super::encoding::reader_operations::successor_name;
 pub use super::encoding::rejection::{Cause, Rejection};
 pub use super::encoding::totals::{
     INCOMPLETE_TOTALS, Measure, TOTALS, TOTALS_MAX, Total, ZERO_TOTAL, incomplete_key_of,

@@ -140,16 +140,6 @@ impl Tree {
         scan(&self.root, from.max(prefix), &mut each);
     }
 
-    /// Visits the leaves that can have rows under `prefix`, without reading them. Dropped leaves
-    /// are skipped.
-    pub(crate) fn each_leaf(
-        &self,
-        prefix: &[u8],
-        each: &mut impl FnMut(Digest, &dyn Fn() -> Page),
-    ) {
-        each_leaf(&self.root, prefix, each);
-    }
-
     /// Applies `edits`, which must be strictly sorted by key. Appends the added and removed page
     /// boundaries to `fences`. If a boundary appears twice, the later change is the valid one.
     pub(crate) fn apply(&mut self, edits: &[Change], cache: &mut Cache, fences: &mut Vec<Change>) {
@@ -195,27 +185,6 @@ fn scan(node: &Node, from: &[u8], each: &mut dyn FnMut(Bytes, Bytes) -> bool) ->
     let page = node.whole_page();
     let mut rows = page.rows().skip_while(|(key, _)| *key < from);
     rows.all(|(key, body)| each(page.slice_ref(key), page.slice_ref(body)))
-}
-
-/// Passes the hash of each leaf below `node` that can have rows under `prefix` to `each`, with a
-/// function that reads the leaf.
-fn each_leaf(node: &Node, prefix: &[u8], each: &mut impl FnMut(Digest, &dyn Fn() -> Page)) {
-    let Node::Inner(inner) = node else {
-        if let Some(leaf) = node.as_leaf()
-            && leaf.long_key().is_none_or(|only| only.starts_with(prefix))
-        {
-            each(leaf.hash, &|| leaf.page());
-        }
-        return;
-    };
-
-    let first = inner.bounds().child_of(prefix);
-    for (index, child) in inner.below().iter().enumerate().skip(first) {
-        if index > first && !inner.bounds().get(index).starts_with(prefix) {
-            break;
-        }
-        each_leaf(child, prefix, each);
-    }
 }
 
 /// Adds the leaves below `node` that a scan of `prefix` opens to `bytes`, including the one at

@@ -100,12 +100,6 @@ impl Page {
         body_in(self.row_bytes(), key).map(|body| self.slice_ref(body))
     }
 
-    /// Returns the bodies of the rows whose keys begin with `prefix`.
-    pub(crate) fn bodies_under(&self, prefix: &[u8]) -> Vec<Bytes> {
-        let rows = self.rows().filter(|(key, _)| key.starts_with(prefix));
-        rows.map(|(_, body)| self.slice_ref(body)).collect()
-    }
-
     /// Converts a slice of this page to [`Bytes`] without copying.
     pub(super) fn slice_ref(&self, part: &[u8]) -> Bytes {
         self.0.slice_ref(part)

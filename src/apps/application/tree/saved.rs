@@ -10,8 +10,8 @@
 //! any other         the body of its fence
 //! ```
 //!
-//! The directory has leaves only if the tree is too low for outlines, or was saved by release 0.4.0
-//! or earlier.
+//! The directory has leaves only if the tree is too low for outlines, or was saved in the first
+//! layout, which had none.
 //!
 //! Trees share their unchanged subtrees, so comparing two of them by pointer finds the changed
 //! nodes in time proportional to their number.

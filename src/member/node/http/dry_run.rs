@@ -38,6 +38,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
 
     let signers = Signers::new(vec![signer], Arc::new(register.voters_names()))
         .under(rules)
+        .founded_with(&parts.who.genesis.parameters)
         .with_shares(Arc::new(register.shares()))
         .with_limits(Arc::new(register.write_limits()))
         .with_names(register.name_lookup());
@@ -53,7 +54,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
 
     let unsupported = "a dry run needs the records application, and one of the operations put, \
                        del, cas, transact, update and propose";
-    let tried = reader.try_write(&block, &signers);
+    let tried = reader.dry_run(&block, &signers);
     let mut tried = tried.ok_or_else(|| invalid(unsupported.into()))?;
     if consortium_host::exceeds_limit(&*parts.application, &signers, 0, &operation) {
         tried.outcome = LimitRefusal::Limited.with("");

@@ -1,8 +1,7 @@
 //! Keeps a value that could publish a secret out of the pool, and so out of the blocks.
 //!
-//! Clients of earlier releases and plain HTTP callers can send one at any time. Edition 2 refuses
-//! whatever its rulebook does not declare. Edition 1 refuses private fields, and the values that a
-//! proposed rulebook would protect if the signer's company supports it.
+//! A plain HTTP caller can send one at any time, so a member refuses a value that has no space, or
+//! that the rulebook does not declare.
 //!
 //! The check depends on this member's newest state, so it applies only to the member's own callers
 //! and never to another member's batch.
@@ -14,75 +13,40 @@ use std::sync::Arc;
 
 use consortium_api::{self as api, Answers, DryRunRequest, Problem};
 use consortium_application::Reader;
-use consortium_blocks::{SignedGroup, Signer, Transaction};
-use consortium_committee::Height;
+use consortium_application::records::Intake;
+use consortium_blocks::{SignedGroup, Transaction};
 use consortium_crypto::PublicKey;
-use consortium_machine::business_mutants::Bug;
-use consortium_membership::register::Register;
 use consortium_replica::Verdict;
 
-use super::closed::own_name;
 use super::dry_run;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Refused;
 use crate::threads::messages::ToReplica;
 
-/// The check of one signer's operations against the newest state.
+/// The check of operations against the newest state.
 struct Guard {
     state: Arc<dyn Reader>,
-    /// The company whose proposed rulebooks count, or `None` if no proposal protects anything.
-    company: Option<String>,
-    now_us: u64,
+    intake: Intake,
 }
 
 impl Guard {
-    /// Returns `None` if there is nothing to protect. `signer` is called only if it is needed.
-    fn new(
-        parts: &Parts,
-        signer: impl FnOnce(&Register, Height) -> Option<Signer>,
-    ) -> Option<Self> {
+    /// Returns `None` if there is nothing to protect.
+    fn new(parts: &Parts) -> Option<Self> {
         let state = parts.latest.get();
+        let (_, register) = parts.shared_status.register();
         // The time of the newest block would never let a proposal expire on an idle ledger.
         let now_us = dry_run::clock_us();
 
-        let mut company = None;
-        if state.has_proposed_protection(now_us) && !Bug::EarlyWrite.is_planted() {
-            let (height, register) = parts.shared_status.register();
-            let signer = signer(&register, height.next());
-            // A key without a name most likely belongs to the company whose member it calls.
-            company = match signer.as_ref().and_then(Signer::member) {
-                Some(member) => Some(member.to_owned()),
-                None => own_name(parts),
-            };
-        }
-
-        if company.is_none() && !state.has_private_fields() && !state.has_declarations() {
-            return None;
-        }
-        Some(Self {
-            state,
-            company,
-            now_us,
-        })
+        let parameters = &parts.who.genesis.parameters;
+        let intake = Intake::new(parameters, register.rules_in_effect(), now_us);
+        state
+            .limits_values(&intake)
+            .then_some(Self { state, intake })
     }
 
     fn problem(&self, operation: &[u8]) -> Option<Problem> {
-        if self.state.has_declarations()
-            && let Some(reason) = self.state.undeclared(operation, self.now_us)
-        {
-            return Some(Problem::undeclared(&reason));
-        }
-        if self.state.has_private_fields()
-            && let Some(prefix) = self.state.exposes_private_field(operation)
-        {
-            return Some(Problem::private_field(&prefix));
-        }
-
-        let company = self.company.as_deref()?;
-        let prefix = self
-            .state
-            .precedes_rulebook(operation, company, self.now_us)?;
-        Some(Problem::early_write(&prefix, company))
+        let reason = self.state.undeclared(operation, &self.intake)?;
+        Some(Problem::undeclared(&reason))
     }
 }
 
@@ -91,10 +55,7 @@ pub(super) async fn problem(
     handle: &Handle,
     group: &SignedGroup,
 ) -> Result<Option<Problem>, Refused> {
-    let guard = Guard::new(&handle.parts, |register, height| {
-        Some(register.signer(&group.client, height))
-    });
-    let Some(guard) = guard else {
+    let Some(guard) = Guard::new(&handle.parts) else {
         return Ok(None);
     };
 
@@ -110,9 +71,7 @@ pub(super) async fn problem(
 
 /// Like [`problem`], for a dry run. An invalid request is left to the dry run itself.
 pub(super) fn dry_run_problem(parts: &Parts, request: &DryRunRequest) -> Option<Problem> {
-    let guard = Guard::new(parts, |register, height| {
-        dry_run::signer(register, height, &request.signer).ok()
-    })?;
+    let guard = Guard::new(parts)?;
     guard.problem(&request.operation_bytes(&*parts.application).ok()?)
 }
 

@@ -52,6 +52,7 @@ impl Step<'_, '_> {
         if !matches!(operation, Operation::Transact(_)) {
             self.meter.keys(1)?;
         }
+        self.check_governed(&operation)?;
 
         match operation {
             Operation::Transact(transaction) => return self.transact(transaction),

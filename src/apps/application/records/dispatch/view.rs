@@ -17,15 +17,14 @@ use crate::records::encoding::query::Query;
 use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::space::Who;
 use crate::records::encoding::transaction::Transaction;
+use crate::records::queries::admission::{self, Intake};
 use crate::records::queries::closed::{Source, describe_missing};
-use crate::records::queries::first_edition::early_writes::Proposals;
-use crate::records::queries::first_edition::slips;
 use crate::records::queries::open_rulebooks::{self, RulebookDeadlines};
 use crate::records::queries::owner_requests::{self, OwnerRequest};
-use crate::records::queries::{admission, wanted};
+use crate::records::queries::wanted;
 use crate::records::state::draft::State;
 use crate::records::state::spaces::Spaces;
-use crate::{Block, Outcome, QueryError, Reader, Signer, Signers, Tried, Usage, kv};
+use crate::{Block, QueryError, Reader, Signer, Signers, Tried, Usage, kv};
 
 /// The past states that are retained for proofs, by height.
 pub(crate) type Sealed = BTreeMap<u64, (Digest, State)>;
@@ -37,7 +36,6 @@ pub(crate) struct View {
     pub(crate) sealed: Sealed,
     /// The usage in the newest state. It is empty in a view of a past state.
     pub(crate) usage: Usage,
-    pub(crate) proposals: Proposals,
     /// What writers may send. It is read when it is first needed.
     pub(crate) admission: OnceLock<Admission>,
     /// What a dry run needs. A view of a past state lacks it.
@@ -51,18 +49,11 @@ impl View {
         Some((*height, state))
     }
 
-    fn admission(&self) -> Option<&Admission> {
+    /// Returns what writers may send, and the spaces. A view of a past state has neither.
+    fn admission(&self) -> Option<(&Admission, &Spaces)> {
         let spaces = &self.derived.as_ref()?.spaces;
-        Some(
-            self.admission
-                .get_or_init(|| admission::read(&self.state, spaces)),
-        )
-    }
-
-    /// Returns the spaces of the newest state, unless its rulebook has edition 2.
-    fn spaces_of_first_edition(&self) -> Option<&Spaces> {
-        let spaces = &self.derived.as_ref()?.spaces;
-        spaces.declarations.is_none().then_some(spaces)
+        let read = || admission::read(&self.state, spaces);
+        Some((self.admission.get_or_init(read), spaces))
     }
 
     fn source(&self) -> Source {
@@ -133,7 +124,6 @@ impl Reader for View {
             state: state.clone(),
             sealed: [(height, (*root, state.clone()))].into(),
             usage: Usage::default(),
-            proposals: Proposals::default(),
             admission: OnceLock::new(),
             derived: None,
         }))
@@ -147,42 +137,18 @@ impl Reader for View {
         }
     }
 
-    fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<(Outcome, Vec<Bytes>)> {
-        let tried = self.try_write(block, signers)?;
-        Some((tried.outcome, tried.keys))
-    }
-
-    fn try_write(&self, block: &Block<'_>, signers: &Signers) -> Option<Tried> {
+    fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<Tried> {
         self.derived.as_ref()?.dry_run(&self.state, block, signers)
     }
 
-    fn has_declarations(&self) -> bool {
+    fn limits_values(&self, intake: &Intake) -> bool {
         self.admission()
-            .is_some_and(|admission| !admission.is_open())
+            .is_some_and(|(admission, spaces)| admission::limits_values(admission, spaces, intake))
     }
 
-    fn undeclared(&self, operation: &[u8], now_us: u64) -> Option<Undeclared> {
-        let spaces = &self.derived.as_ref()?.spaces;
-        admission::undeclared(self.admission()?, spaces, operation, now_us)
-    }
-
-    fn has_private_fields(&self) -> bool {
-        let derived = self.derived.as_ref();
-        derived.is_some_and(|derived| derived.spaces.have_private_fields())
-    }
-
-    fn exposes_private_field(&self, operation: &[u8]) -> Option<Bytes> {
-        slips::slipped_space(self.spaces_of_first_edition()?, operation)
-    }
-
-    fn has_proposed_protection(&self, now_us: u64) -> bool {
-        self.proposals.is_any_open(&self.state, now_us)
-    }
-
-    fn precedes_rulebook(&self, operation: &[u8], company: &str, now_us: u64) -> Option<Bytes> {
-        let spaces = self.spaces_of_first_edition()?;
-        self.proposals
-            .exposed_space(&self.state, spaces, operation, company, now_us)
+    fn undeclared(&self, operation: &[u8], intake: &Intake) -> Option<Undeclared> {
+        let (admission, spaces) = self.admission()?;
+        admission::undeclared(admission, spaces, operation, intake)
     }
 
     fn closed_source(&self) -> Option<Source> {

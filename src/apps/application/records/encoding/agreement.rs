@@ -189,7 +189,6 @@ impl AgreementState {
 impl Agreement {
     /// Returns what `proposal` would be if the key `client` with the name `signer` had proposed it
     /// at `time_us`, so that it can be shown before it is sent.
-    #[doc(hidden)]
     pub fn draft(
         id: Digest,
         proposal: Proposal,
@@ -256,7 +255,6 @@ impl Agreement {
     }
 
     /// Returns the ordinary conditions and changes, which for an update are only a part of it.
-    #[doc(hidden)]
     pub fn ordinary_terms(&self) -> &Transaction {
         match &self.update {
             Some(update) => &update.transaction,
@@ -265,7 +263,6 @@ impl Agreement {
     }
 
     /// Returns the agreement's transaction, or the [outline](Update::outline) of its update.
-    #[doc(hidden)]
     pub fn outline(&self) -> Cow<'_, Transaction> {
         match &self.update {
             Some(update) => Cow::Owned(update.outline()),
@@ -283,7 +280,6 @@ impl Agreement {
     }
 
     /// Returns the `from` with which the list of `member` starts at this agreement.
-    #[doc(hidden)]
     pub fn position_in_list(&self, member: &str) -> Bytes {
         let account = rows::member_of(self.proposer.signer.as_deref().unwrap_or_default());
         rows::open_agreement(member, account, &self.id).slice(1..)

@@ -42,10 +42,28 @@ struct Declaration {
     fields: DeclaredFields,
 }
 
+impl Declaration {
+    fn has_private_fields(&self) -> bool {
+        self.fields.names().iter().any(|name| name == PARTS_FIELD)
+    }
+}
+
+/// Returns whether `key` belongs to a shared table or to the parts of records. Programs create the
+/// spaces for those, and no rulebook lists them.
+pub fn is_for_programs(key: &[u8]) -> bool {
+    is_reserved(key) || is_private_table(key) || is_for_fields(key)
+}
+
 /// Why a value must not be sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Undeclared {
+    /// The ledger has no rulebook, and the key lies in none of its spaces.
+    #[error("it lies in no space")]
+    NoSpace,
+    /// The space would take a record of another space with its private fields as plain text.
+    #[error("its space declares no fields, although the rulebook has private ones")]
+    NoFields,
     /// The prefix is mistyped, or its space is retired or has been removed.
     #[error("it lies in no space of the rulebook in effect")]
     Space,
@@ -61,6 +79,19 @@ pub enum Undeclared {
         /// The member that can withdraw the proposal.
         proposer: String,
     },
+}
+
+/// Where a key lies among the spaces that the ledger has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Placement {
+    /// It lies in a space that is not forgettable.
+    InSpace,
+    /// It lies in a space whose values stay out of the blocks.
+    InForgettableSpace,
+    /// It lies in no space, on a ledger that takes such keys.
+    OnScratchPad,
+    /// It lies in no space, on any other ledger.
+    Outside,
 }
 
 impl Declarations {
@@ -125,13 +156,17 @@ impl Declarations {
         key.starts_with(&space.prefix).then_some(space)
     }
 
-    /// Returns whether `key` may get a value. Shared tables and the parts of records have spaces
-    /// that programs create, and that no rulebook lists.
+    /// Returns whether `key` may get a value.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        self.space_of(key).is_some()
-            || is_reserved(key)
-            || is_private_table(key)
-            || is_for_fields(key)
+        self.space_of(key).is_some() || is_for_programs(key)
+    }
+
+    /// Returns whether the space of `key`, unless it is forgettable, would publish a private record
+    /// that gets this key by mistake.
+    pub(crate) fn would_publish_records(&self, key: &[u8]) -> bool {
+        self.fields_of(key).is_some_and(<[String]>::is_empty)
+            && !key.starts_with(PRIVATE.as_bytes())
+            && self.spaces.iter().any(Declaration::has_private_fields)
     }
 
     fn check_fields(&self, key: &[u8], value: &[u8]) -> Result<(), Undeclared> {
@@ -144,7 +179,7 @@ impl Declarations {
             return Ok(());
         }
 
-        if fields.iter().any(|field| field == PARTS_FIELD) {
+        if space.has_private_fields() {
             return Err(Undeclared::PrivateField);
         }
         Err(Undeclared::Field)
@@ -254,7 +289,7 @@ impl Admission {
         self.in_effect.as_ref()
     }
 
-    /// Returns whether every value passes.
+    /// Returns whether no rulebook is in effect or reserves a prefix.
     pub fn is_open(&self) -> bool {
         self.in_effect.is_none() && self.reservations.is_empty()
     }
@@ -266,8 +301,7 @@ impl Admission {
         all.find_map(|spaces| Some(&spaces.space_of(key)?.prefix))
     }
 
-    /// Checks a `value` that is written to `key` or compared with it. `has_space` says whether the
-    /// ledger has a space that contains the key.
+    /// Checks a `value` that is written to `key` or compared with it.
     ///
     /// # Errors
     /// Returns why the value must not be sent.
@@ -275,14 +309,22 @@ impl Admission {
         &self,
         key: &[u8],
         value: &[u8],
-        has_space: bool,
+        placement: Placement,
         now_us: u64,
     ) -> Result<(), Undeclared> {
+        let has_space = matches!(
+            placement,
+            Placement::InSpace | Placement::InForgettableSpace
+        );
+
         if let Some(declarations) = &self.in_effect {
             // A dry run has placeholders for parts whose space may not exist yet.
             let is_placed = has_space || is_for_fields(key);
             if !is_placed || !declarations.covers(key) {
                 return Err(Undeclared::Space);
+            }
+            if placement == Placement::InSpace && declarations.would_publish_records(key) {
+                return Err(Undeclared::NoFields);
             }
             return declarations.check_fields(key, value);
         }
@@ -296,6 +338,10 @@ impl Admission {
                 let proposer = reservation.proposer.clone();
                 return Err(Undeclared::Proposed { proposer });
             }
+        }
+
+        if placement == Placement::Outside {
+            return Err(Undeclared::NoSpace);
         }
         Ok(())
     }

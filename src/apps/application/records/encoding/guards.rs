@@ -2,7 +2,7 @@
 //!
 //! A party checks some rules itself, because the members cannot read their inputs. With guards, its
 //! acceptance counts only if those inputs are still the same. They travel as conditions between the
-//! acceptance's person and the terms that it repeats, so that earlier clients can decode them.
+//! acceptance's person and the terms that it repeats.
 
 use bytes::Bytes;
 

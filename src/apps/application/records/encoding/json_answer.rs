@@ -15,7 +15,6 @@ use crate::kv::json::Encoding;
 
 impl Answer {
     /// Reverses [`Answer::to_json`]. Returns `None` unless `page` has entries or agreements.
-    #[doc(hidden)]
     pub fn from_json(page: &Value) -> Option<Self> {
         let mut answer = Self::default();
         if let Some(entries) = page.get("entries") {

@@ -223,13 +223,11 @@ impl Operation {
     }
 
     /// Returns whether `bytes` has a tag that clients of format 2 do not know.
-    #[doc(hidden)]
     pub fn has_later_tag(bytes: &[u8]) -> bool {
         Self::first_format(bytes).is_some()
     }
 
     /// Returns whether `bytes` has the tag of a proposal, an acceptance or a rejection.
-    #[doc(hidden)]
     pub fn has_agreement_tag(bytes: &[u8]) -> bool {
         matches!(
             bytes.first().copied(),
@@ -238,7 +236,6 @@ impl Operation {
     }
 
     /// Returns whether `bytes` has the tag of an update, or of its proposal or acceptance.
-    #[doc(hidden)]
     pub fn has_update_tag(bytes: &[u8]) -> bool {
         matches!(
             bytes.first(),
@@ -271,7 +268,6 @@ impl Operation {
     }
 
     /// Returns the operation's transaction, or the [outline](Update::outline) of its update.
-    #[doc(hidden)]
     pub fn outline(&self) -> Option<Cow<'_, Transaction>> {
         match self.update() {
             Some(update) => Some(Cow::Owned(update.outline())),

@@ -28,20 +28,12 @@ pub fn plain_private_key(operation: &[u8]) -> Option<Bytes> {
 }
 
 /// Returns a key under `_private/` for which `operation` has any value.
-#[doc(hidden)]
 pub fn private_key_with_value(operation: &[u8]) -> Option<Bytes> {
     find(operation, |_| true).ok()?
 }
 
-/// The old name of [`Operation::has_later_tag`], which existing programs may use.
-#[doc(hidden)]
-pub fn is_new_in_format_3(operation: &[u8]) -> bool {
-    Operation::has_later_tag(operation)
-}
-
 /// Returns whether `operation` must be signed by a reader's own client. A member that signed it
 /// for a caller would see a secret, or would let the caller choose someone else's reading key.
-#[doc(hidden)]
 pub fn needs_reader(rules: LedgerRules, operation: &[u8]) -> bool {
     match Operation::from_bytes(operation) {
         Ok(

@@ -239,19 +239,7 @@ impl PublicFields {
     pub fn of(rules: &RuleSet) -> Option<Self> {
         let mut rules = rules.rules().iter();
         let rule = rules.find(|rule| rule.message() == PUBLIC_MESSAGE)?;
-        Self::from_expression(rule.expression())
-    }
-
-    /// Like [`PublicFields::of`], for one rule in its stored form.
-    pub(super) fn from_stored_rule(message: &[u8], expression: &[u8]) -> Option<Self> {
-        if message != PUBLIC_MESSAGE.as_bytes() {
-            return None;
-        }
-        Self::from_expression(str::from_utf8(expression).ok()?)
-    }
-
-    fn from_expression(expression: &str) -> Option<Self> {
-        let list = expression.strip_prefix(PUBLIC_START)?;
+        let list = rule.expression().strip_prefix(PUBLIC_START)?;
         let names = serde_json::from_str(list.strip_suffix(PUBLIC_END)?);
         names.ok().map(Self)
     }
@@ -295,7 +283,6 @@ pub(super) fn has_only_references(parts: &str) -> bool {
 
 /// Returns the top-level fields of a JSON object, each with its value exactly as it is written.
 /// Returns `None` unless rules could read the object.
-#[doc(hidden)]
 pub fn raw_fields(object: &[u8]) -> Option<Vec<(String, String)>> {
     let fields = fields_of(object)?.into_iter();
     let raw = fields.map(|field| (field.name.into_owned(), field.value.to_owned()));

@@ -199,8 +199,8 @@ pub enum Query {
     Signatures(Vec<Digest>),
     /// The agreement with this id.
     Agreement(Digest),
-    /// Like [`Query::Agreement`], but also reads the agreement's update. Members of release 0.4.0
-    /// do not know this query, so use it only if [`Agreement::lacks_update`].
+    /// Like [`Query::Agreement`], but also reads the agreement's update. It is needed only if
+    /// [`Agreement::lacks_update`].
     AgreementTerms(Digest),
     /// The open agreements in which a member or one of its clients is a party or the proposer.
     Agreements {
@@ -236,7 +236,6 @@ impl Query {
     }
 
     /// Returns whether the query skips the beginning of its result.
-    #[doc(hidden)]
     pub fn has_start(&self) -> bool {
         match self {
             Self::List(range, _)

@@ -55,6 +55,13 @@ pub struct NewConfidential {
     pub signature: Option<Signature>,
 }
 
+/// Returns the client name under which an owner's next `key` gets the secrets of its spaces, before
+/// it takes over the owner's name. It differs for each key, because writers stop when a reader's
+/// name comes back with another key.
+pub fn successor_name(key: &PublicKey) -> String {
+    format!("next-{:.12}", key.to_string())
+}
+
 /// A change to the readers of a confidential space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -2,8 +2,8 @@
 //!
 //! The ledger never sees such a value, so it charges the longest one that members would store. A
 //! transaction lowers that limit with a last condition that a key such as `_size/4k` is absent.
-//! The class travels in a condition because older clients must still find the plain salted digest
-//! in the state and in events. There are few classes, so that they reveal little about a value.
+//! The class travels in a condition, so that the state and events have the plain salted digest.
+//! There are few classes, so that they reveal little about a value.
 
 use bytes::Bytes;
 

@@ -10,7 +10,6 @@ use consortium_confidential::{Names, PRIVATE};
 use consortium_rules::RuleSet;
 
 use super::form::{FormError, copy, read_flag, read_some};
-use super::private_fields::PublicFields;
 use super::reader_rows::ConfidentialSpace;
 use super::rows::first_segment;
 use super::rule_rows::STORED_RULE_SET;
@@ -94,14 +93,6 @@ impl SpaceTerms {
     /// Returns whether the space has any business rule.
     pub fn has_rules(&self) -> bool {
         self.rule_set != RuleSet::default().to_bytes()
-    }
-
-    /// Returns the fields that the rules list as public, without compiling the rules.
-    pub(crate) fn public_fields(&self) -> PublicFields {
-        let mut rules = stored_rules(&self.rule_set).unwrap_or_default().into_iter();
-        let listed = rules
-            .find_map(|[message, expression]| PublicFields::from_stored_rule(message, expression));
-        listed.unwrap_or_else(|| PublicFields::new(Vec::new()))
     }
 
     /// Returns whether the terms differ from `current` in a setting that a space keeps for life.

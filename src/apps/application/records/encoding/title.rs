@@ -1,7 +1,7 @@
 //! The title of an agreement, which its proposer writes and every party signs.
 //!
-//! The title travels as a last condition that the key `_title/TEXT` is absent, so that clients of
-//! earlier releases can decode it and accept it. From format 5, an agreement never evaluates it.
+//! The title travels as a last condition that the key `_title/TEXT` is absent. From format 5, an
+//! agreement never evaluates it.
 
 use super::form::{FormError, require};
 use super::transaction::{Condition, Transaction};

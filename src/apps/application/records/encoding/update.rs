@@ -215,7 +215,6 @@ impl Update {
 
     /// Returns a transaction that names the same keys, in which each record is replaced by the
     /// fields to set. It serves the checks that concern keys, and must never be executed or shown.
-    #[doc(hidden)]
     pub fn outline(&self) -> Transaction {
         let mut outline = self.transaction.clone();
         for set in &self.sets {
@@ -229,8 +228,8 @@ impl Update {
         outline
     }
 
-    /// Returns the transaction that stands for the update where older clients expect one. It has
-    /// the title and the number of changes.
+    /// Returns the transaction that stands for the update in the row of its agreement. It has the
+    /// title and the number of changes.
     pub(crate) fn placeholder(&self) -> Transaction {
         let count = self.transaction.changes.len() + self.records().count();
         let placeholder = Transaction::default().put(PLACEHOLDER_KEY, count.to_string());

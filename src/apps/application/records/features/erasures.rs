@@ -1,6 +1,6 @@
-//! Executes `forget`, and keeps an erased value from returning if the rulebook has edition 2.
+//! Executes `forget`, and keeps an erased value from returning.
 //!
-//! An erasure then raises a count for its key, or for its record if it erases a part. The count has
+//! An erasure raises a count for its key, or for its record if it erases a part. The count has
 //! an entry of its own, which lies in no space and belongs to no account, so no deletion, rulebook
 //! or vote removes it. The texts are part of certified results, so they must not change.
 //!
@@ -48,6 +48,11 @@ impl Step<'_, '_> {
         Ok(())
     }
 
+    /// Below format 7, only a rulebook of edition 2 makes erasures final.
+    fn are_erasures_final(&self) -> bool {
+        self.has(Feature::FinalErasures) || self.spaces.declarations.is_some()
+    }
+
     fn check_may_forget(&mut self, key: &[u8]) -> Result<(), Outcome> {
         if !self.may_forget_part(key) {
             self.spaces.check_forget(key, self.signer)?;
@@ -62,7 +67,7 @@ impl Step<'_, '_> {
 
         // A company that has handed a record over has written the new holder's part.
         let is_party = fields.parties.contains(self.signer.account());
-        if self.spaces.declarations.is_some() && !is_party {
+        if self.are_erasures_final() && !is_party {
             let why = "only a party of this version can erase its private fields";
             return Err(refused(Code::Denied, why));
         }
@@ -89,7 +94,7 @@ impl Step<'_, '_> {
     /// Returns the key and the entry of the count that the erasure of `key` raises.
     fn count_to_raise(&mut self, key: &[u8]) -> Result<Option<(Bytes, Option<Head>)>, Outcome> {
         // A dropped key can never be written again.
-        if self.spaces.declarations.is_none() || self.is_dropped(key) {
+        if !self.are_erasures_final() || self.is_dropped(key) {
             return Ok(None);
         }
 
@@ -149,7 +154,7 @@ impl Step<'_, '_> {
     /// Checks that `transaction` states a count for each erased key that it could restore. Whether
     /// that is the present count is checked with its other conditions.
     pub(super) fn check_erasures(&mut self, transaction: &Transaction) -> Result<(), Outcome> {
-        if self.spaces.declarations.is_none() {
+        if !self.are_erasures_final() {
             return Ok(());
         }
 
@@ -187,7 +192,7 @@ impl Step<'_, '_> {
 
     /// Like [`Step::check_erasures`], for a put, which can state no count.
     pub(super) fn check_put_after_erasure(&mut self, key: &[u8]) -> Result<(), Outcome> {
-        if self.spaces.declarations.is_none() {
+        if !self.are_erasures_final() {
             return Ok(());
         }
         if record_of_part(key).is_some() {
@@ -228,7 +233,7 @@ impl Step<'_, '_> {
         Ok(self.has_count(key)? || self.has_erased_version(key)?)
     }
 
-    /// Finds an erasure from before edition 2, which has left no count.
+    /// Finds an erasure from before erasures were final, which has left no count.
     fn has_erased_version(&mut self, key: &[u8]) -> Result<bool, Outcome> {
         let head = self.head(key, false)?;
         Ok(head.is_some_and(|head| head.forgotten >= head.oldest))

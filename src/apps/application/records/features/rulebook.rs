@@ -370,7 +370,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    fn entry(&mut self, key: &str) -> Result<Option<Version>, Outcome> {
+    pub(super) fn entry(&mut self, key: &str) -> Result<Option<Version>, Outcome> {
         self.meter.keys(1)?;
         Ok(self.head(key.as_bytes(), false)?.map(|head| head.version))
     }

@@ -230,7 +230,6 @@ impl Source {
 
     /// Returns the row keys of the grants that this state has for the confidential space around
     /// `prefix`. A grant never changes, so these tell whom an anchor serves.
-    #[doc(hidden)]
     pub fn grant_rows(&self, prefix: &[u8]) -> BTreeSet<Bytes> {
         self.walk(usize::MAX, &|_| None, |walk| {
             let mut found = BTreeSet::new();

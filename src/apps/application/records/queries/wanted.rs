@@ -88,7 +88,6 @@ fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
 
 /// Returns the prefix of the space (owned key prefix) that contains `key`, if that space's values
 /// are erasable.
-#[doc(hidden)]
 pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
     let mut length = 1;
     while length <= key.len() {
@@ -111,13 +110,11 @@ pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [
 
 /// Returns whether `key` lies under a closed prefix that the members have begun to drop. A member
 /// then deletes the key's values, which the archives keep. They do not count as erased.
-#[doc(hidden)]
 pub fn is_released(reader: &dyn Reader, key: &[u8]) -> bool {
     Source::of(reader).is_some_and(|source| source.is_released(key))
 }
 
 /// Returns whether the values of any key [are released](is_released).
-#[doc(hidden)]
 pub fn has_released(reader: &dyn Reader) -> bool {
     let closings = rows_of_kind(reader, CLOSING);
     let mut closings = closings.filter_map(|(row, body)| Closing::read(&row[1..], &body).ok());
@@ -130,7 +127,6 @@ fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
 
 /// Returns the keys for which `operation` contains a plain value instead of a salted digest,
 /// including values in conditions.
-#[doc(hidden)]
 pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
 
@@ -161,7 +157,6 @@ pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
 
 /// All key prefixes whose values are erasable (the forgettable spaces).
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Prefixes(BTreeSet<Bytes>);
 
 impl Prefixes {
@@ -268,7 +263,6 @@ fn erased(number: u64) -> Head {
 
 /// Reads the version history of one key whose values are erasable. Each version contains a salted
 /// digest in place of the value.
-#[doc(hidden)]
 pub struct StandIns<'a> {
     reader: &'a dyn Reader,
     key: &'a [u8],

@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! e              the counting version, the size of the map, and each account's use of resources
-//! f              the version of this layout, which release 0.4.0 and earlier did not write
-//! m path         the digest of a current value, which only those releases wrote
+//! f              the version of this layout, which the first layout lacks
+//! m path         the digest of a current value, which only the first layout has
 //! n position     a group of the map (see `map::paged`)
 //! t level low    a node of the ordered tree (see `tree::saved`)
 //! u digest       the accounts that pay for a key's earlier forgettable values

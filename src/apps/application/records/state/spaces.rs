@@ -5,7 +5,8 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_blocks::Feature;
+use consortium_blocks::{Feature, LedgerRules};
+use consortium_confidential::PRIVATE;
 
 use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
@@ -37,6 +38,8 @@ pub(crate) struct Spaces {
     payers: Arc<BTreeMap<Bytes, Arc<str>>>,
     /// How many of the spaces have private fields.
     with_private_fields: usize,
+    /// How many of the spaces are confidential, forgettable or have private fields.
+    protected: usize,
     pub(crate) counts: Tally,
     pub(crate) closings: Closings,
     pub(crate) requests: ClosingRequests,
@@ -63,6 +66,10 @@ impl Draft {
     }
 }
 
+fn is_protected(space: &Space) -> bool {
+    space.rules.restricts_plain_text() || space.prefix.starts_with(PRIVATE.as_bytes())
+}
+
 impl Spaces {
     pub(crate) fn len(&self) -> usize {
         self.by_prefix.len()
@@ -71,6 +78,13 @@ impl Spaces {
     /// Returns whether any space has private fields.
     pub(crate) fn have_private_fields(&self) -> bool {
         self.with_private_fields > 0
+    }
+
+    /// Returns whether a value needs a space. A secret with a mistyped key would otherwise be
+    /// public, so even a scratch pad requires one as soon as it has anything to protect.
+    pub(crate) fn are_required(&self, rules: LedgerRules, is_scratch_pad: bool) -> bool {
+        self.declarations.is_some()
+            || rules.has(Feature::RequiredSpaces) && (!is_scratch_pad || self.protected > 0)
     }
 
     /// Returns the space that contains `key`.
@@ -127,6 +141,7 @@ impl Spaces {
             Arc::make_mut(&mut self.payers).insert(space.prefix.clone(), payer.into());
         }
         self.with_private_fields += usize::from(space.rules.has_private_fields());
+        self.protected += usize::from(is_protected(&space));
         Arc::make_mut(&mut self.by_prefix).insert(space.prefix.clone(), Arc::new(space));
     }
 
@@ -205,6 +220,7 @@ impl Spaces {
         };
 
         self.with_private_fields -= usize::from(space.rules.has_private_fields());
+        self.protected -= usize::from(is_protected(&space));
         let payer = Arc::make_mut(&mut self.payers).remove(prefix);
         self.counts
             .subtract(payer.as_deref().unwrap_or(space.first_account()), 1);

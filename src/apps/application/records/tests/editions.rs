@@ -23,7 +23,7 @@ fn ledger() -> Ledger {
 }
 
 impl Ledger {
-    fn second_edition(&self, spaces: &[SpaceTerms]) -> Operation {
+    pub(super) fn second_edition(&self, spaces: &[SpaceTerms]) -> Operation {
         let Operation::ProposeRulebook(mut proposal) = self.proposal(spaces) else {
             unreachable!("it is a proposal");
         };
@@ -41,38 +41,44 @@ impl Ledger {
         Operation::ProposeRulebook(proposal)
     }
 
-    fn declare(&mut self, spaces: &[SpaceTerms]) {
+    pub(super) fn declare(&mut self, spaces: &[SpaceTerms]) {
         let open = self.open_proposal("alice", &self.second_edition(spaces));
         self.approve("carol", &open);
         self.approve("bob", &open);
         assert!(self.approve("alice", &open).starts_with("done: in effect"));
     }
 
-    fn code(&mut self, signer: &str, operation: Operation) -> String {
+    pub(super) fn code(&mut self, signer: &str, operation: Operation) -> String {
         let result = self.result(signer, &operation);
         result.split(':').next().expect("a code").to_owned()
     }
 
-    fn transacts(&mut self, transaction: Transaction) -> String {
+    pub(super) fn transacts(&mut self, transaction: Transaction) -> String {
         self.code("alice", Operation::Transact(transaction))
     }
 
-    fn forgets(&mut self, signer: &str, key: &str) -> String {
+    pub(super) fn forgets(&mut self, signer: &str, key: &str) -> String {
         self.code(signer, Operation::Forget(key.to_owned().into()))
     }
 
-    fn refusal(&self, operation: &Value) -> Option<Undeclared> {
-        self.records
-            .reader()
-            .undeclared(&bytes(operation), self.time_us)
+    pub(super) fn refusal(&self, operation: &Value) -> Option<Undeclared> {
+        self.refusal_at(operation, self.time_us)
+    }
+
+    fn refusal_at(&self, operation: &Value, now_us: u64) -> Option<Undeclared> {
+        let intake = Intake::new(&self.parameters, LedgerRules::new(self.format, 0), now_us);
+        let reader = self.records.reader();
+        let refusal = reader.undeclared(&bytes(operation), &intake);
+        assert!(refusal.is_none() || reader.limits_values(&intake));
+        refusal
     }
 }
 
-fn person(key: &'static str) -> Transaction {
+pub(super) fn person(key: &'static str) -> Transaction {
     Transaction::default().put(key, stand_in(key.as_bytes(), &[1; 32], b"Ada"))
 }
 
-fn knowing(transaction: Transaction, count: u64) -> Transaction {
+pub(super) fn knowing(transaction: Transaction, count: u64) -> Transaction {
     let key = erasure_count_key(&transaction.changes[0].0);
     transaction.only_if(key, Condition::Version(count))
 }
@@ -146,6 +152,19 @@ fn a_member_refuses_whatever_is_not_declared() {
 }
 
 #[test]
+fn a_member_refuses_an_unknown_field_beside_private_ones_in_edition_1() {
+    let mut ledger = ledger();
+    ledger.adopt(&["alice", "bob"], &spaces());
+
+    let price = r#"{"price":1}"#;
+    assert_eq!(ledger.refusal(&put("notes/1", price)), None);
+    assert_eq!(
+        ledger.refusal(&put("packs/1", price)),
+        Some(Undeclared::PrivateField)
+    );
+}
+
+#[test]
 fn a_proposal_reserves_only_what_its_proposer_could_claim_and_only_while_it_is_open() {
     let mut ledger = ledger();
     let spaces = ["a/", "b/notes/", "bob/notes/"].map(|prefix| terms(prefix, "bob", &["bob"]));
@@ -157,13 +176,7 @@ fn a_proposal_reserves_only_what_its_proposer_could_claim_and_only_while_it_is_o
         ledger.refusal(&early),
         Some(Undeclared::Proposed { proposer })
     );
-    assert_eq!(
-        ledger
-            .records
-            .reader()
-            .undeclared(&bytes(&early), open.deadline_us),
-        None
-    );
+    assert_eq!(ledger.refusal_at(&early, open.deadline_us), None);
     assert_eq!(ledger.refusal(&put("bob/notes/1", "x")), None);
 
     assert_eq!(ledger.says("carol", space("b/notes/", &["carol"])), "done");

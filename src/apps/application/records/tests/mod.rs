@@ -8,6 +8,7 @@ mod editions;
 mod field_spaces;
 mod forms;
 mod forms_of_terms;
+mod governance;
 mod lookahead;
 mod past;
 mod quotas;
@@ -26,6 +27,7 @@ mod workload;
 
 use std::collections::BTreeSet;
 
+use consortium_blocks::Parameters;
 use consortium_blocks::quota::{Resource, Shares};
 use consortium_crypto::PublicKey;
 use serde_json::json;
@@ -44,6 +46,7 @@ struct Ledger {
     records: Records,
     time_us: u64,
     format: u8,
+    parameters: Parameters,
     members: BTreeSet<Arc<str>>,
     shares: Shares,
     limits: consortium_blocks::WriteLimits,
@@ -62,6 +65,7 @@ impl Ledger {
             records,
             time_us: 0,
             format,
+            parameters: Parameters::default(),
             members: ["alice".into(), "bob".into()].into(),
             shares: Shares::default(),
             limits: BTreeMap::new(),
@@ -83,6 +87,7 @@ impl Ledger {
         let names = self.names.clone();
         let signers = Signers::new(each, Arc::new(self.members.clone()))
             .under(LedgerRules::new(self.format, 0))
+            .founded_with(&self.parameters)
             .with_shares(Arc::new(self.shares.clone()))
             .with_limits(Arc::new(self.limits.clone()))
             .with_names(move |key| names.get(key).cloned().unwrap_or(Signer::Key(*key)));
@@ -132,6 +137,7 @@ impl Ledger {
         saved::assert_reopens(ours);
         Self {
             records,
+            parameters: self.parameters.clone(),
             members: self.members.clone(),
             shares: self.shares.clone(),
             limits: self.limits.clone(),

@@ -7,7 +7,7 @@ use consortium_rules::{Revision, RuleSet};
 use super::*;
 
 const DAY: u64 = 86_400 * SECOND;
-const DEALS: &str = "_private/alice/deals/";
+pub(super) const DEALS: &str = "_private/alice/deals/";
 const OUTDATED: &str =
     "unmet: the plan is outdated, because the rulebook, a space or the members have changed";
 
@@ -34,7 +34,7 @@ pub(super) fn ruled(mut terms: SpaceTerms, expressions: &[&str]) -> SpaceTerms {
     terms
 }
 
-fn deals(readers: &[&str]) -> SpaceTerms {
+pub(super) fn deals(readers: &[&str]) -> SpaceTerms {
     let mut terms = terms(DEALS, "alice", &["alice"]);
     terms.readers = Some(readers.iter().map(|name| who(name)).collect());
     terms
@@ -47,7 +47,7 @@ pub(super) fn grants(readers: &[&str], epoch: u32) -> Vec<Grant> {
     grants
 }
 
-fn new_secrets(readers: &[&str]) -> ReaderSecrets {
+pub(super) fn new_secrets(readers: &[&str]) -> ReaderSecrets {
     let named = readers.iter().map(|name| (key_of(name), who(name)));
     ReaderSecrets::New(NewConfidential {
         origin: [1; 32],
@@ -141,7 +141,7 @@ impl Ledger {
         self.answer(member, RulebookAnswer::approval(open))
     }
 
-    fn approve_with(&mut self, open: &OpenRulebook, secrets: ReaderSecrets) -> String {
+    pub(super) fn approve_with(&mut self, open: &OpenRulebook, secrets: ReaderSecrets) -> String {
         let mut answer = RulebookAnswer::approval(open);
         answer.secrets.insert(DEALS.into(), secrets);
         self.answer("alice", answer)
@@ -200,51 +200,6 @@ fn a_rulebook_takes_effect_with_the_approval_of_the_last_member_that_it_names() 
 
     let again = ledger.approve("carol", &open);
     assert_eq!(again, "agreement: no open rulebook has this id");
-}
-
-#[test]
-fn a_company_cannot_write_early_what_its_rulebook_protects() {
-    let mut ledger = four();
-    let mut people = terms("people/", "alice", &["bob", "carol"]);
-    people.settings.is_forgettable = true;
-    let spaces = [people, terms("notes/", "alice", &["alice"])];
-
-    let refused = |ledger: &Ledger, key: &str, now_us: u64| {
-        let reader = ledger.records.reader();
-        let operation = bytes(&put(key, "Ada"));
-        let mut companies = vec!["alice", "bob", "carol"];
-        companies.retain(|company| {
-            reader.has_proposed_protection(now_us)
-                && reader
-                    .precedes_rulebook(&operation, company, now_us)
-                    .is_some()
-        });
-        companies.join(",")
-    };
-    assert_eq!(refused(&ledger, "people/1", 0), "");
-
-    let open = ledger.propose_spaces("alice", &spaces);
-    assert_eq!(refused(&ledger, "people/1", 0), "alice");
-    ledger.approve("bob", &open);
-    ledger.answer("carol", RulebookAnswer::rejection(&open));
-    assert_eq!(refused(&ledger, "people/1", 0), "alice,bob");
-    assert_eq!(refused(&ledger, "notes/1", 0), "");
-    assert_eq!(refused(&ledger, "people/1", open.deadline_us), "");
-
-    // Another company's entry must not switch the check off.
-    assert_eq!(ledger.says("dave", put("people/2", "Eve")), "done");
-    assert_eq!(refused(&ledger, "people/1", 0), "alice,bob");
-
-    // An approval does not pass on to the proposer's next proposal.
-    let mut orders = terms("orders/", "alice", &["bob"]);
-    orders.settings.is_forgettable = true;
-    ledger.propose_spaces("alice", &[orders]);
-    assert_eq!(refused(&ledger, "people/1", 0), "");
-    assert_eq!(refused(&ledger, "orders/1", 0), "alice");
-
-    // Another rulebook makes the proposal outdated.
-    ledger.adopt(&["bob", "carol"], &[terms("other/", "bob", &["carol"])]);
-    assert_eq!(refused(&ledger, "orders/1", 0), "");
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn dry_run(ledger: &Ledger, who: &str, operation: &Value) -> Option<crate::Tried
         sealed: false,
     };
     let reader = ledger.records.reader();
-    reader.try_write(&block, &signers.under(LedgerRules::new(ledger.format, 0)))
+    reader.dry_run(&block, &signers.under(LedgerRules::new(ledger.format, 0)))
 }
 
 fn messages(answer: &Answer) -> Vec<String> {

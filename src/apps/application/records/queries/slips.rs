@@ -1,6 +1,7 @@
-//! Finds values that would publish a private field, so that a member can keep them out of its pool.
+//! Finds values that would publish a private field under a rulebook of edition 1.
 //!
-//! The ledger rejects such a write, but it would stay in its block. Nothing here affects a result.
+//! Such a rulebook has no declarations, so this module works out the fields from its compiled
+//! rules. The ledger rejects such a write, but it would stay in its block.
 
 use bytes::Bytes;
 
@@ -8,15 +9,16 @@ use crate::records::encoding::private_fields::PublicFields;
 use crate::records::queries::values::find_in_values;
 use crate::records::state::spaces::Spaces;
 
-/// Returns the prefix of a space with private fields for which `operation` has a value with
-/// anything but public fields.
-pub(crate) fn slipped_space(spaces: &Spaces, operation: &[u8]) -> Option<Bytes> {
+/// Returns whether `operation` has a value with anything but public fields for a space that has
+/// private ones.
+pub(super) fn exposes_private_field(spaces: &Spaces, operation: &[u8]) -> bool {
     let mut search = Search { spaces, last: None };
     find_in_values(
         operation,
         |key| spaces.of(key).map(|space| &space.prefix),
         |key, value| search.in_value(key, value),
     )
+    .is_some()
 }
 
 struct Search<'a> {
@@ -26,7 +28,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn in_value(&mut self, key: &[u8], value: &[u8]) -> Option<Bytes> {
+    fn in_value(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let space = self.spaces.of(key)?;
         if !space.rules.has_private_fields() {
             return None;
@@ -42,6 +44,6 @@ impl Search<'_> {
         });
 
         let is_admitted = public.as_ref().is_some_and(|public| public.admits(value));
-        (!is_admitted).then(|| space.prefix.clone())
+        (!is_admitted).then_some(())
     }
 }
