@@ -54,39 +54,35 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `docs/use/write-a-client.md` and `docs/use/write-an-application.md` are the full guides.
+//! `docs/use/write-a-client.md` and `docs/use/write-an-application.md` are the full guides. Later
+//! releases keep the items that the guides show. Any other item can change.
 //!
 //! A program that only uses a ledger can depend on `consortium-client` instead, which compiles no
 //! server code. To work on the ledger itself, start with `ARCHITECTURE.md`.
 
 pub mod cli;
-mod exports;
+pub mod documents;
 
-#[cfg(feature = "lab")]
-use consortium_lab as lab;
-#[doc(hidden)]
-pub use consortium_machine::mutants;
 #[cfg(feature = "postgres")]
 use consortium_postgres as postgres;
-// Programs also reach these crates through `consortium-client`, so each has its list in `lib.rs`.
 #[doc(inline)]
 pub use {
     consortium_api as api, consortium_application as application, consortium_blocks as blocks,
     consortium_client as client, consortium_client::crypto, consortium_committee as committee,
+    consortium_consensus as consensus, consortium_machine as machine,
+    consortium_membership as membership, consortium_tables as tables,
 };
-
+use {
+    consortium_bootstrap as bootstrap, consortium_net as net, consortium_replica as consortium,
+    consortium_storage as storage,
+};
 #[cfg(feature = "lab")]
-#[doc(hidden)]
-pub use self::exports::sim;
-#[doc(hidden)]
-pub use self::exports::{bootstrap, checkpoint, consortium, fsm, net, storage};
-pub use self::exports::{consensus, documents, machine, membership, node, tables};
+use {consortium_lab as lab, consortium_machine::mutants, consortium_sim as sim};
 
-/// The old name of `mutants`.
-#[deprecated(note = "renamed to `mutants`")]
-#[doc(hidden)]
-pub mod plant {
-    pub use crate::mutants::{Mutant as Plant, UnknownMutant as UnknownPlant};
+/// Runs a member inside another program, and reads a member's archive.
+pub mod node {
+    pub use consortium_node::{Handle, Launch, Node, Options, run};
+    pub use consortium_offline::archive_entries;
 }
 
 /// Runs the Rust examples in these manual pages as documentation tests.

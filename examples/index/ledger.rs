@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use rand::TryRng;
@@ -74,7 +74,7 @@ impl Ledger {
             doors.push(Api::new(&text(member, "api")?)?);
             dirs.push(PathBuf::from(text(member, "dir")?));
         }
-        let rules = Rules::of(&genesis)?;
+        let rules = TrustRoot::of(&genesis)?;
         let mut run = [0; 8];
         SysRng.try_fill_bytes(&mut run)?;
         let clients = (0..CLIENTS).map(|number| {
@@ -86,7 +86,7 @@ impl Ledger {
                 limit: LIMIT,
                 ..Options::default()
             };
-            let transport = Arc::new(Doors(doors.clone()));
+            let transport = Arc::new(HttpTransport(doors.clone()));
             let secret = SecretKey::from_seed(seed);
             Client::new(
                 transport,
@@ -227,8 +227,9 @@ impl Ledger {
 /// Checks with proofs that the ledger contains `entries`.
 async fn read_back(client: &Client, entries: &[(Bytes, Bytes)]) -> Result<(), Failed> {
     for entries in entries.chunks(READS) {
-        let keys: Vec<Bytes> = entries.iter().map(|(key, _)| key.clone()).collect();
-        for ((key, want), found) in entries.iter().zip(client.get_many(&keys).await?) {
+        let reads = entries.iter().map(|(key, _)| client.get(key));
+        let values = futures_util::future::try_join_all(reads).await?;
+        for ((key, want), found) in entries.iter().zip(values) {
             if found.value.as_ref() != Some(want) {
                 return Err(format!("{key:?}: the proof shows {:?}", found.value).into());
             }

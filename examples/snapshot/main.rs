@@ -15,8 +15,8 @@ use bytes::Bytes;
 use clap::Parser;
 use consortium::application::kv::{Kv, Operation};
 use consortium::application::{Application, Block};
-use consortium::checkpoint::{Leaf, Section};
-use consortium::storage::Packs;
+use consortium_checkpoint::{Leaf, Section};
+use consortium_storage::Packs;
 use serde_json::{Value, json};
 
 #[derive(Parser)]

@@ -11,8 +11,8 @@ use consortium::application::records::closed::Source;
 use consortium::blocks::proof::Proof as AnyProof;
 use consortium::blocks::{BatchRef, Body, CheckedBatch, Header, codec};
 use consortium::committee::{Height, ViewId};
-use consortium::consortium::ledger::IdChunk;
 use consortium::crypto::{Digest, Domain};
+use consortium_replica::ledger::IdChunk;
 use consortium_timestamps::Token;
 
 use self::extent::{CLOSING_BYTES, Extent, Opening, Writer, seal};

@@ -8,8 +8,8 @@ use consortium::blocks::{
     Batch, Founder, GENESIS_VERSION, Genesis, Parameters, SignedGroup, Transaction, codec,
 };
 use consortium::committee::{Height, KeyProof, MemberId, ViewId};
-use consortium::consortium::{Execute, Execution};
 use consortium::crypto::{Digest, SecretKey};
+use consortium_replica::{Execute, Execution};
 
 pub(crate) const FOUNDERS: usize = 4;
 /// The index in [`KEYS`] of a party that may ask to join.

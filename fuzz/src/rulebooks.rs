@@ -1,7 +1,6 @@
 //! Fuzzes the text of a rulebook, which one member proposes and the others' programs read.
 
-use consortium_application::records::Who;
-use consortium_rulebook::{ExistingSpace, ExportError, Rulebook, Space, export};
+use consortium_rulebook::{ExportError, Rulebook, Space, export};
 use consortium_rules::RuleSet;
 
 use crate::budget::{Allowance, Budget, Cost};
@@ -75,24 +74,13 @@ fn check_stored_form(text: &str, book: &Rulebook) {
 
 /// Exports a ledger on which the first space is gone, and the others have a new owner.
 fn check_export(text: &str, book: &Rulebook) {
-    let existing = |space: &Space, owner: &Who| {
-        ExistingSpace::from_parts(
-            space.prefix.clone(),
-            owner.clone(),
-            space.settings.clone(),
-            space.rule_set.clone(),
-            space.readers.clone(),
-            space.hides_keys,
-        )
-    };
-    let spaces = book.spaces().iter();
-    let unchanged = Vec::from_iter(spaces.clone().map(|space| existing(space, &space.owner)));
-    assert_eq!(export(Some(text), &unchanged).as_deref(), Ok(text));
+    let terms = Vec::from_iter(book.spaces().iter().map(Space::terms));
+    export(text, &terms).expect("a rulebook must describe its own spaces");
 
-    let heir = Who::Member("heir".into());
-    let drifted = Vec::from_iter(spaces.skip(1).map(|space| existing(space, &heir)));
-    let exported = export(Some(text), &drifted);
-    assert!(!matches!(exported, Err(ExportError::Inexact { .. })));
+    if book.spaces().iter().all(|space| space.totals.is_empty()) {
+        let from_nothing = export("", &terms);
+        assert!(!matches!(from_nothing, Err(ExportError::Inexact { .. })));
+    }
 }
 
 fn seeds() -> Vec<Vec<u8>> {

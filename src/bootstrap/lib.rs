@@ -51,7 +51,6 @@
 
 mod anchor;
 mod checkpoint_block;
-mod compat;
 mod contract;
 mod gather;
 mod hint;
@@ -78,6 +77,3 @@ pub use message::{
 pub use quota::{
     ASK_BYTES, LEASE, LEASE_TOTAL_MAX, LEASES_MAX, Leases, QUOTA_PEERS_MAX, Quota, QuotaOptions,
 };
-
-#[allow(deprecated)]
-pub use self::compat::shelf;

@@ -186,7 +186,6 @@ impl HostedOverlay {
 
 impl Message {
     /// Returns whether this is a message of `overlay` that may be sent as a datagram.
-    #[doc(hidden)]
     pub fn may_be_datagram(&self, overlay: &dyn Overlay) -> bool {
         let fits = |bytes: &[u8]| bytes.len() <= DATAGRAM_BYTES_MAX && overlay.is_datagram(bytes);
         matches!(self, Message::Overlay(bytes) if fits(bytes))

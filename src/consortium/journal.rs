@@ -93,10 +93,13 @@ pub enum Owner {
 /// entry may be dropped.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entry {
+    /// The part of the replica that wrote the record.
     pub owner: Owner,
+    /// The view in which it was written.
     pub view: ViewId,
     pub(crate) number: u64,
     pub(crate) place: u64,
+    /// The contents, which only the owner interprets.
     pub bytes: Bytes,
 }
 

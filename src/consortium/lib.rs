@@ -13,27 +13,20 @@
 mod blocks;
 mod catchup;
 mod checkpoints;
-mod compat;
 mod contract;
 mod faults;
 mod forks;
-#[doc(hidden)]
 pub mod gate;
-#[doc(hidden)]
 pub mod hosted;
 mod hosted_overlay;
-#[doc(hidden)]
 pub mod journal;
 pub(crate) mod leaderless;
 pub mod ledger;
-#[doc(hidden)]
 pub mod log_records;
-#[doc(hidden)]
 pub mod log_replay;
 mod lookup;
 mod memory_bounds;
 mod message;
-#[doc(hidden)]
 pub mod newcomer_overlay;
 mod overview;
 mod own_delays;
@@ -66,9 +59,6 @@ pub use self::blocks::plugins::{PlugError, check_committee_engine};
 pub use self::catchup::prefetched_blocks::{PREFETCHED_BYTES_MAX, PrefetchedBlocks};
 pub use self::catchup::serve;
 pub use self::checkpoints::snapshot;
-#[allow(deprecated)]
-pub use self::compat::{DEFERRED_BYTES_MAX, Deferred, Ears, Losses};
-#[doc(hidden)]
 pub use self::memory_bounds::MemoryUse;
 pub use self::pool::GATHER;
 pub use self::views::lost_seats::LostSeats;

@@ -22,11 +22,13 @@ const FAULT: u8 = 8;
 
 /// A log record cannot be decoded. Either the disk is corrupt, or a newer release wrote the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[doc(hidden)]
 pub enum RecordError {
     /// The kind byte is unknown.
     #[error("unknown record kind {kind}: a newer release may have written this log")]
-    Kind { kind: u8 },
+    Kind {
+        /// The kind that the record states.
+        kind: u8,
+    },
     /// The payload is invalid for its kind.
     #[error("malformed log record: {0}")]
     Decode(#[from] DecodeError),

@@ -125,7 +125,6 @@ static SECRET: OnceLock<HashKey> = OnceLock::new();
 /// Sets the secret key of the hash tables. Call this with random bytes before a ledger is loaded,
 /// because each table keeps the key with which it was created. Later calls have no effect. Without
 /// a call, as in the simulator, the key is zero.
-#[doc(hidden)]
 pub fn set_hash_secret(secret: [u8; 32]) {
     let (words, _) = secret.as_chunks();
     SECRET.get_or_init(|| HashKey([words[0], words[1]].map(u64::from_le_bytes)));

@@ -13,7 +13,6 @@ use crate::catchup::anchor_votes::ANCHORED_MAX;
 
 /// The number of entries in each part of the replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct MemoryUse {
     /// The number of heights for which proposals or votes are stored.
     pub(crate) heights: usize,

@@ -331,19 +331,16 @@ pub struct Opened {
 
 impl Opened {
     /// Returns the unverified message, so that the caller can apply further checks first.
-    #[doc(hidden)]
     pub fn claim(&self) -> &Heard {
         &self.heard
     }
 
     /// Returns the signatures that remain to be verified.
-    #[doc(hidden)]
     pub fn checks(&self) -> &[Check] {
         &self.checks
     }
 
     /// Removes the signatures that the caller has already verified.
-    #[doc(hidden)]
     pub fn skip(&mut self, mut is_known: impl FnMut(&Check) -> bool) {
         self.checks.retain(|check| !is_known(check));
     }
@@ -395,7 +392,6 @@ impl FrameChecker {
     }
 
     /// Like [`FrameChecker::convict`], for a message that is already decoded.
-    #[doc(hidden)]
     pub fn convict_message(&self, message: Message) -> Option<Fault> {
         let Message::Order(fsm::Message::Propose(vote, payload)) = message else {
             return None;
@@ -417,7 +413,6 @@ impl FrameChecker {
     }
 
     /// Like [`FrameChecker::open`], but a batch shares the buffer of `frame` instead of copying it.
-    #[doc(hidden)]
     pub fn open_shared(&self, from: &MemberId, frame: &Bytes) -> Result<Opened, HearError> {
         let rest = frame.strip_prefix(&BATCH_TAG);
         match rest.and_then(<[u8]>::split_first_chunk) {
@@ -429,7 +424,6 @@ impl FrameChecker {
     }
 
     /// Like [`FrameChecker::hear`], for a message that is already decoded.
-    #[doc(hidden)]
     pub fn hear_message(&self, from: &MemberId, message: Message) -> Result<Heard, HearError> {
         let opened = self.open_message(from, message)?;
         self.all_valid(&opened.checks)?;

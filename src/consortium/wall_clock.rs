@@ -22,7 +22,6 @@ pub const SKEW_MAX: Span = Span::from_ms(600_000);
 
 /// How far the time may jump without the operator's confirmation. With 60 days, a ledger resumes by
 /// itself after a shutdown of several weeks, but never follows a clock into the wrong year.
-#[doc(hidden)]
 pub const JUMP_MAX: Span = Span::from_ms(60 * 86_400_000);
 
 /// How long we accept past times after every seat has led in vain. The ledger then pauses for

@@ -79,7 +79,6 @@ use self::core::Core;
 pub use self::instance::PAYLOADS_MAX;
 pub use self::message::{Heard, Held, Message, MessageError, Payload, Recall, Status, Stop, Sync};
 use self::normal::Normal;
-#[doc(hidden)]
 pub use self::normal::State as NormalState;
 pub use self::progress_timeout::PaceOptions;
 use self::regency::RegencyChange;
@@ -261,7 +260,6 @@ impl Ordering {
 
     /// Sets whether the committee has a leader. If not, another engine orders the blocks, and this
     /// machine only manages roles, the voter and the view.
-    #[doc(hidden)]
     pub fn led(mut self, is_led: bool) -> Self {
         self.core.is_led = is_led;
         self
@@ -273,7 +271,6 @@ impl Ordering {
     }
 
     /// Returns the state of the `normal` machine.
-    #[doc(hidden)]
     pub fn normal_state(&self) -> NormalState {
         *self.normal.state()
     }

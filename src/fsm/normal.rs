@@ -434,7 +434,6 @@ impl Normal {
 
 impl State {
     /// Returns whether a member in this state votes.
-    #[doc(hidden)]
     pub fn votes(&self) -> bool {
         matches!(
             self,
@@ -452,7 +451,6 @@ impl State {
     }
 
     /// Returns the name of the state, as shown in `status`.
-    #[doc(hidden)]
     pub fn name(&self) -> &'static str {
         match self {
             State::Initial {} => "initial",

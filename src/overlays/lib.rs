@@ -10,26 +10,19 @@
 //! - Relayed messages are signed with their author's identity key and verified by each receiver.
 //!   Tested by `a_message_is_delivered_once_and_only_for_its_signer`.
 
-#[doc(hidden)]
 pub mod basalt;
-#[doc(hidden)]
 pub mod brahms;
 mod budget;
 mod choice;
-#[doc(hidden)]
 pub mod directory;
 mod envelope;
 mod full_gossip;
-#[doc(hidden)]
 pub mod hyparview;
 mod notice;
-#[doc(hidden)]
 pub mod plumtree;
 mod registry;
 mod report;
-#[doc(hidden)]
 pub mod sampling;
-#[doc(hidden)]
 pub mod swim;
 mod user_event;
 

@@ -32,7 +32,6 @@ pub enum Notice {
     Leave,
     /// The peers to which the host keeps links for the overlay, or `None` if it keeps links to all.
     /// While there is such a limit, a missing link does not mean that a peer has failed.
-    #[doc(hidden)]
     Candidates(Option<BTreeSet<MemberId>>),
 }
 

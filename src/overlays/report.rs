@@ -26,9 +26,7 @@ pub struct Offers {
 
 impl Offers {
     /// Returns whether the overlay has no capability other than broadcast. The connection handshake
-    /// omits the name of such an overlay, so that members on an older release can still exchange
-    /// overlay messages with us.
-    #[doc(hidden)]
+    /// omits the name of such an overlay.
     pub fn is_plain(mut self) -> bool {
         self.broadcast = false;
         self == Self::default()
@@ -78,6 +76,5 @@ pub struct OverlayReport {
     pub gauges: Vec<(&'static str, u64)>,
     /// The distinct peers that a peer sampler holds, in the order in which the host should link to
     /// them. It is `None` if the overlay leaves the choice of links to its host.
-    #[doc(hidden)]
     pub ranking: Option<Vec<MemberId>>,
 }

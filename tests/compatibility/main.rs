@@ -7,10 +7,7 @@ mod format_4;
 mod format_5;
 mod format_6;
 mod operands;
-#[cfg(all(feature = "hbbft", feature = "lab"))]
-mod public_api;
 mod recorded;
-mod renamed;
 mod stores;
 #[expect(dead_code, reason = "the system tests use the rest")]
 #[path = "../support/mod.rs"]

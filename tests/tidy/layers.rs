@@ -142,7 +142,7 @@ fn misplaced_cli_imports(sources: &[Source]) -> Vec<String> {
 }
 
 fn named_applications(s: &Source) -> Vec<String> {
-    if !s.home().is_some_and(|home| HOSTS.contains(&home)) || s.path.ends_with("/compat.rs") {
+    if !s.home().is_some_and(|home| HOSTS.contains(&home)) {
         return Vec::new();
     }
     let names: [&[&str]; 5] = [

@@ -96,15 +96,6 @@ const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// The files that a program writes. The rules do not apply to them.
-const GENERATED: [&str; 5] = [
-    "tests/compatibility/public_api/ecc340d7.rs",
-    "tests/compatibility/public_api/f9668fb.rs",
-    "tests/compatibility/public_api/v0_4_0.rs",
-    "tests/compatibility/public_api/v0_5_0.rs",
-    "tests/compatibility/public_api/v0_6_0.rs",
-];
-
 /// The only file that calls bincode.
 const CODEC: &str = "src/blocks/codec.rs";
 
@@ -241,7 +232,6 @@ fn top_level_modules_do_not_import_each_other_in_a_cycle() {
 fn every_listed_file_and_crate_exists() {
     let files = [CODEC, VOTER, UNTIL]
         .iter()
-        .chain(&GENERATED)
         .chain(VIRTUAL_CLOCKS)
         .chain(VOUCHERS)
         .chain(SIGNERS.iter().map(|(path, _)| path))
@@ -614,9 +604,7 @@ fn read_sources() -> Vec<Source> {
     for folder in ["src", "tests", "examples"] {
         walk(&root().join(folder), &mut files);
     }
-    let rust = files
-        .into_iter()
-        .filter(|path| path.ends_with(".rs") && !GENERATED.contains(&path.as_str()));
+    let rust = files.into_iter().filter(|path| path.ends_with(".rs"));
     let read = |path: String| {
         let text = fs::read_to_string(root().join(&path)).expect("Rust files are readable text");
         Source::new(&path, &text)

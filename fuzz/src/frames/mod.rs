@@ -15,13 +15,13 @@ use consortium::application::kv::Kv;
 use consortium::blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium::blocks::{Genesis, Proposal};
 use consortium::committee::{MemberId, Regency, Vote, Voter};
-use consortium::consortium::{
+use consortium::crypto::Verifier;
+use consortium::machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_fsm::{self as fsm, PaceOptions};
+use consortium_node::fuzz_attestation_frame;
+use consortium_replica::{
     Command, Consortium, Event, HearError, Ledger, Message, Options, Restored, Timer,
 };
-use consortium::crypto::Verifier;
-use consortium::fsm::{self, PaceOptions};
-use consortium::machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use consortium_node::fuzz_attestation_frame;
 
 use crate::budget::{Budget, Cost};
 use crate::fixture::{self, FOUNDERS, GENESIS, KEYS};

@@ -3,10 +3,10 @@
 
 use consortium::blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium::committee::{Height, Taken, ViewId, Voter};
-use consortium::consortium::Message;
 use consortium::crypto::Digest;
-use consortium::fsm;
 use consortium::machine::To;
+use consortium_fsm as fsm;
+use consortium_replica::Message;
 
 use super::{ENGINES, Member, OVERLAYS, VICTIM, genesis};
 use crate::archives::vectors;

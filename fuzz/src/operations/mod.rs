@@ -13,11 +13,11 @@ use consortium::application::{Application, kv};
 use consortium::blocks::body::NextSeat;
 use consortium::blocks::{Body, Genesis, Group, Transaction};
 use consortium::committee::{KeyProof, MemberId};
-use consortium::consortium::ledger::Due;
-use consortium::consortium::{Decided, Executed, Ledger};
 use consortium::crypto::{Digest, PublicKey, Signature, sha256};
 use consortium::membership::List;
 use consortium::membership::register::{self, Act, Register};
+use consortium_replica::ledger::Due;
+use consortium_replica::{Decided, Executed, Ledger};
 
 use crate::budget::{Allowance, Budget, Cost};
 use crate::fixture::{self, GENESIS, KEYS};

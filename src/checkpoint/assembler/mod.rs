@@ -179,7 +179,6 @@ impl Assembler {
     }
 
     /// Returns whether the server `who` is connected and may be able to supply segments.
-    #[doc(hidden)]
     pub fn may_give(&self, who: &MemberId) -> bool {
         let may = |server: &Server| server.is_useful() || server.holds == Holds::Unknown;
         self.servers.get(who).is_some_and(may)
@@ -448,7 +447,6 @@ impl Assembler {
     }
 
     /// Like [`Assembler::wants`], but sends no requests to the servers in the set `idle`.
-    #[doc(hidden)]
     pub fn wants_but(&mut self, now: Time, idle: BTreeSet<MemberId>) -> Vec<(MemberId, Want)> {
         match self.manifest.clone() {
             None => self.want_pages(now, &idle),

@@ -73,7 +73,6 @@ pub struct Whole<M, P> {
 
 /// A segment of a snapshot that is being cut.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub enum Segment {
     /// The segment's bytes.
     New(Bytes),

@@ -54,7 +54,6 @@ use consortium_membership::register::{self, Register, ThresholdKey};
 pub use self::finish::FinishError;
 pub(crate) use self::ids::chunk_bytes_max;
 pub use self::ids::{EarlierKey, IdChange, IdChunk, IdScope, id_shares, id_step_blocks, ids_limit};
-#[doc(hidden)]
 pub use self::memory::{ByPlace, ExternalEntry, ExternalMemory};
 pub use self::memory::{Entries, Memory};
 pub use self::memory_shares::{RESERVE, Remembered};
@@ -209,7 +208,7 @@ impl Ledger {
     }
 
     /// Restores a ledger from its saved [`Ledger::parts`], [`Ledger::register`] and
-    /// [`Ledger::entries`]. If `register` is `None`, the genesis register is used. The caller must
+    /// [`Ledger::all_executed`]. If `register` is `None`, the genesis register is used. The caller must
     /// then add the stored ids with [`Ledger::with_ids`].
     ///
     /// # Errors
@@ -267,12 +266,6 @@ impl Ledger {
         self.memory.iter()
     }
 
-    /// Like [`Ledger::all_executed`], but returns references. This uses far more memory, because
-    /// the ledger caches a copy of each entry until the next block.
-    pub fn entries(&self) -> impl Iterator<Item = (Name, &Executed)> {
-        self.memory.lend_all()
-    }
-
     /// Returns the header of the last applied block.
     pub fn tip(&self) -> &Header {
         &self.parts.tip
@@ -307,12 +300,6 @@ impl Ledger {
     pub fn executed(&self, client: &PublicKey, sequence: u64) -> Option<Executed> {
         let entry = self.memory.get(&(*client, sequence))?;
         Some(self.memory.executed(entry))
-    }
-
-    /// Like [`Ledger::executed`], but returns a reference to a copy that is cached until the next
-    /// block.
-    pub fn answer(&self, client: &PublicKey, sequence: u64) -> Option<&Executed> {
-        self.memory.lend(&(*client, sequence))
     }
 
     /// Returns the on-chain membership state (the register): the members, governance ballots and

@@ -163,7 +163,6 @@ impl Snapshots {
 
     /// Returns how much log cannot be pruned, if several snapshots in a row have not become
     /// checkpoints. It is always `None` before format 5.
-    #[doc(hidden)]
     pub fn overdue_bytes(&self, rules: &CheckpointRules) -> Option<u64> {
         self.sizes?.overdue_bytes(rules)
     }

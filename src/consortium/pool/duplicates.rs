@@ -16,10 +16,9 @@
 //!    executed through other batches. Every member drops it, and remembers its digest to ignore
 //!    late copies.
 //!
-//! Members that run an older release do not drop superfluous batches. They keep acknowledging and
-//! retransmitting such a batch, and would eventually accuse the leader of censoring it. If we see
-//! this after dropping a batch, we accept the batch again and the leader orders it once. See
-//! [`Pool::miss`] and [`Pool::wants`].
+//! A member that has not dropped a superfluous batch keeps acknowledging and retransmitting it, and
+//! would eventually accuse the leader of censoring it. If we see this after dropping a batch, we
+//! accept the batch again and the leader orders it once. See [`Pool::miss`] and [`Pool::wants`].
 
 use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Feature, Group};
 use consortium_committee::{MemberId, Seat, SeatSet};

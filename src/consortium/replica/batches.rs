@@ -33,7 +33,6 @@ impl Consortium {
 
     /// Returns the index key of a record that this replica has just asked to save. Unlike
     /// [`log_records::name`], this does not hash a batch whose digest the pool knows.
-    #[doc(hidden)]
     pub fn name_of(&self, record: &Record) -> Name {
         if let Record::Batch(bytes) = record
             && let Some(digest) = self.pool.find_recent(bytes)
@@ -53,7 +52,6 @@ impl Consortium {
 
     /// Handles a submission like `Command::Submit`, for transactions that are expected to read
     /// `read_bytes` of stored values. Those bytes count towards the client's share of the pool.
-    #[doc(hidden)]
     pub fn submit_reading(
         &mut self,
         now: Time,

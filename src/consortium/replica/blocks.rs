@@ -166,7 +166,6 @@ impl Consortium {
 
     /// Records the network's shortest recent round trip to each peer, which must not include any
     /// time for disks. Until this is called, the members count as near each other.
-    #[doc(hidden)]
     pub fn set_round_trips(&mut self, round_trip: impl Fn(&MemberId) -> Option<Span>) {
         let seats = self.view.seats().iter();
         let peers = seats.filter(|seat| seat.member != self.options.me);
@@ -176,7 +175,6 @@ impl Consortium {
 
     /// Returns the cost to which clients should limit their signed groups, if light signers are
     /// waiting behind them.
-    #[doc(hidden)]
     pub fn suggested_group_cost(&self, now: Time) -> Option<u64> {
         let is_useful = self.leaderless.is_none() && self.pool.favours_light_signers(now);
         is_useful.then(|| self.pacing.group_cost())
@@ -202,7 +200,6 @@ impl Consortium {
     /// Reports the work that the executing block caused beyond what the sizes of its operations
     /// suggest. `work` has a key of each account that caused some, with an estimate of its time.
     /// Call this before [`Command::Executed`](crate::Command::Executed).
-    #[doc(hidden)]
     pub fn charge(&mut self, work: Vec<(PublicKey, Span)>) {
         self.extra_work = work;
     }

@@ -90,7 +90,6 @@ impl Consortium {
 
     /// Returns whether a vote that `from` sent only repeats what a quorum has already voted for, so
     /// that handling it would change no outcome. The driver may then postpone verifying it.
-    #[doc(hidden)]
     pub fn is_surplus(&self, from: &MemberId, vote: &Vote) -> bool {
         let ballot = &vote.ballot;
         let is_own = ballot.view == self.view.id() && self.view.seat_of(from) == Some(vote.seat);

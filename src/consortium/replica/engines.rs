@@ -174,21 +174,18 @@ impl Consortium {
 
     /// Declares that the driver has a thread for slow engines, and will call
     /// [`Consortium::take_job`] after its inputs.
-    #[doc(hidden)]
     pub fn use_engine_thread(&mut self) {
         self.hosted().for_each(Hosted::use_thread);
     }
 
     /// Returns a job to run on the driver's thread for slow engines. Pass it to
     /// [`Consortium::finish_job`] afterwards.
-    #[doc(hidden)]
     pub fn take_job(&mut self, now: Time) -> Option<Job> {
         self.hosted().find_map(|hosted| hosted.take_job(now))
     }
 
     /// Executes the outputs of a completed job, and then does the follow-up work that comes after
     /// every input, such as applying blocks.
-    #[doc(hidden)]
     pub fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
         let before = self.ordering.normal_state();
         if self.is_paused() {

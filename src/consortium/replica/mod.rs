@@ -108,14 +108,12 @@ const QUIET_BYTES_MAX: usize = 128 << 10;
 
 impl Consortium {
     /// Returns whether there is so little to order or to catch up with that every input is cheap.
-    #[doc(hidden)]
     pub fn is_quiet(&self) -> bool {
         let is_level = self.chain.pending().len() <= 2 && !self.chain.follows();
         is_level && self.pool.overview().bytes <= QUIET_BYTES_MAX
     }
 
     /// Returns the height up to which consensus has decided all blocks.
-    #[doc(hidden)]
     pub fn decided(&self) -> Height {
         self.ordering.decided()
     }

@@ -63,7 +63,6 @@ impl Consortium {
 
     /// Limits the peers that the overlay chooses as neighbours, or lifts the limit. Other peers can
     /// still choose this member.
-    #[doc(hidden)]
     pub fn set_overlay_candidates(
         &mut self,
         now: Time,
@@ -76,7 +75,6 @@ impl Consortium {
     }
 
     /// Returns whether all members agree on each block, for which they need links to each other.
-    #[doc(hidden)]
     pub fn has_group_engine(&self) -> bool {
         self.gate.is_some()
     }

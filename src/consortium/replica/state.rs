@@ -313,7 +313,6 @@ impl Consortium {
     }
 
     /// Returns the newest height that is both certified and applied.
-    #[doc(hidden)]
     pub fn certified(&self) -> Height {
         let opening = self.view.opening().height;
         self.certificate()
@@ -325,7 +324,6 @@ impl Consortium {
     ///
     /// Returns `None` unless we vote, because only then has a quorum confirmed that our log is
     /// complete.
-    #[doc(hidden)]
     pub fn signed_height(&self) -> Option<Height> {
         let voter = self.ordering.voter()?;
         if !self.ordering.normal_state().votes() || self.handover.is_between() {
@@ -339,7 +337,6 @@ impl Consortium {
 
     /// Returns whether we vote, or may do so as soon as a quorum has responded or the next view has
     /// begun.
-    #[doc(hidden)]
     pub fn expects_to_vote(&self) -> bool {
         if self.chain.has_halted() || self.is_paused() {
             return false;
@@ -355,7 +352,6 @@ impl Consortium {
     }
 
     /// Returns the leader of the current term.
-    #[doc(hidden)]
     pub fn leader(&self) -> Option<MemberId> {
         self.view.member(self.ordering.regency().1)
     }
@@ -368,14 +364,12 @@ impl Consortium {
 
     /// Records the latest time that is known to have been reached. Until this is called, every
     /// reading of the wall clock counts as plausible.
-    #[doc(hidden)]
     pub fn set_trusted_time(&mut self, trusted: Time) {
         self.wall.set_trusted(trusted);
     }
 
     /// Records that the log has begun its next write, or has none left. If a write stalls, we give
     /// the leader that much longer.
-    #[doc(hidden)]
     pub fn on_log(&mut self, now: Time, is_writing: bool) {
         self.own_delays.on_log(now, is_writing);
     }
@@ -434,7 +428,6 @@ impl Consortium {
     }
 
     /// Returns the current counts.
-    #[doc(hidden)]
     pub fn memory_use(&self) -> MemoryUse {
         MemoryUse {
             heights: self.ordering.open_heights(),

@@ -21,7 +21,6 @@ mod links;
 mod mutant_hunt;
 mod oracles;
 mod rng;
-#[doc(hidden)]
 pub mod scale;
 mod setting;
 mod shrink;

@@ -63,7 +63,6 @@ impl Register {
 
     /// Returns the register in which the block at `height` begins, if it differs from this one.
     /// `previous_us` is the time of the previous block.
-    #[doc(hidden)]
     pub fn before_block(&self, height: Height, previous_us: u64, time_us: u64) -> Option<Self> {
         let is_due = |opened_us: &u64| opened_us.saturating_add(BALLOT_LIFETIME_US) <= time_us;
         let times = &self.times_and_limits()?.opened_us;
@@ -95,7 +94,6 @@ impl Register {
 
     /// Notes `time_us` for the ballots and requests that have no time yet, and forgets the times of
     /// those that have ended. Call it after the operations of a block.
-    #[doc(hidden)]
     pub fn note_times(&mut self, time_us: u64) {
         let Some(noted) = self.times_and_limits().map(|stored| &stored.opened_us) else {
             return;

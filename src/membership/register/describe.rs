@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use super::{Act, Operation, is_own};
 
 /// Returns the JSON form of `operation`. Application operations are converted by calling `to_json`.
-#[doc(hidden)]
 pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Value {
     if !is_own(operation) {
         return to_json(operation);
@@ -56,7 +55,6 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
 /// Returns the state keys that `operation` refers to. If `operation` proposes a vote on an
 /// application operation, returns the keys of the proposed operation. The callback `keys` extracts
 /// the keys from an application operation.
-#[doc(hidden)]
 pub fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> Vec<Bytes> {
     if !is_own(operation) {
         return keys(operation);

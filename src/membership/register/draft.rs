@@ -36,7 +36,6 @@ use super::{
 
 /// How a transaction is to be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Course {
     /// The application executes this operation for this signer and determines the outcome.
     Application(Bytes, Signer),
@@ -48,7 +47,6 @@ pub enum Course {
 
 /// The first pass over a block, which runs before the application. It collects changes to the names
 /// of members and clients, and to the ballots on application operations.
-#[doc(hidden)]
 pub struct Draft<'a> {
     register: &'a Register,
     verifier: &'a Verifier,
@@ -65,7 +63,6 @@ pub struct Draft<'a> {
 /// The changes to names and ballots that the first pass over a block has produced. They have not
 /// yet been applied to the membership state.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Drafted {
     roster: Option<Arc<Roster>>,
     notes: Vec<Entry>,
@@ -424,7 +421,6 @@ fn settled(done: Done) -> Course {
 impl Register {
     /// Applies the changes to names and ballots that the first pass over a block (a [`Draft`]) has
     /// collected. Call this before executing the block's other ledger operations.
-    #[doc(hidden)]
     pub fn install(&mut self, drafted: Drafted) {
         self.roster = drafted.roster;
         for entry in drafted.notes {

@@ -23,7 +23,6 @@ mod apply_operation;
 mod audit;
 mod ballot;
 mod deadlines;
-#[doc(hidden)]
 pub mod describe;
 mod draft;
 mod invitation;
@@ -42,11 +41,9 @@ mod slate;
 mod text;
 mod threshold_key;
 mod times_and_limits;
-#[doc(hidden)]
 pub mod upgrade;
 mod view_allowance;
 mod vote;
-#[doc(hidden)]
 pub mod words;
 mod write_limits;
 
@@ -68,7 +65,6 @@ pub use self::ballot::{
     BALLOT_BLOCKS_MAX, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Majority, REQUESTS_MAX,
 };
 pub use self::deadlines::BALLOT_LIFETIME_US;
-#[doc(hidden)]
 pub use self::draft::{Course, Draft, Drafted};
 pub use self::invitation::Invitation;
 pub use self::marks::{MARK_EVERY, MARKS_MAX, Marks};
@@ -84,16 +80,13 @@ use self::names::{Founders, Names};
 pub use self::operation::{
     Complaint, EVIDENCE_MAX, MalformedError, Motion, OWN, Operation, Request, Step, is_own,
 };
-#[doc(hidden)]
 pub use self::present_names::names_visited_in_thread;
-#[doc(hidden)]
 pub use self::quotas::Charge;
 use self::quotas::Quotas;
 pub use self::quotas::{ShareChange, VOTED_SHARES_MAX};
 pub use self::refusal::{LimitRefusal, Refusal};
 pub use self::roster::ApplicationBallot;
 use self::roster::Roster;
-#[doc(hidden)]
 pub use self::rows::{CONTINUED_KEYS, FURTHER_KEYS};
 pub use self::rows::{ROW_KEYS, RowsError};
 pub use self::slate::{CommitteeError, Footing, Slate, Stake};
@@ -340,7 +333,6 @@ impl Register {
 
     /// Like [`Register::execute`], but rejects an operation that would result in more than
     /// `members_max` members.
-    #[doc(hidden)]
     pub fn execute_within(
         &mut self,
         members_max: usize,
@@ -383,7 +375,6 @@ impl Register {
     }
 
     /// Puts `rules` into effect for the blocks from the height `since`.
-    #[doc(hidden)]
     pub fn switch_to(&mut self, rules: LedgerRules, since: Height) {
         self.rules_in_effect = rules;
         self.since = since;
@@ -542,7 +533,6 @@ impl Register {
 
     /// Returns whether `key` is in use as an identity or consensus key by a member, the current
     /// committee or a pending request to join.
-    #[doc(hidden)]
     pub fn uses(&self, key: &PublicKey) -> bool {
         let is_members =
             |member: &Member| member.identity == *key || member.consensus() == Some(*key);

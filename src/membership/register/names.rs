@@ -57,29 +57,34 @@ pub struct Named {
 }
 
 /// A client's key that received or lost its name.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct NameChange<'a> {
+    /// The height of the change.
     pub height: Height,
     index: u32,
+    /// Whether the key received the name.
     pub is_named: bool,
+    /// The name of the client's member.
     pub member: &'a str,
+    /// The client's name.
     pub client: &'a str,
+    /// The client's key.
     pub key: &'a PublicKey,
 }
 
 /// A key that has or had a name. Holders are ordered by when they lost their names.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct NameHolder<'a> {
     /// The height at which the key lost the name, or `u64::MAX` if it still has it.
     pub until: Height,
     index: u32,
+    /// The member's name.
     pub member: &'a str,
     /// The client's name, or `None` for the member's own identity key.
     pub client: Option<&'a str>,
+    /// The key that has or had the name.
     pub key: &'a PublicKey,
 }
 
@@ -382,7 +387,6 @@ impl Eq for Founders {}
 impl Register {
     /// Restores the founders' names from the genesis document after the register is loaded from
     /// storage.
-    #[doc(hidden)]
     pub fn recall(&mut self, founders: &[Founder]) {
         let mut taken = BTreeSet::new();
         let names = (0..).zip(founders);
@@ -393,7 +397,6 @@ impl Register {
     /// Corrects the positions at which names began and ended in the block at `height`, after the
     /// transactions at the ascending `indices` were postponed. A postponed transaction has no
     /// index, so the later ones move down.
-    #[doc(hidden)]
     pub fn skip_postponed(&mut self, height: Height, indices: &[u32]) {
         if !indices.is_empty()
             && let Some(roster) = &mut self.roster
@@ -422,7 +425,6 @@ impl Register {
 
     /// Returns a function that gives the current name of a key, and that later changes to the
     /// register do not affect.
-    #[doc(hidden)]
     pub fn name_lookup(&self) -> impl Fn(&PublicKey) -> Signer + use<> {
         let roster = self.roster.clone();
         move |key| {
@@ -496,14 +498,12 @@ impl Register {
     }
 
     /// Returns the number of keys that currently have a name, or 0 on a version 1 ledger.
-    #[doc(hidden)]
     pub fn named_count(&self) -> usize {
         let roster = self.roster.as_ref();
         roster.map_or(0, |roster| roster.names.present.len())
     }
 
     /// Returns the key that currently has the name of `member`, or of its `client`.
-    #[doc(hidden)]
     pub fn key_named(&self, member: &str, client: Option<&str>) -> Option<PublicKey> {
         let Some(roster) = &self.roster else {
             let is_meant = |listed: &&Member| {
@@ -522,7 +522,6 @@ impl Register {
     }
 
     /// Returns the entry of [`Register::named`] for `key`.
-    #[doc(hidden)]
     pub fn current_name(&self, key: &PublicKey) -> Option<Named> {
         let holder = match &self.roster {
             Some(roster) => roster.names.present.get(key)?.clone(),
@@ -535,7 +534,6 @@ impl Register {
     }
 
     /// Returns the names that members' identity keys have or had, former ones first.
-    #[doc(hidden)]
     pub fn assigned_names(&self) -> impl Iterator<Item = (MemberId, &str)> {
         let all = self.roster.iter().flat_map(|roster| {
             let former = roster.names.former.iter();
@@ -549,7 +547,6 @@ impl Register {
     }
 
     /// Returns the retained changes of clients' names, unsorted.
-    #[doc(hidden)]
     pub fn name_changes(&self) -> impl Iterator<Item = NameChange<'_>> {
         let all = self.roster.iter().flat_map(|roster| {
             let former = roster
@@ -582,7 +579,6 @@ impl Register {
     }
 
     /// Returns every key that has a name, and the retained former names, unsorted.
-    #[doc(hidden)]
     pub fn name_holders(&self) -> impl Iterator<Item = NameHolder<'_>> {
         let never = Moment::start(Height(u64::MAX));
         let present = self
@@ -594,14 +590,12 @@ impl Register {
     }
 
     /// Returns the retained former names, unsorted.
-    #[doc(hidden)]
     pub fn former_holders(&self) -> impl Iterator<Item = NameHolder<'_>> {
         let former = self.roster.iter().flat_map(|roster| &roster.names.former);
         former.map(|((key, until), holder)| holder.until(key, *until))
     }
 
     /// Returns the last name of `key` and the height at which it ended, if the key has none now.
-    #[doc(hidden)]
     pub fn lost_name(&self, key: &PublicKey) -> Option<(Signer, Height)> {
         let names = &self.roster.as_ref()?.names;
         if names.present.contains_key(key) {
@@ -614,7 +608,6 @@ impl Register {
     }
 
     /// Returns the names of the voting members.
-    #[doc(hidden)]
     pub fn voters_names(&self) -> BTreeSet<Arc<str>> {
         let name = |member: &Member| match &self.roster {
             Some(roster) => {

@@ -20,7 +20,6 @@ thread_local! {
 
 /// Returns the number of names in all passes that the calling thread has made over the present
 /// names, including copies.
-#[doc(hidden)]
 pub fn names_visited_in_thread() -> u64 {
     VISITED.get()
 }

@@ -79,7 +79,6 @@ impl ShareChange {
 
 /// A kind of charge for remembered transactions. Members are identified by their serial numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Charge {
     /// The transactions of keys that have left the account of this member, or of the unnamed keys.
     Departed(Option<u32>),
@@ -160,7 +159,6 @@ impl Register {
     }
 
     /// Iterates over the keys that have a name, each with its member's serial number and name.
-    #[doc(hidden)]
     pub fn accounts(&self) -> impl Iterator<Item = (&PublicKey, u32, &str)> {
         let holders = self
             .roster
@@ -170,7 +168,6 @@ impl Register {
     }
 
     /// Iterates over the serial numbers and names of the members that [`Register::accounts`] has.
-    #[doc(hidden)]
     pub fn member_accounts(&self) -> impl Iterator<Item = (u32, &str)> {
         let members = self
             .roster
@@ -180,13 +177,11 @@ impl Register {
     }
 
     /// Returns the serial number of the member under whose name `key` signs.
-    #[doc(hidden)]
     pub fn account_of(&self, key: &PublicKey) -> Option<u32> {
         Some(self.roster.as_ref()?.names.present.get(key)?.number)
     }
 
     /// Returns the number of transactions that `charge` has in the block at `height`.
-    #[doc(hidden)]
     pub fn charged(&self, charge: Charge, height: Height) -> u64 {
         let range = (charge, height)..=(charge, Height(u64::MAX));
         let roster = self.roster.iter();
@@ -218,7 +213,6 @@ impl Register {
     }
 
     /// Iterates over the keys that have a [`Charge::Former`] in the block at `height`.
-    #[doc(hidden)]
     pub fn former_keys(&self, height: Height) -> impl Iterator<Item = &PublicKey> {
         let charges = self
             .roster
@@ -233,7 +227,6 @@ impl Register {
 
     /// Adds `count` transactions to `charge` up to the height `until`, and drops the charges that
     /// ended below `height`.
-    #[doc(hidden)]
     pub fn charge(&mut self, charge: Charge, count: u64, until: Height, height: Height) {
         if let Some(roster) = self.roster.as_mut().map(std::sync::Arc::make_mut) {
             let charges = &mut roster.quotas.charges;

@@ -136,7 +136,6 @@ impl LimitRefusal {
     }
 
     /// Returns the outcome with this code and the result `bytes`.
-    #[doc(hidden)]
     pub fn with(self, bytes: impl Into<Bytes>) -> Outcome {
         Outcome {
             code: self.code(),

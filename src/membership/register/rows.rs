@@ -32,7 +32,6 @@ pub const ROW_KEYS: [&[u8]; 5] = [
 /// stores the clients can exceed the size limit of a database value, so it is split into pieces.
 /// Every key is written even if its piece is empty, so that no stale piece remains when the row
 /// shrinks.
-#[doc(hidden)]
 pub const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-1",
     b"register-clients-2",
@@ -43,7 +42,6 @@ pub const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-7",
 ];
 /// The keys that follow [`CONTINUED_KEYS`] from format 5, which allows more names and limits.
-#[doc(hidden)]
 pub const FURTHER_KEYS: [&[u8]; 12] = [
     b"register-clients-7a",
     b"register-clients-7b",
@@ -127,7 +125,6 @@ impl Register {
 
     /// Returns the rows for the table store in order of key, with the clients row split into
     /// pieces.
-    #[doc(hidden)]
     pub fn to_table_rows(&self) -> Vec<(&'static [u8], Vec<u8>)> {
         let mut rows: Vec<_> = ROW_KEYS.into_iter().zip(self.to_rows()).collect();
         if self.roster.is_some() {
@@ -190,7 +187,6 @@ impl Register {
 
     /// Returns the rules in effect according to the clients row, and the first block under them.
     /// This works even if the rest of the row has a format that this program does not know.
-    #[doc(hidden)]
     pub fn peek_rules(clients_row: &[u8]) -> Option<(LedgerRules, Height)> {
         let (rules, since, _) = split_rules(clients_row).ok()?;
         Some((rules, since))

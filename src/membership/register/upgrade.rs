@@ -129,7 +129,6 @@ impl Register {
     }
 
     /// Returns whether `upgrade` is one step from the rules in effect.
-    #[doc(hidden)]
     pub fn is_next(&self, upgrade: Upgrade) -> bool {
         let Upgrade { from, to } = upgrade;
         from == self.rules_in_effect && from.step_towards(to) == Some(to)
@@ -137,13 +136,11 @@ impl Register {
 
     /// Iterates over the members whose consent counts. Members that are leaving or excluded are
     /// among them, because they take part in consensus until the view changes.
-    #[doc(hidden)]
     pub fn consenters(&self) -> impl Iterator<Item = (&MemberId, &Member)> {
         self.members.iter().filter(|(_, member)| counts(member))
     }
 
     /// Returns the entry of the member `id`, if its consent counts.
-    #[doc(hidden)]
     pub fn consenter(&self, id: &MemberId) -> Option<&Member> {
         self.members.get(id).filter(|member| counts(member))
     }
@@ -162,7 +159,6 @@ impl Register {
     }
 
     /// Signs the consent of the member with this identity key, if its consent counts.
-    #[doc(hidden)]
     pub fn sign_consent(&self, upgrade: Upgrade, identity: &SecretKey) -> Option<Signature> {
         let id = MemberId::of(&identity.public());
         let statement = self.consent_statement(upgrade, &id, self.consenter(&id)?);
@@ -170,7 +166,6 @@ impl Register {
     }
 
     /// Returns whether `signature` is the consent of the member `id` to `upgrade`.
-    #[doc(hidden)]
     pub fn is_consent(
         &self,
         verifier: &Verifier,
@@ -191,7 +186,6 @@ impl Register {
     /// need n − f of each group that must be able to form a quorum after the switch. There, a
     /// member that has changed its identity key counts once, and can consent with either key.
     /// Otherwise it could raise the threshold by adding entries, which needs no vote.
-    #[doc(hidden)]
     pub fn has_enough_consents(&self, signatures: &Signatures, announced: &[MemberId]) -> bool {
         let voters = self
             .members

@@ -22,7 +22,6 @@ const RESERVE: u64 = 2;
 impl Register {
     /// Like [`Register::execute_within`], in a block with the time `time_us`. It also applies the
     /// signer's allowance of views.
-    #[doc(hidden)]
     pub fn execute_at(
         &mut self,
         time_us: u64,

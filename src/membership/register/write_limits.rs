@@ -94,7 +94,6 @@ impl Register {
     }
 
     /// Returns the limits of the current members' client names.
-    #[doc(hidden)]
     pub fn write_limits(&self) -> WriteLimits {
         let Some(times_and_limits) = self.times_and_limits() else {
             return WriteLimits::new();

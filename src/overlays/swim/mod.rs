@@ -151,6 +151,7 @@ struct Sender {
 }
 
 impl Swim {
+    /// Creates the overlay with the default options.
     pub fn new(setup: &OverlaySetup) -> Self {
         Self {
             seal: Seal::new(PLUGIN.name, setup),

@@ -2,7 +2,7 @@
 //!
 //! A transaction does not contain its id, but only a hash of the id and the key. The ledger
 //! therefore cannot see that two keys have used one id, and the derivation cannot change, because
-//! earlier clients must keep recognising the attempts of later ones. So whoever knows the id, which
+//! a retry must get the same hash as its first attempt did. So whoever knows the id, which
 //! is the client or the member that signs for it, looks it up under the name's earlier keys.
 //!
 //! From format 5, the ledger makes that lookup reliable in two ways. It rejects the further ids of

@@ -12,7 +12,6 @@ use crate::ledger::Name;
 
 /// Remembered transactions in packed form, ordered by receipt index.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct ByPlace {
     /// Sorted lists that each cover [`RUN_ITEMS_MAX`] indexes. A `BTreeMap` of single runs would
     /// need about twice the memory.

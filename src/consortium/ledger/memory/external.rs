@@ -56,7 +56,6 @@ impl Ledger {
     /// Keeps the remembered transactions in `table`. The ledger computes the same blocks, but it
     /// cannot list those transactions, and the verdict for a repeated one has no position or
     /// result. It is therefore unfit for a member.
-    #[doc(hidden)]
     pub fn remember_in(&mut self, table: Arc<dyn ExternalMemory>) {
         self.ids.drop_local();
         self.memory.external = Some(table);

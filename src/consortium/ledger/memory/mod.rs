@@ -18,7 +18,6 @@
 mod by_name;
 mod by_place;
 mod external;
-mod lent;
 mod run;
 mod shared;
 mod slab;
@@ -28,16 +27,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::vec;
 
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 
 use self::by_name::{At, ByName, Key};
-#[doc(hidden)]
 pub use self::by_place::ByPlace;
 pub use self::external::{ExternalEntry, ExternalMemory};
-use self::lent::Lent;
 use self::run::{InternedValues, Run};
 use self::slab::{Number, Slab};
 use super::Name;
@@ -58,7 +54,6 @@ pub struct Memory {
     by_name: ByName,
     by_expiry: BTreeMap<Height, ExpiryList>,
     interned: InternedValues,
-    lent: Lent,
     /// The table that has the other entries. A member has none.
     external: Option<Arc<dyn ExternalMemory>>,
 }
@@ -182,17 +177,6 @@ impl Memory {
         all.map(|at| (self.name_at(at), self.executed_at(at)))
     }
 
-    /// Returns a reference to the unpacked entry for this client and sequence number. The unpacked
-    /// copy is cached until the table changes.
-    pub(super) fn lend(&self, name: &Name) -> Option<&Executed> {
-        self.get(name).map(|entry| self.lend_at(entry.at).1)
-    }
-
-    /// Like [`Memory::iter`], but returns references to cached copies, as [`Memory::lend`] does.
-    pub(super) fn lend_all(&self) -> impl Iterator<Item = (Name, &Executed)> {
-        self.by_expiry().into_iter().map(|at| self.lend_at(at))
-    }
-
     /// Adds the executed transactions of one signed group, none of which may be present yet.
     pub(super) fn remember_group<'a>(
         &mut self,
@@ -207,8 +191,6 @@ impl Memory {
     /// Adds a transaction, whose client and sequence number (`name`) must not be present yet.
     /// `following` is the number of transactions that are expected to continue its run.
     fn remember(&mut self, name: &Name, executed: &Executed, following: usize) {
-        self.lent.clear();
-
         let at = if let Some(run) = self.open
             && let Some(offset) =
                 self.interned
@@ -252,7 +234,6 @@ impl Memory {
             return;
         }
 
-        self.lent.clear();
         self.close();
 
         let mut at = entry.at;
@@ -281,7 +262,6 @@ impl Memory {
 
     /// Removes the entries whose expiry is below `height`.
     pub(super) fn forget_below(&mut self, height: Height) {
-        self.lent.clear();
         self.close();
         if let Some(table) = &self.external {
             table.forget_below(height);
@@ -335,11 +315,6 @@ impl Memory {
         self.interned.executed(&self.runs[at.run], at.offset)
     }
 
-    fn lend_at(&self, at: At) -> (Name, &Executed) {
-        let make = || self.executed_at(at);
-        (self.name_at(at), self.lent.get(at, &self.runs, make))
-    }
-
     /// Returns the position of every transaction, in no particular order.
     fn positions(&self) -> impl Iterator<Item = At> {
         self.runs.numbers().flat_map(|run| {
@@ -357,18 +332,6 @@ impl Memory {
         positions.extend(self.positions());
         positions.sort_unstable_by_key(|at| key(*at));
         positions
-    }
-}
-
-/// Iterates in order of client and sequence number. The unpacked copies are cached until the table
-/// changes.
-impl<'a> IntoIterator for &'a Memory {
-    type Item = (Name, &'a Executed);
-    type IntoIter = vec::IntoIter<Self::Item>;
-    fn into_iter(self) -> Self::IntoIter {
-        let positions = self.sorted_by_key(|at| self.name_at(at));
-        let lent = positions.into_iter().map(|at| self.lend_at(at));
-        lent.collect::<Vec<_>>().into_iter()
     }
 }
 

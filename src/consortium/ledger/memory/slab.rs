@@ -9,7 +9,7 @@ use std::num::NonZeroU32;
 use std::ops::{Index, IndexMut};
 
 /// The number of slots per page. Pages avoid copying all values whenever the slab grows.
-pub(super) const PAGE: usize = 4096;
+const PAGE: usize = 4096;
 
 /// The handle of a value in a [`Slab`]. It is never zero, so `Option<Number>` also takes four
 /// bytes.
@@ -78,11 +78,6 @@ impl<T> Default for Page<T> {
 }
 
 impl<T> Slab<T> {
-    /// Returns the number of pages, including empty ones.
-    pub(super) fn pages(&self) -> usize {
-        self.pages.len()
-    }
-
     /// Returns the numbers of all values, in ascending order.
     pub(super) fn numbers(&self) -> impl Iterator<Item = Number> {
         let pages = self.pages.iter().enumerate();
@@ -190,7 +185,7 @@ mod tests {
         let again: Vec<Number> = high.iter().map(|_| slab.put(7)).collect();
         assert!(again.iter().all(|number| high.contains(number)));
         assert!(low.iter().all(|number| numbers[slab[*number]] == *number));
-        assert_eq!((slab.numbers().count(), slab.pages()), (3 * PAGE, 3));
+        assert_eq!((slab.numbers().count(), slab.pages.len()), (3 * PAGE, 3));
     }
 
     #[test]

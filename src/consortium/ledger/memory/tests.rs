@@ -74,11 +74,6 @@ fn sorted(model: &Model) -> Vec<(Name, Executed)> {
 fn check(memory: &Memory, model: &Model, height: u64, seed: u64) {
     let want = sorted(model);
     assert_eq!(memory.iter().collect::<Vec<_>>(), want, "seed {seed}");
-    let lent = memory.lend_all().map(|(name, e)| (name, e.clone()));
-    assert_eq!(lent.collect::<Vec<_>>(), want, "seed {seed}");
-    let by_name: Vec<_> = memory.into_iter().collect();
-    let want: Vec<_> = model.iter().map(|(name, e)| (*name, e)).collect();
-    assert_eq!(by_name, want, "seed {seed}");
     assert_eq!(memory.len(), model.len(), "seed {seed}");
     for client in (0..6).map(|byte| PublicKey(Digest([byte; 32]))) {
         let own = model.range((client, 0)..=(client, u64::MAX));
@@ -118,7 +113,6 @@ fn the_memory_agrees_with_a_plain_map() {
                 }
                 let got = memory.get(&name).map(|entry| memory.executed(entry));
                 assert_eq!(got.as_ref(), model.get(&name), "seed {seed}");
-                assert_eq!(memory.lend(&name), model.get(&name), "seed {seed}");
             }
             check(&memory, &model, height, seed);
             if rng.random_ratio(1, 8) {

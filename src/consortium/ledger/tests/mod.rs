@@ -165,7 +165,10 @@ fn the_same_operation_again_gives_the_same_answer_and_another_is_a_conflict() {
     assert_eq!(kinds(&again), ["repeated", "executed"]);
     assert_eq!(kinds(&other), ["conflict"]);
     assert_eq!(told(&first.answers[0]), told(&again.answers[0]));
-    assert_eq!(ledger.answer(&client(1), 7), Some(told(&first.answers[0])));
+    assert_eq!(
+        ledger.executed(&client(1), 7).as_ref(),
+        Some(told(&first.answers[0]))
+    );
     assert_eq!(ledger.tip().receipts.size, 2);
 }
 
@@ -226,7 +229,10 @@ fn a_name_that_ends_and_executes_anew_in_one_block_is_remembered() {
     apply(&mut ledger, vec![group(1, &[(7, 1, "a")])]);
     let anew = apply(&mut ledger, vec![group(1, &[(7, 5, "b")])]);
     assert_eq!(kinds(&anew), ["executed"]);
-    assert_eq!(ledger.answer(&client(1), 7), Some(told(&anew.answers[0])));
+    assert_eq!(
+        ledger.executed(&client(1), 7).as_ref(),
+        Some(told(&anew.answers[0]))
+    );
     assert_eq!(ledger.remembered(), 1);
 }
 
@@ -544,8 +550,7 @@ fn parts_that_contradict_each_other_are_not_restored() {
     let mut ledger = ledger();
     apply(&mut ledger, vec![group(1, &[(7, 5, "a")])]);
     let parts = ledger.parts().clone();
-    let (name, entry) = ledger.entries().next().expect("one is remembered");
-    let entry = entry.clone();
+    let (name, entry) = ledger.all_executed().next().expect("one is remembered");
     let ended = Executed {
         expiry: Height(0),
         ..entry.clone()
@@ -666,7 +671,7 @@ proptest! {
         let mut naive = Naive::default();
         for (block, restarts) in blocks {
             if restarts {
-                let entries = ledger.entries().map(|(name, e)| (name, e.clone()));
+                let entries = ledger.all_executed();
                 let entries: Vec<_> = entries.collect();
                 let register = Some(Register::clone(ledger.register()));
                 let restored =
@@ -697,7 +702,7 @@ proptest! {
             prop_assert_eq!(&receipts.collect::<Vec<_>>()[..], &naive.receipts[before..]);
             let mut kept = naive.entries.clone();
             kept.sort_by_key(|(name, executed)| (executed.expiry, *name));
-            let held = ledger.entries().map(|(name, e)| (name, e.clone()));
+            let held = ledger.all_executed();
             prop_assert_eq!(held.collect::<Vec<_>>(), kept);
             prop_assert!(ledger.remembered() <= most);
         }

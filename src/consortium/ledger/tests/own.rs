@@ -165,10 +165,7 @@ fn a_restored_ledger_has_the_register_of_the_one_that_was_kept() {
     let leave = Operation::Leave.to_bytes();
     apply(&mut ledger, vec![signed(secret(3).public(), 1, &[leave])]);
     advance(&mut ledger, 20);
-    let entries: Vec<_> = ledger
-        .entries()
-        .map(|(name, e)| (name, e.clone()))
-        .collect();
+    let entries: Vec<_> = ledger.all_executed().collect();
     let kept = Some(Register::clone(ledger.register()));
     let restored = Ledger::restore(&genesis, ledger.parts().clone(), kept, entries.clone());
     let restored = restored.expect("what was kept is whole");

@@ -132,7 +132,7 @@ fn a_ledger_restored_between_assemble_and_reconfiguration_goes_on_alike() {
     let mut genesis = founded(Clients::Open);
     genesis.parameters = ledger.parameters().clone();
     let register = Some((**ledger.register()).clone());
-    let entries: Vec<_> = ledger.entries().map(|(n, e)| (n, e.clone())).collect();
+    let entries: Vec<_> = ledger.all_executed().collect();
     let restored = Ledger::restore(&genesis, ledger.parts().clone(), register, entries);
     let mut restored = restored.expect("its own parts");
     let answer = ledger.reconfiguration(seats(&ledger)).expect("an answer");

@@ -36,7 +36,7 @@ fn a_member_that_replays_ended_views_sends_its_batch_again_only_in_the_current_v
     }
     bench.pass(10_000);
     let ledger = bench.replicas[other].ledger();
-    assert!(ledger.answer(&secret(3, 0).public(), 1_000).is_some());
+    assert!(ledger.executed(&secret(3, 0).public(), 1_000).is_some());
 }
 
 #[test]

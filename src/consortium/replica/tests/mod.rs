@@ -652,7 +652,7 @@ fn a_leader_that_orders_all_but_one_members_batches_is_replaced_and_a_fair_one_i
         let client = secret(3, 0).public();
         for (n, replica) in bench.replicas.iter().enumerate() {
             // Who is deaf to the batch cannot execute it either.
-            let is_executed = replica.ledger().answer(&client, 1).is_some();
+            let is_executed = replica.ledger().executed(&client, 1).is_some();
             assert!(is_executed || (censors && n == leader), "member {n}");
             let is_replaced = replica.overview().regency.0 > 0;
             assert_eq!(is_replaced, censors);
@@ -959,7 +959,7 @@ fn batches_beyond_what_a_new_leader_is_given_at_once_are_committed_too() {
     let ledger = bench.replicas[origin].ledger();
     let is_open = |(who, sequence): &&(usize, u64)| {
         let client = secret(3, *who).public();
-        ledger.answer(&client, *sequence).is_none()
+        ledger.executed(&client, *sequence).is_none()
     };
     let open: Vec<_> = all.iter().filter(is_open).collect();
     assert!(open.is_empty(), "{open:?}");

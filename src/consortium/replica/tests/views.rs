@@ -76,7 +76,7 @@ fn views_rotate_under_load_and_nothing_is_lost() {
     let replica = &bench.replicas[0];
     assert!(!replica.overview().pool.has_work);
     for sequence in 1..=60 {
-        let answer = replica.ledger().answer(&secret(3, 0).public(), sequence);
+        let answer = replica.ledger().executed(&secret(3, 0).public(), sequence);
         assert!(answer.is_some(), "{sequence} is lost");
     }
     // What was voted with is forgotten.
@@ -92,7 +92,7 @@ fn a_view_rotates_though_one_of_the_next_committee_never_answers() {
     let views = bench.views();
     assert!(views.iter().all(|view| *view >= 1), "{views:?}");
     let ledger = bench.replicas[2].ledger();
-    assert!(ledger.answer(&secret(3, 0).public(), 12).is_some());
+    assert!(ledger.executed(&secret(3, 0).public(), 12).is_some());
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn without_enough_keys_the_present_view_goes_on_and_calls_anew() {
     let views = bench.views();
     assert!(views.iter().all(|view| *view >= 1), "{views:?} {first:?}");
     let ledger = bench.replicas[1].ledger();
-    assert!(ledger.answer(&secret(3, 0).public(), 60).is_some());
+    assert!(ledger.executed(&secret(3, 0).public(), 60).is_some());
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_member_that_missed_a_hand_over_walks_the_views_behind_the_others() {
     bench.submit(3, 61);
     bench.pass(2_000);
     let ledger = bench.replicas[0].ledger();
-    assert!(ledger.answer(&secret(3, 0).public(), 61).is_some());
+    assert!(ledger.executed(&secret(3, 0).public(), 61).is_some());
 }
 
 #[test]

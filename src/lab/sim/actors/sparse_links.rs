@@ -27,8 +27,8 @@ pub(crate) struct SparseLinks {
 pub(crate) struct Chooser {
     links: Links,
     pub(crate) plan: Plan,
-    /// Whether the member acts like an earlier release, which chose links without its sampler.
-    pub(crate) is_older: bool,
+    /// Whether the member chooses its links without its sampler, for comparison.
+    pub(crate) ignores_sampler: bool,
     /// Every peer that has been one of its candidates.
     pub(crate) ever_chosen: BTreeSet<MemberId>,
     /// Every peer to which it has had a link.
@@ -37,12 +37,12 @@ pub(crate) struct Chooser {
 
 impl World {
     /// Gives a member the setting `links_target`.
-    pub(crate) fn limit_links(&mut self, index: usize, target: usize, is_older: bool) {
+    pub(crate) fn limit_links(&mut self, index: usize, target: usize, ignores_sampler: bool) {
         let secret = format!("{} links {index}", self.ground.options.seed);
         let chooser = Chooser {
             links: Links::new(target, Digest::of(Domain::Audit, secret.as_bytes())),
             plan: Plan::default(),
-            is_older,
+            ignores_sampler,
             ever_chosen: BTreeSet::new(),
             ever_linked: self.linked(index),
         };
@@ -105,7 +105,7 @@ impl World {
         // A real member that notices that it lags also links to the whole committee. A simulated
         // one has to manage without that help.
         let mut situation = Situation::of(&running.replica, &peers, false, &is_usable);
-        if chooser.is_older {
+        if chooser.ignores_sampler {
             situation.ranking = None;
         }
         chooser.plan = chooser.links.plan(now, &situation);
@@ -114,7 +114,7 @@ impl World {
         chooser.ever_chosen.extend(plan.candidates.iter().flatten());
         let mut leaving = Vec::new();
         running.call(&mut leaving, |replica, out| {
-            if chooser.is_older {
+            if chooser.ignores_sampler {
                 replica.set_overlay_candidates(now, plan.candidates.clone(), out);
             } else {
                 plan.tell(now, replica, out);

@@ -171,7 +171,7 @@ fn only_members_of_earlier_releases_sample_just_their_links_and_both_kinds_work_
             );
             println!("{figures}");
             assert!(!sample.is_empty(), "{figures}");
-            assert_eq!(unlinked == 0, chooser.is_older, "{figures}");
+            assert_eq!(unlinked == 0, chooser.ignores_sampler, "{figures}");
         }
     }
 }
