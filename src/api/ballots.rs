@@ -181,7 +181,6 @@ impl Ballots {
     }
 
     /// Records that the client `key` received or lost `name`, and returns the new entry.
-    #[doc(hidden)]
     pub fn add_client(
         &mut self,
         height: Height,
@@ -207,7 +206,6 @@ impl Ballots {
     }
 
     /// Returns whether the newest entry about the client `key` is the loss of its name.
-    #[doc(hidden)]
     pub fn shows_revoked(&self, key: &PublicKey) -> bool {
         let key = key.to_string();
         let mut entries = self.clients.iter();
@@ -225,7 +223,6 @@ impl NamedMember {
     /// Returns the name to show for the member `id`, which calls itself `name`. Members choose
     /// their own names, so the start of the ID is added unless the name `is_own`. A name that
     /// could pass for a list, an ID or a part of a sentence is quoted.
-    #[doc(hidden)]
     pub fn label(id: &MemberId, name: &str, is_own: bool) -> String {
         let is_simple = |letter: char| letter.is_alphanumeric() || "-_.#".contains(letter);
         let name = if name.chars().all(is_simple) {

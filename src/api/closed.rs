@@ -10,7 +10,6 @@ pub const CLOSED_CODE: &str = "closed";
 
 impl Problem {
     /// Returns the error for a closed key. `message` names its prefix and the archives.
-    #[doc(hidden)]
     pub fn closed(message: String) -> Self {
         let help = "Read the key from one of those archives with --archive URL, or use GET \
                     /v1/record at a member that has the setting closed_books.";
@@ -20,7 +19,6 @@ impl Problem {
 
 /// Returns the first key whose entry `query` reads. A query fails only if that key is closed,
 /// because a page ends early when it reaches a closed prefix.
-#[doc(hidden)]
 pub fn first_key(query: &Query) -> Option<&Bytes> {
     if let Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. } = query {
         // A start after the prefix selects nothing, and may be outside the caller's scope.

@@ -12,7 +12,6 @@ use super::detailed::{DetailedEvent, is_line};
 
 /// One event in the structured mode of CloudEvents.
 #[derive(Debug, Serialize)]
-#[doc(hidden)]
 pub struct CloudEvent<'a> {
     specversion: &'static str,
     id: String,
@@ -34,6 +33,7 @@ pub struct CloudEvent<'a> {
 }
 
 impl<'a> CloudEvent<'a> {
+    /// Wraps an event of the ledger `chain`. `chance` is its probability of being wrong, if any.
     pub fn new(chain: &Digest, detailed: &'a DetailedEvent, chance: Option<Chance>) -> Self {
         let attribute = |text: &'a Option<String>| text.as_deref().filter(|text| is_line(text));
         let sequence = detailed.event.sequence;

@@ -1,7 +1,4 @@
 //! Events and blocks with their time and their signers' names, and filters for event streams.
-//!
-//! The time and the names are optional when parsing, because members of earlier releases do not
-//! send them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,7 +25,7 @@ pub struct DetailedEvent {
     /// The transaction, its position and its result.
     #[serde(flatten)]
     pub event: Event,
-    /// The time of its block in ISO 8601 format (UTC). Members of earlier releases omit it.
+    /// The time of its block in ISO 8601 format (UTC).
     pub time: Option<String>,
     /// The name under which the signing key was registered when the transaction executed, such as
     /// `alice` or `alice/billing`. It is `None` if the key had no registered name.
@@ -78,11 +75,9 @@ pub struct EventFilter {
     pub party: Option<Who>,
     /// The scopes of a caller that may not read everything. The host must skip the operations for
     /// which [`Scopes::sees`] is false, and rejected ones unless [`Scopes::sees_rejection`].
-    #[doc(hidden)]
     pub scopes: Option<Arc<Scopes>>,
     /// Whether the reader prefers the application's operations as their bytes in hex, which is much
     /// cheaper than JSON for large ones. It must accept both forms, because a host may ignore this.
-    #[doc(hidden)]
     pub has_hex_operations: bool,
 }
 
@@ -213,7 +208,6 @@ impl Chosen {
 
     /// Returns an error message if this item is out of order. `due` is the sequence number that the
     /// stream expects next.
-    #[doc(hidden)]
     pub fn misplaced(&self, due: u64) -> Option<String> {
         let got = self.last();
         let is_due = match self {
@@ -237,7 +231,6 @@ pub struct DetailedBlock {
     #[serde(flatten)]
     pub header: Header,
     /// The time of the block in ISO 8601 format (UTC).
-    #[serde(default)]
     pub time: String,
     /// The kind of the block's body.
     pub kind: BlockKind,

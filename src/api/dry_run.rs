@@ -33,7 +33,6 @@ impl DryRunRequest {
     /// # Errors
     ///
     /// Returns the reason if the operation is neither hex nor a JSON form of `application`.
-    #[doc(hidden)]
     pub fn operation_bytes(&self, application: &dyn Application) -> Result<Vec<u8>, String> {
         match self.operation.as_str() {
             Some(digits) => hex::decode(digits).map_err(|why| format!("the operation: {why}")),
@@ -53,18 +52,16 @@ pub struct DryRun {
     pub height: Height,
     /// The result that the write would have. Its code is 0 if the write would pass.
     pub result: Outcome,
-    /// The key at which the write would be rejected. Members of earlier releases omit it.
+    /// The key at which the write would be rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<FailedKey>,
     /// The keys on which the result depends, so that the server can check the caller's scopes.
-    #[doc(hidden)]
     #[serde(skip)]
     pub keys: Vec<Bytes>,
 }
 
 impl DryRun {
     /// Creates the response of a member.
-    #[doc(hidden)]
     pub fn new(height: Height, result: Outcome, keys: Vec<Bytes>) -> Self {
         Self {
             height,
@@ -89,7 +86,6 @@ pub struct FailedKey {
 
 impl FailedKey {
     /// Describes the key at the position `index`.
-    #[doc(hidden)]
     pub fn new(index: usize, key: &[u8]) -> Self {
         let (key, encoding) = Encoding::write(key);
         Self {

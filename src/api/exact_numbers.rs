@@ -7,7 +7,9 @@
 /// For each field name, defines a module to use with `#[serde(flatten, with = …)]`.
 macro_rules! digits {
     ($($name:ident, $text:ident;)*) => {
-        $(pub mod $name {
+        $(
+        /// Serializes the field of this name.
+        pub mod $name {
             use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
             #[derive(Serialize)]
@@ -21,7 +23,7 @@ macro_rules! digits {
                 $name: u64,
             }
 
-            #[doc(hidden)]
+            /// Writes `number` both as a number and as a string.
             pub fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
                 let written = Written {
                     $name: *number,

@@ -19,9 +19,7 @@ pub struct Health {
     pub level: HealthLevel,
     /// One sentence for each problem.
     pub problems: Vec<String>,
-    /// The same problems with their kinds and next steps, the most serious first. Release 0.4.0 and
-    /// earlier ones do not send them.
-    #[serde(default)]
+    /// The same problems with their kinds and next steps, the most serious first.
     pub findings: Vec<Finding>,
     /// Whether the member passes all checks of `/readyz`.
     pub ready: bool,
@@ -186,7 +184,7 @@ pub struct MemberHealth {
     pub lag: Option<u64>,
     /// Whether `height` and `lag` rest on the member's own word, as they do for all other members.
     pub height_is_claimed: bool,
-    /// The release that it says it runs. Earlier releases do not report it.
+    /// The release that it says it runs.
     pub version: Option<String>,
     /// How far its clock is ahead of the responding member's, according to its own report.
     pub clock_ahead_ms: Option<i64>,

@@ -17,7 +17,6 @@ mod compat;
 mod data;
 mod detailed;
 mod dry_run;
-#[doc(hidden)]
 pub mod exact_numbers;
 mod former_keys;
 mod health;
@@ -25,7 +24,6 @@ mod jobs;
 mod membership;
 mod overlay;
 #[cfg(feature = "server")]
-#[doc(hidden)]
 pub mod page;
 mod problem;
 mod proofs;
@@ -35,7 +33,6 @@ mod scopes;
 #[cfg(feature = "server")]
 mod server;
 mod startup;
-#[doc(hidden)]
 pub mod statements;
 mod upgrade;
 mod usage;
@@ -45,9 +42,7 @@ pub use self::checkpoints::{
     CheckpointEntry, Checkpoints, NextSnapshot, PAGE_SEGMENTS_MAX, Retained, SectionName,
     SegmentEntry, Snapshot, SnapshotProof,
 };
-#[doc(hidden)]
 pub use self::closed::{CLOSED_CODE, first_key};
-#[doc(hidden)]
 pub use self::cloud_event::CloudEvent;
 pub use self::compat::{Answers, Block};
 #[cfg(feature = "server")]
@@ -62,13 +57,11 @@ pub use self::detailed::{
     Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose,
 };
 pub use self::dry_run::{DryRun, DryRunRequest, FailedKey};
-#[doc(hidden)]
 pub use self::former_keys::{FormerKey, FormerKeys};
 pub use self::health::{
     CommitteeHealth, Finding, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
     MemberHealth, MemberState, PendingDecisions,
 };
-#[doc(hidden)]
 pub use self::jobs::{JobReport, JobState, SignedJobReport};
 pub use self::membership::{
     BallotEntry, FaultEntry, Faults, HistoryEntry, MemberEntry, Membership, PAGE_VIEWS_MAX,
@@ -82,17 +75,12 @@ pub use self::problem::{Problem, Refusal};
 pub use self::proofs::{BATCH_MAX, EventProof, Hex, PROOFS_KEYS_MAX, RECEIPTS_MAX, StateProofs};
 pub use self::records::{Records, RecordsQuery};
 pub use self::replication::{Replication, ReplicationProcess};
-#[doc(hidden)]
 pub use self::scopes::{ScopeError, Scopes};
 #[cfg(feature = "server")]
 pub use self::server::{
-    AllowedHosts, Answer, ChosenEvents, DeferredAnswers, Events, ForgettableHost, Holding, Host,
-    HostSwitch, IDLE, Limits, StartupHost, access, serve, serve_from_start, serve_from_start_with,
-    serve_with,
+    AllowedHosts, Answer, CurrentRead, DeferredAnswers, Events, ForgettableHost, Holding, Host,
+    HostSwitch, Limits, Proving, StartupHost, WriteTimeout, access, serve, serve_from_start,
 };
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use self::server::{CurrentRead, WriteTimeout};
 pub use self::startup::{BOOTSTRAPPING, Bootstrap, BootstrapStage, Standing, Starting};
 pub use self::upgrade::{UpgradeConsent, UpgradeMember, UpgradeStatus, UpgradeStep};
 pub use self::usage::{AccountUsage, ResourceUsage, ShareBallot, Usage};

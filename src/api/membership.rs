@@ -166,14 +166,12 @@ pub struct Signers {
 
 impl Signers {
     /// Returns the key that has the full name `name`.
-    #[doc(hidden)]
     pub fn key_of(&self, name: &str) -> Option<PublicKey> {
         let found = self.signers.iter().find(|signer| signer.name == name);
         found.map(|signer| signer.key)
     }
 
     /// Returns the entry of `key`, if it has a name.
-    #[doc(hidden)]
     pub fn entry_of(&self, key: &PublicKey) -> Option<&SignerEntry> {
         self.signers.iter().find(|signer| signer.key == *key)
     }

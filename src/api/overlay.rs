@@ -32,7 +32,6 @@ pub struct OverlayStatus {
 
 impl OverlayStatus {
     /// Creates the value, and leaves its other fields empty.
-    #[doc(hidden)]
     pub fn new(member: MemberId, name: String) -> Self {
         Self {
             member,
@@ -58,7 +57,6 @@ pub struct KeyEntry {
 
 impl KeyEntry {
     /// Creates the value from its fields.
-    #[doc(hidden)]
     pub fn new(id: String, encrypted: u64, decrypted: u64) -> Self {
         Self {
             id,
@@ -96,7 +94,6 @@ pub struct OverlayMember {
 
 impl OverlayMember {
     /// Creates the value, and leaves its other fields empty.
-    #[doc(hidden)]
     pub fn new(id: MemberId, name: String) -> Self {
         Self {
             id,
@@ -136,7 +133,6 @@ pub struct UserEvents {
 
 impl UserEvents {
     /// Creates the value from its fields.
-    #[doc(hidden)]
     pub fn new(events: Vec<UserEventEntry>, next: u64) -> Self {
         Self { events, next }
     }
@@ -163,7 +159,6 @@ pub struct UserEventEntry {
 
 impl UserEventEntry {
     /// Creates the value, and leaves its other fields empty.
-    #[doc(hidden)]
     pub fn new(number: u64, member: MemberId, time_us: u64) -> Self {
         Self {
             number,

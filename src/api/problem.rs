@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use consortium_application::records::Undeclared;
 use serde::{Deserialize, Serialize};
 
 /// The reason why a member rejected a request or could not complete it.
@@ -120,43 +121,29 @@ impl Problem {
         Self::new(400, "malformed", message, help)
     }
 
-    /// Returns the error for a write that may have a private field of the space at `prefix` as
-    /// plain text. It does not name the field, because a misplaced value could be that name.
-    #[doc(hidden)]
-    pub fn private_field(prefix: &[u8]) -> Self {
-        let (prefix, _) = crate::Encoding::write(prefix);
-        let message = format!(
-            "the space {prefix} has private fields, and a value for it is not a JSON object with \
-             only the public ones"
-        );
-        let help = "Nothing was submitted, but this member has seen the value. Write private \
-                    fields with the current command line or Rust client, or through the desk's \
-                    HTTP API, which encrypt them.";
-        Self::new(422, "private_field", message, help)
-    }
-
-    /// Returns the error for a write with plain text that a rulebook would protect in the space at
-    /// `prefix`, if it were already in effect.
-    #[doc(hidden)]
-    pub fn early_write(prefix: &[u8], company: &str) -> Self {
-        let (prefix, _) = crate::Encoding::write(prefix);
-        let message = format!(
-            "a value for {prefix} would be published as plain text, because the rulebook that \
-             protects it is not in effect yet, although {company} supports it"
-        );
-        let help = "Nothing was submitted, but this member has seen the value. Write it again \
-                    after the last approval. `consortium rulebook show` lists who has yet to \
-                    approve, and `consortium rulebook reject` takes back your company's support.";
-        Self::new(422, "private_field", message, help)
-    }
-
-    /// Returns the error for a write with a value that the rulebook does not declare.
-    #[doc(hidden)]
-    pub fn undeclared(reason: &consortium_application::records::Undeclared) -> Self {
+    /// Returns the error for a write with a value that no space of the ledger declares.
+    pub fn undeclared(reason: &Undeclared) -> Self {
         let message = format!("a key of this write was refused, because {reason}");
-        let help = "Nothing was submitted, but this member has seen the request. Compare the key \
-                    and its fields with `consortium rulebook show`, and write private fields \
-                    with a current client or through a desk.";
+        let help = match reason {
+            Undeclared::NoSpace => {
+                "Nothing was submitted, but this member has seen the request. Compare the key with \
+                 `consortium space list`, or create its space with `consortium rulebook propose` \
+                 or `consortium space create`."
+            }
+            Undeclared::NoFields => {
+                "Nothing was submitted, but this member has seen the request. Declare the fields \
+                 of the space in a new rulebook, with `consortium rulebook propose`."
+            }
+            Undeclared::Space
+            | Undeclared::Field
+            | Undeclared::PrivateField
+            | Undeclared::Proposed { .. }
+            | _ => {
+                "Nothing was submitted, but this member has seen the request. Compare the key and \
+                 its fields with `consortium rulebook show`, and write private fields with the \
+                 command line, the Rust client or a desk."
+            }
+        };
         Self::new(422, "undeclared", message, help)
     }
 
@@ -168,7 +155,6 @@ impl Problem {
     }
 
     /// Returns whether the error is temporary, so that a retry on the same member may succeed.
-    #[doc(hidden)]
     pub fn passes(&self) -> bool {
         self.status >= 500 || matches!(self.status, 408 | 429)
     }

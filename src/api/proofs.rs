@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of keys in one request.
 pub const PROOFS_KEYS_MAX: usize = 256;
 /// The maximum number of queries or dry runs in one request. Unstable.
-#[doc(hidden)]
 pub const BATCH_MAX: usize = 32;
 
 /// Proofs of several keys in the same state. The proofs share one block header, its certificate,
@@ -39,7 +38,6 @@ pub struct StateProofs {
 
 /// Bytes that are written as hex in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Hex(#[serde(with = "consortium_blocks::text")] pub Bytes);
 
 impl StateProofs {
@@ -79,7 +77,6 @@ impl StateProofs {
 }
 
 /// The maximum number of events that one request may ask to have proved.
-#[doc(hidden)]
 pub const RECEIPTS_MAX: usize = 1024;
 
 /// A Merkle proof that links events to a certified header. It proves the first requested event and
@@ -93,14 +90,12 @@ pub struct EventProof {
     /// The certificate of the last header.
     pub certificate: Certificate,
     /// The encoded receipts, by ascending sequence.
-    #[doc(hidden)]
     pub receipts: Vec<Hex>,
     /// One Merkle path that proves all the receipts. See
     /// [`verify_several`](consortium_blocks::receipts::verify_several).
     pub path: Vec<Digest>,
     /// The signed transactions that the receipts refer to, as their clients encoded them. They
     /// contain the operations.
-    #[doc(hidden)]
     pub groups: Vec<Hex>,
 }
 

@@ -30,7 +30,6 @@ pub struct RecordsQuery {
     pub with_views: bool,
     /// The scopes of a caller that may not read everything. The host must leave out the spaces for
     /// which [`Scopes::sees_space`] is false, and the agreements that it may not see.
-    #[doc(hidden)]
     pub scopes: Option<Arc<Scopes>>,
 }
 

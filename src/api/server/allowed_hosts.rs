@@ -26,7 +26,6 @@ const SHOWN_CHARS_MAX: usize = 80;
 
 /// The host names under which a member may be reached.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct AllowedHosts {
     /// The host names from the `api_hosts` setting. If the setting is absent, a request with an
     /// unexpected `Host` or `Origin` header is logged but still served.

@@ -19,11 +19,10 @@ const IS_JSON: &str = "a response should serialize to JSON";
 
 /// [`ProvedAnswers`] in which some results have not been loaded yet.
 pub struct DeferredAnswers {
-    #[doc(hidden)]
+    /// The response, in which the missing results are truncated.
     pub answers: ProvedAnswers,
     /// Futures that load the missing results. Each map key is the position of a transaction in the
     /// request.
-    #[doc(hidden)]
     pub results: BTreeMap<usize, Answer<'static, Outcome>>,
 }
 
@@ -36,7 +35,6 @@ impl From<ProvedAnswers> for DeferredAnswers {
 
 impl DeferredAnswers {
     /// Loads all missing results.
-    #[doc(hidden)]
     pub async fn load(mut self) -> Result<ProvedAnswers, Refusal> {
         for (position, result) in self.results {
             set_result(&mut self.answers.transactions[position], result.await?);

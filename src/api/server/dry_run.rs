@@ -30,7 +30,9 @@ pub(super) async fn dry_run(
         return Err(problem);
     }
 
-    let tried = member.state.read(member.host.dry_run(request)).await?;
+    let tried = member.host.dry_runs(vec![request]);
+    let tried = member.state.read(tried).await?.pop();
+    let tried = tried.expect("a host must return one result for each request")?;
     require_readable(&pass, tried).map(Json)
 }
 

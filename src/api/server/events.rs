@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep};
 
 use super::access::{Pass, Rejection, is_rejection};
 use super::extract::Ask;
-use super::host::ChosenEvents;
+use super::host::Events;
 use super::slots::{Caller, Slot};
 use super::state::{AppState, Member};
 use crate::{Chosen, CloudEvent, DetailedEvent, Encoding, EventFilter, Problem, Refusal, Whose};
@@ -128,10 +128,7 @@ async fn open(
 
     let slot = member.state.readers.take_for(caller, pass.company());
     let slot = slot.ok_or_else(|| Problem::too_many_readers(member.state.limits.readers_max))?;
-    let events = member
-        .state
-        .read(member.host.chosen_events(from, filter))
-        .await?;
+    let events = member.state.read(member.host.events(from, filter)).await?;
 
     let gate = Arc::clone(&member.state.switch.gate);
     let reader = OpenStream {
@@ -201,7 +198,7 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
 /// The state of one open stream.
 struct OpenStream {
     member: Member,
-    events: ChosenEvents,
+    events: Events,
     format: Format,
     chain: Digest,
     /// The sequence number that the next event must have.

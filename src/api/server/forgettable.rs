@@ -86,7 +86,7 @@ pub(super) async fn put(
     })?;
 
     let key = key(&query.key, query.encoding)?;
-    let store = store(&member)?;
+    let store = member.host.forgettable();
     let short = || Problem::malformed("the body must begin with 32 bytes of salt");
     let salt = *body.first_chunk().ok_or_else(short)?;
 
@@ -111,7 +111,7 @@ pub(super) async fn get(
 ) -> Result<Json<ForgettableValue>, Problem> {
     let key = key(&query.key, query.encoding)?;
     pass.require_key(&key)?;
-    let store = store(&member)?;
+    let store = member.host.forgettable();
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
 
@@ -130,13 +130,6 @@ fn key(text: &str, encoding: Encoding) -> Result<Bytes, Problem> {
         return Err(Problem::malformed(message));
     }
     Ok(key.into())
-}
-
-fn store(member: &Member) -> Result<&dyn ForgettableHost, Problem> {
-    member.host.forgettable().ok_or_else(|| {
-        let reason = "only the records application has forgettable values".into();
-        Refusal::Invalid { reason }.into()
-    })
 }
 
 fn found<T>(holding: Holding<T>) -> Result<T, Problem> {

@@ -8,7 +8,6 @@
 //! - Open requests then get [`Limits::drain`] to finish, and the remaining connections are closed.
 //!   Tested by `closing_cuts_what_does_not_finish`.
 
-#[doc(hidden)]
 pub mod access;
 mod allowed_hosts;
 mod bundle;
@@ -58,19 +57,16 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, error, warn};
 
 use self::access::Gate;
-#[doc(hidden)]
 pub use self::allowed_hosts::AllowedHosts;
 pub use self::current::CurrentRead;
 pub use self::deferred::DeferredAnswers;
 pub use self::forgettable::{ForgettableHost, Holding};
 use self::handshake::{raw_response, raw_response_of, respond_once};
-pub use self::host::{Answer, ChosenEvents, Events, Host, StartupHost};
-pub use self::read_timeout::IDLE;
+pub use self::host::{Answer, Events, Host, Proving, StartupHost};
 use self::read_timeout::ReadTimeout;
 use self::slots::{Caller, Slot, Slots};
 use self::state::AppState;
 pub use self::state::{HostSwitch, Limits};
-#[doc(hidden)]
 pub use self::write_timeout::WriteTimeout;
 use crate::Problem;
 
@@ -102,47 +98,16 @@ pub async fn serve(
     host: Arc<dyn Host>,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    serve_with(listener, host, Limits::default(), shutdown).await;
+    let switch = HostSwitch::running(host);
+    serve_from_start(listener, switch, Limits::default(), shutdown).await;
 }
 
-/// Like [`serve`], but with custom limits.
-pub async fn serve_with(
-    listener: TcpListener,
-    host: Arc<dyn Host>,
-    limits: Limits,
-    shutdown: impl Future<Output = ()> + Send,
-) {
-    run(listener, HostSwitch::running(host), limits, IDLE, shutdown).await;
-}
-
-/// Like [`serve`], but for a member that may still be starting. Until [`HostSwitch::open`] is
-/// called, the server only reports the progress of the startup.
+/// Serves a member that may still be starting, until `shutdown` completes. Until
+/// [`HostSwitch::open`] is called, the server only reports the progress of the startup.
 pub async fn serve_from_start(
     listener: TcpListener,
     switch: Arc<HostSwitch>,
-    shutdown: impl Future<Output = ()> + Send,
-) {
-    serve_from_start_with(listener, switch, IDLE, shutdown).await;
-}
-
-/// Like [`serve_from_start`], but closes idle connections after the duration `idle`.
-///
-/// Choose a longer time than the idle timeout of any reverse proxy. Otherwise the proxy may reuse a
-/// connection that is being closed, and respond with 502.
-pub async fn serve_from_start_with(
-    listener: TcpListener,
-    switch: Arc<HostSwitch>,
-    idle: Duration,
-    shutdown: impl Future<Output = ()> + Send,
-) {
-    run(listener, switch, Limits::default(), idle, shutdown).await;
-}
-
-async fn run(
-    listener: TcpListener,
-    switch: Arc<HostSwitch>,
     limits: Limits,
-    idle: Duration,
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let state = AppState::new(switch, limits);
@@ -179,7 +144,7 @@ async fn run(
         }
         if let Some(slot) = slots.take(Caller::from(address)) {
             let read_timeout = ReadTimeout {
-                idle,
+                idle: limits.idle,
                 header: limits.header_read,
                 has_input: stream.has_input(),
                 slots: Arc::clone(&slots),

@@ -104,11 +104,7 @@ pub(super) async fn keys(
     }
 
     let attestations = current::wait(&member, caller, &pass, read).await?;
-    let proofs = if query.views {
-        member.host.proofs(keys.clone())
-    } else {
-        member.host.proofs_without_views(keys.clone())
-    };
+    let proofs = member.host.proofs(keys.clone(), query.views);
     let first = keys.first().cloned().unwrap_or_default();
     let mut proofs = member.read_key(&first, proofs).await?;
 

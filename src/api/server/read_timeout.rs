@@ -20,7 +20,7 @@ use super::slots::Slots;
 /// If the member closes a connection while a proxy is sending a request on it, the proxy responds
 /// with 502. Proxies commonly keep idle connections for 60 seconds, so a member waits a little
 /// longer and lets the proxy close first.
-pub const IDLE: Duration = Duration::from_secs(75);
+pub(super) const IDLE: Duration = Duration::from_secs(75);
 
 /// The server counts as crowded when less than `1 / SCARCE` of its connection slots are free.
 const SCARCE: usize = 4;

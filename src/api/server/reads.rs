@@ -15,6 +15,7 @@ use super::access::{Need, Pass};
 use super::current::{self, CurrentRead, WithAttestations};
 use super::errors::respond;
 use super::extract::{Ask, Named, NoQuery, on, switch};
+use super::host::Proving;
 use super::proofs::{ABSENCE, OTHER_APPLICATION, record_map};
 use super::slots::Caller;
 use super::state::Member;
@@ -111,7 +112,7 @@ pub(super) async fn block(
         pass.require(Need::Read)?;
     }
 
-    let block = member.host.detailed_block(Height(height), page);
+    let block = member.host.block(Height(height), page);
     member.read_with_chance(block).await
 }
 
@@ -129,11 +130,8 @@ pub(super) async fn transaction(
     let needs_operation = pass.limited().is_some() && !pass.has_submitted(client, sequence);
     let with_proof = query.proof || needs_operation;
     let ask = |with_proof| {
-        let found = if with_proof && !(query.proof && query.views) {
-            member.host.transaction_without_views(client, sequence)
-        } else {
-            member.host.transaction(client, sequence, with_proof)
-        };
+        let proving = Proving::of(with_proof, query.proof && query.views);
+        let found = member.host.transaction(client, sequence, proving);
         member.state.read(found)
     };
 
@@ -242,11 +240,8 @@ async fn value(
         member.catch_up().await?;
     }
     let attestations = current::wait(member, caller, pass, read).await?;
-    let value = if query.certified && !query.views {
-        member.host.value_without_views(key.clone())
-    } else {
-        member.host.value(key.clone(), query.certified)
-    };
+    let proving = Proving::of(query.certified, query.views);
+    let value = member.host.value(key.clone(), proving);
     let value = match member.read_key(&key, value).await {
         Err(problem) if problem.code == CLOSED_CODE && pass.limited().is_some() => {
             return Err(problem.with_help(CLOSED_FOR_PREFIX));
@@ -334,17 +329,10 @@ pub(super) async fn signers(
     member: Member,
     Ask(query): Ask<SignersQuery>,
 ) -> Result<Json<Signers>, Problem> {
-    let Some(keys) = query.keys else {
-        return member.state.read(member.host.signers()).await.map(Json);
-    };
-
-    let keys: Result<Vec<PublicKey>, _> = keys.split(',').map(str::parse).collect();
+    let parse = |keys: String| keys.split(',').map(str::parse).collect();
+    let keys: Result<Option<Vec<PublicKey>>, _> = query.keys.map(parse).transpose();
     let keys = keys.map_err(|why| Problem::malformed(format!("keys: {why}")))?;
-    member
-        .state
-        .read(member.host.signers_among(keys))
-        .await
-        .map(Json)
+    member.state.read(member.host.signers(keys)).await.map(Json)
 }
 
 pub(super) async fn former_keys(

@@ -18,6 +18,7 @@ use super::access::Gate;
 use super::allowed_hosts::AllowedHosts;
 use super::bundle::BUNDLED_MAX;
 use super::host::{Answer, Host, StartupHost};
+use super::read_timeout::IDLE;
 use super::response_budget::ResponseBudget;
 use super::slots::Slots;
 use crate::{Problem, Scopes};
@@ -42,6 +43,10 @@ pub struct Limits {
     /// header. When more than three quarters of the connection slots are in use, idle connections
     /// are also closed after this time.
     pub header_read: Duration,
+    /// The time after which an idle connection is closed. Choose a longer time than the idle
+    /// timeout of any reverse proxy. Otherwise the proxy may reuse a connection that is being
+    /// closed, and respond with 502.
+    pub idle: Duration,
     /// The time allowed from the end of the header to the end of the body.
     pub body_read: Duration,
     /// If a client reads no bytes of a pending response for this long, its connection is closed.
@@ -67,6 +72,7 @@ impl Default for Limits {
             connections_max: 256,
             readers_max: 32,
             header_read: Duration::from_secs(5),
+            idle: IDLE,
             body_read: Duration::from_secs(5),
             write_stall: Duration::from_secs(15),
             read: Duration::from_secs(10),
@@ -94,15 +100,10 @@ pub struct HostSwitch {
 }
 
 impl HostSwitch {
-    /// Creates a switch that serves the startup progress until [`HostSwitch::open`] is called.
-    pub fn new(startup: Arc<dyn StartupHost>) -> Self {
-        Self::guarded(startup, AllowedHosts::default(), Arc::default())
-    }
-
-    /// Like [`HostSwitch::new`], but checks each request's host name against `allowed_hosts`, and
-    /// takes the credentials and the TLS configuration from `gate`.
-    #[doc(hidden)]
-    pub fn guarded(
+    /// Creates a switch that serves the startup progress until [`HostSwitch::open`] is called. The
+    /// server checks each request's host name against `allowed_hosts`, and takes the credentials
+    /// and the TLS configuration from `gate`.
+    pub fn new(
         startup: Arc<dyn StartupHost>,
         allowed_hosts: AllowedHosts,
         gate: Arc<Gate>,

@@ -12,17 +12,15 @@ use serde::{Deserialize, Serialize};
 use super::access::{Need, Pass};
 use super::errors::respond;
 use super::extract::{Ask, NoQuery, switch};
-use super::host::Host;
 use super::state::{AppState, Member, Phase};
-use crate::{Clocks, Finding, Health, HealthLevel, Problem, ReadyCheck, Status};
+use crate::{Clocks, Finding, Health, Problem, ReadyCheck, Status};
 
 /// The content type of the OpenMetrics text format.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// The response of a health check that passes. It is sent as plain text.
 const OK: &str = "ok\n";
 
-/// The status of a running member. The fields of [`Status`] are flattened, so a client that knows
-/// only that type can still parse the response.
+/// The status of a running member.
 #[derive(Serialize)]
 struct FullStatus {
     #[serde(flatten)]
@@ -64,7 +62,7 @@ pub(super) async fn status(
     };
 
     let warnings = if pass.require(Need::Monitor).is_ok() {
-        warnings(&state, &**host)
+        host.warnings()
     } else {
         Vec::new()
     };
@@ -78,22 +76,7 @@ pub(super) async fn status(
 }
 
 pub(super) async fn health(member: Member, _: Ask<NoQuery>) -> Result<Json<Health>, Problem> {
-    let mut health = member.state.read(member.host.health()).await?;
-    if !member.host.lists_all_problems() {
-        for warning in warnings(&member.state, &*member.host) {
-            health.add_problem(HealthLevel::Warning, warning);
-        }
-    }
-    Ok(Json(health))
-}
-
-fn warnings(state: &AppState, host: &dyn Host) -> Vec<String> {
-    let mut warnings = host.warnings();
-    if !host.lists_all_problems() {
-        let of_gate = state.switch.gate.warnings_by_kind();
-        warnings.extend(of_gate.into_iter().map(|(_, warning)| warning));
-    }
-    warnings
+    member.state.read(member.host.health()).await.map(Json)
 }
 
 pub(super) async fn live() -> &'static str {

@@ -80,7 +80,7 @@ pub(super) async fn submit(
 
             let client = groups[0].client;
             let answer = match <[SignedGroup; 1]>::try_from(groups) {
-                Ok([group]) => host.submit_deferred(group, query.wait),
+                Ok([group]) => host.submit(group, query.wait),
                 Err(groups) => {
                     let numbered = sequences.into_iter().zip(groups).collect();
                     bundle::submit(&member, numbered, query.wait)

@@ -14,7 +14,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// A stream whose writes fail if they make no progress for the duration `limit`.
-#[doc(hidden)]
 pub struct WriteTimeout<S> {
     stream: S,
     limit: Duration,
@@ -25,6 +24,7 @@ pub struct WriteTimeout<S> {
 }
 
 impl<S> WriteTimeout<S> {
+    /// Wraps `stream`, so that a write fails if it makes no progress for `limit`.
     pub fn new(stream: S, limit: Duration) -> Self {
         Self {
             stream,

@@ -3,7 +3,7 @@
 //! Only our own programs write the other statements, so those have one exact form. A token may have
 //! further header parameters and claims, which are ignored unless they ask for a restriction. A
 //! signer who adds `scope` expects a weaker token, and must not get one with all of the key's
-//! rights. The exception is a token with our own `typ`, whose further claims release 0.4.0 ignored.
+//! rights. The exception is a token with our own `typ`, whose further claims are ignored.
 //!
 //! Invariants:
 //! - No other kind of statement passes for a token, because each names its own `typ`. Tested by

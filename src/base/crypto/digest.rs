@@ -32,7 +32,6 @@ impl Digest {
 
     /// Returns [`Digest::of`] for each of `inputs`. For eight or more short inputs, this is several
     /// times faster than hashing them one by one.
-    #[doc(hidden)]
     pub fn of_many(domain: Domain, inputs: &[&[u8]]) -> Vec<Self> {
         tally::add(inputs.iter().map(|input| input.len() as u64).sum());
         let hashes = consortium_lanes::hash_many(&CONTEXT_KEYS[domain as usize], inputs);

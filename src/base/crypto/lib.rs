@@ -17,7 +17,6 @@ compile_error!(
 );
 
 mod digest;
-#[doc(hidden)]
 pub mod internal;
 mod keys;
 mod sign;
@@ -29,7 +28,6 @@ mod verified;
 pub use digest::{Digest, Domain, Hasher, ParseDigestError, sha256};
 pub use keys::{PublicKey, SecretKey, Signature};
 pub use sign::{SIGN_VERSION, SignBytes, Tag};
-#[doc(hidden)]
 pub use tally::{hashed_bytes, hashed_bytes_in_thread};
 pub use unpacked::UnpackedKeys;
 pub use verified::{Check, Verified, Verifier};

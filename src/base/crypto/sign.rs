@@ -123,19 +123,16 @@ impl SignBytes {
 
     /// Starts a statement by which a client agrees that the ledger may register a name for its key.
     /// This statement has its own domain tag.
-    #[doc(hidden)]
     pub fn of_client(chain: &Digest) -> Self {
         Self::open(b"consort/client\0\0", chain)
     }
 
     /// Starts a statement by which a member consents to an upgrade of the ledger's rules.
-    #[doc(hidden)]
     pub fn of_upgrade(chain: &Digest) -> Self {
         Self::open(b"consort/upgrade\0", chain)
     }
 
     /// Starts the report of a job, such as `share`, to its own member.
-    #[doc(hidden)]
     pub fn of_job(chain: &Digest) -> Self {
         Self::open(b"consort/job\0\0\0\0\0", chain)
     }
@@ -143,7 +140,6 @@ impl SignBytes {
     /// Starts a statement about the reading key of the signing key `subject`, or about the readers
     /// of the confidential space with that id. It names no chain, so that a successor ledger can
     /// inherit it.
-    #[doc(hidden)]
     pub fn of_readers(subject: &Digest) -> Self {
         Self::open(b"consort/readers\0", subject)
     }

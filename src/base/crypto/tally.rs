@@ -26,13 +26,11 @@ pub(super) fn add(bytes: u64) {
 }
 
 /// Returns the number of bytes hashed since the process started.
-#[doc(hidden)]
 pub fn hashed_bytes() -> u64 {
     HASHED.load(Ordering::Relaxed)
 }
 
 /// Returns the exact number of bytes that the calling thread has hashed.
-#[doc(hidden)]
 pub fn hashed_bytes_in_thread() -> u64 {
     REPORTED.get() + UNREPORTED.get()
 }

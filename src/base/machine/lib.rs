@@ -16,9 +16,7 @@
 //! safely ignore one that fires late.
 
 pub mod business_mutants;
-#[doc(hidden)]
 pub mod mutants;
-#[doc(hidden)]
 pub mod simulation;
 
 use std::fmt;

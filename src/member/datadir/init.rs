@@ -44,6 +44,8 @@ pub struct Founding {
     /// must be a single path component. If the list is too short, the remaining members are named
     /// by their number, as in `member-0`.
     pub names: Vec<String>,
+    /// Whether the members serve HTTPS and require a credential (the setting `api_ledger_keys`).
+    pub requires_credentials: bool,
 }
 
 impl Default for Founding {
@@ -51,6 +53,7 @@ impl Default for Founding {
         Self {
             version: GENESIS_VERSION,
             names: Vec::new(),
+            requires_credentials: false,
         }
     }
 }
@@ -78,15 +81,6 @@ pub fn observer_dir(dir: &Path, number: usize) -> PathBuf {
 ///
 /// Returns [`NodeError::Key`] if a member already has keys, [`NodeError::Genesis`] if the
 /// parameters are invalid, and [`NodeError::System`] if a file cannot be written.
-pub fn cluster(dir: &Path, cluster: &Cluster) -> Result<Genesis, NodeError> {
-    found(dir, cluster, &Founding::default())
-}
-
-/// Like [`cluster`], but the caller also chooses the members' names and the genesis format version.
-///
-/// # Errors
-///
-/// Fails for the same reasons as [`cluster`].
 pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genesis, NodeError> {
     let member_dir = |number| dir.join(founding.name(number));
 
@@ -127,7 +121,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
             name: founding.name(number),
             ..cluster.config.clone()
         };
-        write_files(&member_dir(number), &genesis, config, p2p, api)?;
+        write_files(&member_dir(number), &genesis, founding, config, p2p, api)?;
     }
 
     for (number, &(p2p, api)) in cluster.observers.iter().enumerate() {
@@ -144,7 +138,14 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
             name: format!("observer-{number}"),
             ..cluster.config.clone()
         };
-        write_files(&observer_dir(dir, number), &genesis, config, p2p, api)?;
+        write_files(
+            &observer_dir(dir, number),
+            &genesis,
+            founding,
+            config,
+            p2p,
+            api,
+        )?;
     }
 
     if cluster.config.signs_operations {
@@ -176,6 +177,7 @@ fn observers(dir: &Path, cluster: &Cluster) -> Result<Vec<Observer>, NodeError> 
 fn write_files(
     dir: &Path,
     genesis: &Genesis,
+    founding: &Founding,
     config: Config,
     listen_p2p: SocketAddr,
     listen_api: SocketAddr,
@@ -188,8 +190,10 @@ fn write_files(
     write(&dir.join(GENESIS_FILE), &genesis.to_json())?;
 
     let mut settings = Settings::from(config);
-    // A test ledger has no certificates, so a caller that chose another address wants it open.
-    settings.api_open = Some(!listen_api.ip().is_loopback());
+    settings.api_ledger_keys = founding.requires_credentials;
+    // Without credentials, a caller that chose another address wants the API open.
+    let is_open = !founding.requires_credentials && !listen_api.ip().is_loopback();
+    settings.api_open = Some(is_open);
     write(&dir.join(CONFIG_FILE), &settings.to_toml())
 }
 

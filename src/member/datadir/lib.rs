@@ -21,14 +21,9 @@
 //! of a test ledger. [`NodeError`] is defined here because those functions fail for the same
 //! reasons as a member that is starting. With the feature `testing`, the module `testing` builds a
 //! directory record by record, without running a member.
-//!
-//! An item of this crate belongs to the public API only if `src/exports/node/` lists it. A `pub`
-//! method or field of a listed type is public too, so operations on such a type that only our own
-//! crates need are free functions, such as [`config::load_beside_config`].
 
 pub mod access;
 pub mod books;
-mod compat;
 pub mod config;
 pub mod contacts;
 pub mod error;
@@ -43,9 +38,6 @@ pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use self::compat::HttpSettings;
-#[allow(deprecated)]
-pub use self::compat::{Carried, CarriedError};
 pub use self::config::{Config, Neighbours, Observer, Resources, Timing};
 pub use self::error::{GenesisFile, NodeError, ReplayError, RootError, Unusable};
 pub use self::genesis_file::read_genesis;

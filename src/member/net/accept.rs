@@ -113,20 +113,18 @@ async fn authenticate(
     let link = shared.peer_list().by_key(&key).cloned();
     let link = link.ok_or(Refusal::StrangerKey)?;
 
-    if negotiated.has_notices {
-        let mut head = [0; HEADER_BYTES];
-        stream.read_exact(&mut head).await.map_err(reason)?;
-        let Ok((Kind::ProcessId, NUMBER_BYTES)) = parse(head, negotiated.lane) else {
-            return Err(Refusal::Malformed);
-        };
+    let mut head = [0; HEADER_BYTES];
+    stream.read_exact(&mut head).await.map_err(reason)?;
+    let Ok((Kind::ProcessId, NUMBER_BYTES)) = parse(head, negotiated.lane) else {
+        return Err(Refusal::Malformed);
+    };
 
-        let process_id = stream.read_u64_le().await.map_err(reason)?;
-        if !lock(&link.processes).admit(process_id, shared.is_reading(&link)) {
-            let refusal = header(Kind::Twin, negotiated.lane, 0);
-            stream.write_all(&refusal).await.map_err(reason)?;
-            stream.shutdown().await.map_err(reason)?;
-            return Err(Refusal::Twin);
-        }
+    let process_id = stream.read_u64_le().await.map_err(reason)?;
+    if !lock(&link.processes).admit(process_id, shared.is_reading(&link)) {
+        let refusal = header(Kind::Twin, negotiated.lane, 0);
+        stream.write_all(&refusal).await.map_err(reason)?;
+        stream.shutdown().await.map_err(reason)?;
+        return Err(Refusal::Twin);
     }
 
     Ok(Authenticated {
@@ -144,9 +142,7 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
         link,
         negotiated,
     } = authenticated;
-    let Negotiated {
-        lane, has_notices, ..
-    } = negotiated;
+    let lane = negotiated.lane;
 
     // Report the new connection before taking the lock below. `Open::new` runs the caller's event
     // callback, which may change the peer list, and changing the list needs the same lock.
@@ -183,9 +179,7 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
         shared: shared.clone(),
         link: link.clone(),
         lane,
-        has_notices,
         closes_unneeded: negotiated.closes_unneeded && lane == Lane::Votes,
-        has_reports: negotiated.has_reports,
         token,
         stop: shared.stop.subscribe(),
         _open: open,
@@ -203,13 +197,8 @@ struct Reader {
     shared: Arc<Shared>,
     link: Arc<Link>,
     lane: Lane,
-    /// Whether the connecting peer understands the optional frames that report our clock and warn
-    /// of a duplicate identity (see `listener_notices`).
-    has_notices: bool,
     /// Whether our pongs tell the peer when we do not need the link.
     closes_unneeded: bool,
-    /// Whether our report follows each pong.
-    has_reports: bool,
     /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,
     stop: watch::Receiver<bool>,
@@ -305,21 +294,18 @@ impl Reader {
         }
     }
 
-    /// Responds to a ping with a pong. If the peer supports the optional frames, we then send our
-    /// clock time and the number of its datagrams that we have accepted. We also warn the peer if
-    /// another process is using its identity key.
+    /// Responds to a ping with a pong, our clock time and the number of the peer's datagrams that
+    /// we have accepted. We also warn the peer if another process is using its identity key.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
 
         if self.closes_unneeded && self.link.demand.tell() {
             bytes.extend(header(Kind::Unneeded, self.lane, 0));
         }
-        if self.has_notices {
-            let now_us = (self.shared.system.wall_us)();
-            bytes.extend(number_frame(Kind::Clock, self.lane, now_us));
-            if lock(&self.link.processes).has_duplicate() {
-                bytes.extend(header(Kind::Twin, self.lane, 0));
-            }
+        let now_us = (self.shared.system.wall_us)();
+        bytes.extend(number_frame(Kind::Clock, self.lane, now_us));
+        if lock(&self.link.processes).has_duplicate() {
+            bytes.extend(header(Kind::Twin, self.lane, 0));
         }
 
         if let Some(datagrams) = &self.shared.datagrams
@@ -330,7 +316,7 @@ impl Reader {
             bytes.extend(receipt);
         }
 
-        if self.has_reports {
+        if self.lane == Lane::Votes {
             let report = self.shared.own_report();
             bytes.extend(header(Kind::Report, self.lane, report.len()));
             bytes.extend(report);

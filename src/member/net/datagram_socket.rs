@@ -27,7 +27,6 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// What happened to a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Fate {
     /// The operating system accepted it for sending.
     Sent,
@@ -67,7 +66,6 @@ impl Fate {
     ];
 
     /// Returns the label that is used in metrics.
-    #[doc(hidden)]
     pub const fn name(self) -> &'static str {
         match self {
             Fate::Sent => "sent",
@@ -86,7 +84,6 @@ impl Fate {
 
 /// The counters of the UDP socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct DatagramStats {
     /// The number of datagrams with each fate since startup, including zero counts.
     pub fates: BTreeMap<Fate, u64>,

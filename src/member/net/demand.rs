@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use tokio::sync::watch;
 
 use super::presence::Moment;
-use super::{Event, Inbound, Net, NetError, Options, OverlayOptions, PeerId, System, lock};
+use super::{Net, PeerId, lock};
 
 /// We reopen a closed link after this many pings from the peer. The peer must have started to need
 /// the link just as we closed it, because it would otherwise have closed its own end at its next
@@ -136,25 +136,8 @@ impl Demand {
 }
 
 impl Net {
-    /// Like [`Net::start_for`], but dials none of the initial peers until [`Net::set_unneeded`] is
-    /// called, and offers the peers to close links that neither end needs.
-    #[doc(hidden)]
-    pub fn start_on_demand(
-        overlay: OverlayOptions,
-        options: Options,
-        deliver: impl Fn(Inbound) + Send + Sync + 'static,
-        notice: impl Fn(Event) + Send + Sync + 'static,
-    ) -> Result<Net, NetError> {
-        let system = System {
-            is_on_demand: true,
-            ..System::default()
-        };
-        Self::start_on(system, overlay, options, deliver, notice)
-    }
-
     /// Declares that we need links to all peers except `unneeded`. A payload for an unneeded peer
     /// is dropped unless that peer keeps the link open.
-    #[doc(hidden)]
     pub fn set_unneeded(&self, unneeded: &BTreeSet<PeerId>) {
         for link in self.shared.peer_list().links.values() {
             link.demand.set_needed(!unneeded.contains(&link.id));
@@ -163,7 +146,6 @@ impl Net {
 
     /// Returns whether `peer` has said that it does not need its link to us. If that link is down,
     /// it was probably closed on purpose.
-    #[doc(hidden)]
     pub fn is_unneeded_by(&self, peer: &PeerId) -> bool {
         let peer_list = self.shared.peer_list();
         let link = peer_list.get(peer);
@@ -171,7 +153,6 @@ impl Net {
     }
 
     /// Returns the peers to which we have no link because neither end needs one.
-    #[doc(hidden)]
     pub fn unlinked(&self) -> BTreeSet<PeerId> {
         let peer_list = self.shared.peer_list();
         let unlinked = peer_list.all().filter(|link| !link.demand.is_active());

@@ -94,7 +94,7 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
                 backoff.reset();
                 add(&link_lane.counters.connects, 1);
                 let _open = Open::new(&shared, &link, negotiated, Direction::Out);
-                let notices = NoticeReader::new(lane, negotiated.has_notices);
+                let notices = NoticeReader::new(lane);
                 Writer::new(stream, &shared, &link, notices)
                     .run(&mut stop)
                     .await;
@@ -209,11 +209,9 @@ async fn handshake(
     let negotiated = negotiated.filter(|negotiated| negotiated.lane == lane);
     let negotiated = negotiated.ok_or(Refusal::WrongChain)?;
 
-    if negotiated.has_notices {
-        let process_id = number_frame(Kind::ProcessId, lane, shared.process_id);
-        stream.write_all(&process_id).await.map_err(reason)?;
-        stream.flush().await.map_err(reason)?;
-    }
+    let process_id = number_frame(Kind::ProcessId, lane, shared.process_id);
+    stream.write_all(&process_id).await.map_err(reason)?;
+    stream.flush().await.map_err(reason)?;
 
     let mut bytes = [0; HEADER_BYTES];
     stream.read_exact(&mut bytes).await.map_err(reason)?;

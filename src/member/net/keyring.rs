@@ -24,7 +24,6 @@ pub struct Key(pub Zeroizing<[u8; 32]>);
 
 impl Key {
     /// Returns the key's id, which is safe to log and to send.
-    #[doc(hidden)]
     pub fn id(&self) -> KeyId {
         let digest = sha256(&[b"consortium 1 keyring", self.0.as_slice()]);
         let [a, b, c, d, e, f, g, h, ..] = digest.0;
@@ -32,7 +31,6 @@ impl Key {
     }
 
     /// Returns the secret key in base64.
-    #[doc(hidden)]
     pub fn reveal(&self) -> Zeroizing<String> {
         Zeroizing::new(STANDARD.encode(self.0.as_slice()))
     }
@@ -167,8 +165,14 @@ pub enum KeyringError {
     Full,
     /// The key was never installed on this member, or has been removed.
     #[error("key {id} is not installed")]
-    Absent { id: KeyId },
+    Absent {
+        /// The id of the key.
+        id: KeyId,
+    },
     /// The key cannot be removed because it is the first.
     #[error("key {id} is in use for encryption")]
-    InUse { id: KeyId },
+    InUse {
+        /// The id of the key.
+        id: KeyId,
+    },
 }

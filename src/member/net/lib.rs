@@ -32,7 +32,6 @@ mod dial_turns;
 mod duplicate_identity;
 mod frame;
 mod happy_eyeballs;
-#[doc(hidden)]
 pub mod keyring;
 mod link;
 mod listener_notices;
@@ -53,18 +52,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
-#[doc(hidden)]
 pub use datagram_socket::DatagramStats;
 use datagram_socket::Datagrams;
 pub use frame::{BULK_FRAME_BYTES_MAX, VOTES_FRAME_BYTES_MAX};
 use link::Link;
 pub use options::{Limits, Listen, NetError, Options};
 use options::{check, listen};
-#[doc(hidden)]
 pub use overlay::{OverlayOptions, PeerRoute, Route};
-#[doc(hidden)]
 pub use presence::{Presence, Reach};
-#[doc(hidden)]
 pub use probe::probe;
 use stats::Refusals;
 pub use stats::{LaneStats, PeerStats, Refusal, Stats};
@@ -176,7 +171,7 @@ pub struct Net {
 }
 
 impl Net {
-    /// Starts listening, and starts dialing every peer.
+    /// Starts listening, and starts dialing the peers. `overlay` is announced in handshakes.
     ///
     /// `deliver` receives every payload, in order for each connection, and `notice` receives an
     /// event when a peer goes up or down. Both run on the network's threads, so they must not
@@ -187,16 +182,6 @@ impl Net {
     /// Fails if the limits or the identity key are invalid, the address cannot be bound, or the
     /// threads cannot be started.
     pub fn start(
-        options: Options,
-        deliver: impl Fn(Inbound) + Send + Sync + 'static,
-        notice: impl Fn(Event) + Send + Sync + 'static,
-    ) -> Result<Net, NetError> {
-        Self::start_for(OverlayOptions::default(), options, deliver, notice)
-    }
-
-    /// Like [`Net::start`], but also announces our gossip protocol (overlay) to the peers.
-    #[doc(hidden)]
-    pub fn start_for(
         overlay: OverlayOptions,
         options: Options,
         deliver: impl Fn(Inbound) + Send + Sync + 'static,
@@ -205,7 +190,7 @@ impl Net {
         Self::start_on(System::default(), overlay, options, deliver, notice)
     }
 
-    /// Like [`Net::start_for`], but the caller supplies the name resolver and the clock.
+    /// Like [`Net::start`], but the caller supplies the name resolver and the clock.
     fn start_on(
         system: System,
         overlay: OverlayOptions,
@@ -234,7 +219,7 @@ impl Net {
         drop(inside);
 
         let identity = identity.offering(overlay.name, datagrams.is_some());
-        let is_on_demand = system.is_on_demand;
+        let is_on_demand = overlay.is_on_demand;
         let shared = Arc::new(Shared {
             identity: identity.closing_unneeded(is_on_demand),
             overlay: overlay.name,
@@ -305,16 +290,11 @@ impl Net {
     ///
     /// If a peer's address changed, the new address is used once the current connection ends. If
     /// its key changed, it is treated as a new peer.
-    pub fn set_peers(&self, peers: Vec<Peer>) {
-        self.set_peers_and_restricted(peers, Vec::new());
-    }
-
-    /// Like [`Net::set_peers`], but also stays connected to the `restricted` peers, which are
-    /// removed members. Only [`Net::send_to_restricted`] sends to them, and they are left out of
-    /// peer lists and counters. Their frames and events are still delivered, so the caller must
-    /// filter those.
-    #[doc(hidden)]
-    pub fn set_peers_and_restricted(&self, peers: Vec<Peer>, restricted: Vec<Peer>) {
+    ///
+    /// The `restricted` peers, which are removed members, also stay connected. Only
+    /// [`Net::send_to_restricted`] sends to them, and they are left out of peer lists and counters.
+    /// Their frames and events are still delivered, so the caller must filter those.
+    pub fn set_peers(&self, peers: Vec<Peer>, restricted: Vec<Peer>) {
         self.replace_peers(peers, restricted, true);
     }
 
@@ -385,7 +365,6 @@ impl Net {
     }
 
     /// Queues `payload` for the peer `to`, even if that peer is restricted (a removed member).
-    #[doc(hidden)]
     pub fn send_to_restricted(&self, to: PeerId, lane: Lane, payload: Bytes) {
         let peer_list = self.shared.peer_list();
         if let Some(link) = peer_list.links.get(&to)
@@ -397,7 +376,6 @@ impl Net {
 
     /// Returns whether `peer` is connected in both directions. This includes restricted peers
     /// (removed members).
-    #[doc(hidden)]
     pub fn is_up(&self, peer: &PeerId) -> bool {
         let peer_list = self.shared.peer_list();
         peer_list.links.get(peer).is_some_and(|link| link.is_up())
@@ -526,10 +504,8 @@ impl PeerList {
     }
 }
 
-/// The resolver and the clock, which tests replace, and the way in which links are opened.
+/// The resolver and the clock, which tests replace.
 struct System {
-    /// See [`Net::start_on_demand`].
-    is_on_demand: bool,
     look_up: self::name_lookup::LookUp,
     /// Returns the wall clock in microseconds since the Unix epoch.
     wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
@@ -538,7 +514,6 @@ struct System {
 impl Default for System {
     fn default() -> Self {
         Self {
-            is_on_demand: false,
             look_up: self::name_lookup::system_resolver(),
             wall_us: Box::new(self::listener_notices::wall_us),
         }

@@ -33,7 +33,7 @@ pub(super) struct Link {
     open: Mutex<OpenCounts>,
     up: AtomicBool,
     is_connected: AtomicBool,
-    /// Whether the peer is a former member. See [`super::Net::set_peers_and_restricted`].
+    /// Whether the peer is a former member. See [`super::Net::set_peers`].
     is_restricted: AtomicBool,
     dialers: Mutex<Vec<AbortHandle>>,
     /// The processes that have connected with the peer's key.

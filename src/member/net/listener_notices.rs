@@ -83,9 +83,8 @@ impl PeerReports {
 /// Parses the frames that come back on one outgoing connection.
 pub(super) struct NoticeReader {
     lane: Lane,
-    /// Whether the peer sends notices (its clock, warnings and datagram counts) and we are still
-    /// parsing them.
-    has_notices: bool,
+    /// Whether we are still parsing the peer's notices (its clock, warnings and datagram counts).
+    is_parsing: bool,
     bytes: Vec<u8>,
     /// Whether the pong that is being read says that the peer does not need the link.
     is_unneeded: bool,
@@ -94,10 +93,10 @@ pub(super) struct NoticeReader {
 }
 
 impl NoticeReader {
-    pub(super) fn new(lane: Lane, has_notices: bool) -> Self {
+    pub(super) fn new(lane: Lane) -> Self {
         Self {
             lane,
-            has_notices,
+            is_parsing: true,
             bytes: Vec::new(),
             is_unneeded: false,
             pings: VecDeque::new(),
@@ -111,27 +110,27 @@ impl NoticeReader {
 
     /// Records that a ping is being sent.
     pub(super) fn pinged(&mut self) {
-        self.has_notices &= self.pings.len() < PINGS_MAX;
-        if self.has_notices {
+        self.is_parsing &= self.pings.len() < PINGS_MAX;
+        if self.is_parsing {
             self.pings.push_back(Instant::now());
         }
     }
 
-    /// Returns whether the peer sends notices, and has responded to every ping.
+    /// Returns whether the peer is known to have responded to every ping.
     pub(super) fn has_all_responses(&self) -> bool {
-        self.has_notices && self.pings.is_empty()
+        self.is_parsing && self.pings.is_empty()
     }
 
     /// Parses received bytes into the peer's `reports`. `now_us` is our current wall clock time.
     pub(super) fn take(&mut self, read: &[u8], now_us: u64, reports: &mut PeerReports) {
-        if !self.has_notices {
+        if !self.is_parsing {
             return;
         }
 
         self.bytes.extend_from_slice(read);
         while let Some((head, rest)) = self.bytes.split_first_chunk::<HEADER_BYTES>() {
             let Ok((kind, length)) = parse(*head, self.lane) else {
-                self.has_notices = false;
+                self.is_parsing = false;
                 return;
             };
             let Some(payload) = rest.get(..length) else {
@@ -163,7 +162,7 @@ impl NoticeReader {
                 (Kind::Report, _) => reports.report = Some(payload.to_vec()),
                 (Kind::Pong, _) => {}
                 (Kind::Payload | Kind::Ping | Kind::Welcome | Kind::ProcessId | Kind::Clock, _) => {
-                    self.has_notices = false;
+                    self.is_parsing = false;
                     return;
                 }
             }

@@ -164,7 +164,6 @@ impl Write for NonBlocking<'_> {
 impl Net {
     /// Queues `payload` like [`Net::send`], but does not start to write it. The caller must call
     /// [`Net::flush`] afterwards, so that several payloads can share one write.
-    #[doc(hidden)]
     pub fn enqueue(&self, to: PeerId, lane: Lane, payload: Bytes) {
         let peer_list = self.shared.peer_list();
         if let Some(link) = peer_list.get(&to)
@@ -177,7 +176,6 @@ impl Net {
 
     /// Writes the payloads that are queued for the peer `to`, on the calling thread if they are
     /// short and the connection is idle. This never blocks.
-    #[doc(hidden)]
     pub fn flush(&self, to: PeerId, lane: Lane) {
         let peer_list = self.shared.peer_list();
         let Some(link) = peer_list.links.get(&to) else {

@@ -15,7 +15,6 @@ use super::{Lane, Net, PeerId, lock};
 
 /// The network options for a member's overlay. The default offers no overlay and no datagrams.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct OverlayOptions {
     /// The name that is announced in handshakes. If it is `None`, every peer is assumed to run the
     /// same overlay.
@@ -24,11 +23,13 @@ pub struct OverlayOptions {
     pub keyring: Option<Keyring>,
     /// The percentage of datagrams that are dropped deliberately to simulate loss.
     pub loss_percent: u8,
+    /// Whether links are opened on demand. None of the initial peers is then dialed until
+    /// [`Net::set_unneeded`] is called, and links that neither end needs are closed.
+    pub is_on_demand: bool,
 }
 
 /// How an overlay's small messages reach a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Route {
     /// The peer is not connected.
     Down,
@@ -42,7 +43,6 @@ pub enum Route {
 
 /// The route to a peer, and the keys that it has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct PeerRoute {
     /// How messages reach the peer.
     pub route: Route,
@@ -53,7 +53,6 @@ pub struct PeerRoute {
 
 impl Net {
     /// Returns whether `peer` runs our overlay.
-    #[doc(hidden)]
     pub fn shares_overlay(&self, peer: &PeerId) -> bool {
         let peer_list = self.shared.peer_list();
         self.shared.overlay.is_none() || peer_list.get(peer).is_some_and(|link| self.shares(link))
@@ -65,7 +64,6 @@ impl Net {
 
     /// Sends a message of the gossip overlay. It uses UDP if `may_be_lost` is true, the payload
     /// fits into a datagram, and UDP is known to reach the peer. Otherwise it uses TCP.
-    #[doc(hidden)]
     pub fn send_overlay(&self, to: PeerId, lane: Lane, payload: Bytes, may_be_lost: bool) {
         let peer_list = self.shared.peer_list();
         let Some(link) = peer_list.get(&to).filter(|link| self.shares(link)) else {
@@ -93,7 +91,6 @@ impl Net {
     }
 
     /// Replaces the keyring that encrypts datagrams.
-    #[doc(hidden)]
     pub fn set_keyring(&self, keyring: &Keyring) {
         if let Some(datagrams) = &self.shared.datagrams {
             datagrams.set_keyring(keyring);
@@ -101,13 +98,11 @@ impl Net {
     }
 
     /// Returns the datagram counters, or `None` if there is no UDP socket.
-    #[doc(hidden)]
     pub fn datagram_stats(&self) -> Option<DatagramStats> {
         Some(self.shared.datagrams.as_ref()?.stats())
     }
 
     /// Returns the route to each peer.
-    #[doc(hidden)]
     pub fn routes(&self) -> BTreeMap<PeerId, PeerRoute> {
         let route_of = |link: &Link| {
             let is_open = lock(&link.path).as_ref().is_some_and(|path| path.is_open());

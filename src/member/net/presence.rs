@@ -2,8 +2,7 @@
 //! reported about itself.
 //!
 //! A *report* is a short byte string that the host supplies and the network does not interpret. It
-//! follows each pong on the connection for votes, so it needs no packet and no link of its own. It
-//! is sent only if both ends offered reports in the handshake, which earlier releases do not.
+//! follows each pong on the connection for votes, so it needs no packet and no link of its own.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -74,7 +73,6 @@ impl Contact {
 
 /// Whether a peer can be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Reach {
     /// The link is open.
     Up,
@@ -94,12 +92,11 @@ pub enum Reach {
 
 /// What the network knows about a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Presence {
     /// Whether the peer can be reached.
     pub reach: Reach,
     /// The newest report on our latest connection to the peer. It is empty if the peer's host has
-    /// supplied none, and `None` if the peer does not send reports.
+    /// supplied none, and `None` until the first report arrives.
     pub report: Option<Vec<u8>>,
 }
 
@@ -115,20 +112,17 @@ impl Shared {
 impl Net {
     /// Sets the function that returns our report. It runs on the network's threads, so it must not
     /// block. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn report_with(&self, reporter: impl Fn() -> Vec<u8> + Send + Sync + 'static) {
         self.shared.reporter.get_or_init(|| Box::new(reporter));
     }
 
     /// Returns a channel that is notified when a link opens or closes, and when the first report
     /// arrives on a connection.
-    #[doc(hidden)]
     pub fn presence_changes(&self) -> watch::Receiver<()> {
         self.shared.presence_changed.subscribe()
     }
 
     /// Returns what is known about each peer.
-    #[doc(hidden)]
     pub fn presence(&self) -> BTreeMap<PeerId, Presence> {
         let presence_of = |link: &Link| {
             let needed = link.demand.needed_since();

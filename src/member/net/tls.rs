@@ -6,10 +6,8 @@
 //!
 //! The ALPN protocol name (RFC 7301) contains the chain id and the lane, so a member of another
 //! chain is rejected at its first message. Optional features are negotiated by offering longer
-//! names. Their suffixes announce, in this order, support for notices (`listener_notices`), the
-//! overlay's name, and support for datagrams. The longest name that both ends offer is selected.
-//! Reports (`presence`) do not depend on the overlay, so the names for votes are also offered with
-//! `+reports` after the lane, and those are preferred.
+//! names. Their suffixes announce, in this order, the overlay's name, support for datagrams, and
+//! the closing of unneeded links. The longest name that both ends offer is selected.
 
 use std::sync::Arc;
 
@@ -52,17 +50,12 @@ const SPKI_PREFIX: [u8; 12] = [
 pub(super) struct Negotiated {
     /// The lane (class of traffic) that the connection carries.
     pub(super) lane: Lane,
-    /// Whether both ends support the frames that identify a process, report its clock and warn of a
-    /// duplicate identity.
-    pub(super) has_notices: bool,
     /// Whether both ends offered the same overlay.
     pub(super) shares_overlay: bool,
     /// Whether both ends support datagrams.
     pub(super) has_datagrams: bool,
     /// Whether both ends close links that neither of them needs.
     pub(super) closes_unneeded: bool,
-    /// Whether a report follows each pong.
-    pub(super) has_reports: bool,
 }
 
 /// Our identity key and chain id, from which TLS configurations are built.
@@ -106,12 +99,12 @@ impl Identity {
             chain,
             certified: Arc::new(certified),
             provider: Arc::new(consortium_tls::provider()),
-            offers: vec!["tells".into()],
+            offers: Vec::new(),
             closes_unneeded: false,
         })
     }
 
-    /// Replaces the cryptography, to act as a member of an earlier release.
+    /// Replaces the cryptography, to act as a member without the hybrid key exchange.
     #[cfg(test)]
     pub(super) fn with_provider(mut self, provider: CryptoProvider) -> Self {
         self.provider = Arc::new(provider);
@@ -132,7 +125,7 @@ impl Identity {
     }
 
     /// Adds the offer to close links that neither end needs, if `is_offered` is true. It must be
-    /// the last offer, because earlier releases do not know it.
+    /// the last offer.
     pub(super) fn closing_unneeded(mut self, is_offered: bool) -> Self {
         if is_offered {
             self.offers.push("on-demand".into());
@@ -162,11 +155,13 @@ impl Identity {
 
     /// Returns the ALPN names for `lane` with their meanings, most preferred first.
     fn choices(&self, lane: Lane) -> Vec<(Vec<u8>, Negotiated)> {
-        let choice = |count: usize, has_reports: bool| {
-            let reports = if has_reports { "+reports" } else { "" };
-            let chain = self.chain;
-            let lane_name = lane.name();
-            let mut name = format!("consortium/{WIRE_VERSION}/{chain}/{lane_name}{reports}");
+        // The suffixes `+reports` and `tells` are part of every name of this wire version.
+        let reports = if lane == Lane::Votes { "+reports" } else { "" };
+        let chain = self.chain;
+        let lane_name = lane.name();
+
+        let choice = |count: usize| {
+            let mut name = format!("consortium/{WIRE_VERSION}/{chain}/{lane_name}{reports}/tells");
             for offer in &self.offers[..count] {
                 name = format!("{name}/{offer}");
             }
@@ -176,23 +171,13 @@ impl Identity {
             let negotiated = Negotiated {
                 lane,
                 closes_unneeded,
-                has_reports,
-                has_notices: count > 0,
-                shares_overlay: count > 1,
-                has_datagrams: count > 2,
+                shares_overlay: count > 0,
+                has_datagrams: count > 1,
             };
             (name.into_bytes(), negotiated)
         };
 
-        let counts = (0..=self.offers.len()).rev();
-        // A report is a notice, so it needs the first offer.
-        let reporting = counts
-            .clone()
-            .filter(|count| lane == Lane::Votes && *count > 0);
-        let reporting = reporting.map(|count| choice(count, true));
-        reporting
-            .chain(counts.map(|count| choice(count, false)))
-            .collect()
+        (0..=self.offers.len()).rev().map(choice).collect()
     }
 
     /// Returns the TLS configuration for dialing the peer whose identity key is `key`.

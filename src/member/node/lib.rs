@@ -32,9 +32,7 @@
 //! - An output that follows a save is not executed until that save is durable (see `machine`).
 //!   Only bulk messages are exempt. Enforced by `SaveBarrier`.
 
-#[doc(hidden)]
 pub mod access;
-#[doc(hidden)]
 pub mod clock;
 mod current;
 mod directory;
@@ -42,9 +40,7 @@ mod forgettable;
 mod handle;
 mod http;
 mod intake;
-#[doc(hidden)]
 pub mod jobs;
-#[doc(hidden)]
 pub mod overlay;
 mod peers;
 mod recovery;
@@ -54,21 +50,15 @@ mod status;
 mod sync;
 mod threads;
 
-#[doc(hidden)]
 pub use self::current::frame::fuzz_attestation_frame;
 pub use self::handle::Handle;
-#[doc(hidden)]
 pub use self::http::audit_log::AuditLog;
-#[doc(hidden)]
 pub use self::http::problems::problems_in_directory;
-#[doc(hidden)]
 pub use self::http::process_metrics::encode_with_process;
-#[doc(hidden)]
 pub use self::http::server::HttpServer;
 pub use self::intake::pending_replies::{Promise, Refused, Settled, Settlement};
 pub use self::start::launch::{Launch, run};
 pub use self::start::member_files::Options;
-#[doc(hidden)]
 pub use self::start::signals::outlive_hangups;
 #[cfg(any(test, feature = "lab"))]
 pub use self::start::single_member::order_alone;

@@ -42,18 +42,13 @@ pub struct Carried {
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
     let plugin = Registry::standard()
         .and_then(|registry| registry.get(legacy.parameters.application_name()));
-    let mut application = (plugin.map_err(io::Error::other)?.make)();
+    let application = (plugin.map_err(io::Error::other)?.make)();
     if !application.offers(Service::ForgettableValues) {
         return Ok(Carried::default());
     }
 
-    let state = if let Some(state) = legacy.carried.reader() {
-        state
-    } else {
-        let filled = legacy.carried.fill(&mut *application);
-        filled.map_err(io::Error::other)?;
-        application.reader()
-    };
+    let state = legacy.carried.reader();
+    let state = state.expect("a legacy must be captured from an application");
 
     let stored = StoredValues::open(origin, legacy.predecessor.chain)?;
     let to = Files(folder(document));

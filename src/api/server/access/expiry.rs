@@ -71,7 +71,6 @@ impl Gate {
     }
 
     /// Returns a warning for each token or client certificate that is due for renewal.
-    #[doc(hidden)]
     pub fn expiry_warnings(&self, now: SystemTime) -> Vec<String> {
         let mut due = self.deadlines(now);
         due.retain(|deadline| deadline.renewal <= now);

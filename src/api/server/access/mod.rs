@@ -119,21 +119,13 @@ impl Gate {
         self.tls.send_replace(Some(Arc::new(tls)));
     }
 
-    /// Sets the problems with certificates and tokens that `GET /v1/status` reports.
-    pub fn set_warnings(&self, warnings: Vec<String>) {
-        let of_kind = warnings.into_iter().map(|warning| ("access", warning));
-        self.set_warnings_by_kind(of_kind.collect());
-    }
-
-    /// Like [`Gate::set_warnings`], with the kind of each problem.
-    #[doc(hidden)]
-    pub fn set_warnings_by_kind(&self, warnings: Vec<(&'static str, String)>) {
+    /// Sets the problems with certificates and tokens, each with its kind.
+    pub fn set_warnings(&self, warnings: Vec<(&'static str, String)>) {
         *lock(&self.warnings) = warnings;
     }
 
     /// Returns the problems with certificates and tokens, each with its kind.
-    #[doc(hidden)]
-    pub fn warnings_by_kind(&self) -> Vec<(&'static str, String)> {
+    pub fn warnings(&self) -> Vec<(&'static str, String)> {
         lock(&self.warnings).clone()
     }
 

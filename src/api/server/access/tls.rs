@@ -269,13 +269,11 @@ impl Tls {
     }
 
     /// Returns the SHA-256 digest of the server's certificate.
-    #[doc(hidden)]
     pub fn fingerprint(&self) -> consortium_crypto::Digest {
         consortium_crypto::sha256(&[&self.leaf])
     }
 
     /// Returns what performs the handshakes.
-    #[doc(hidden)]
     pub fn acceptor(&self) -> &TlsAcceptor {
         &self.acceptor
     }

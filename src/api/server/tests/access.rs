@@ -20,13 +20,18 @@ async fn guarded(scopes: &[&str]) -> (std::net::SocketAddr, Arc<Gate>, Arc<Fake>
     let gate = Arc::<Gate>::default();
     gate.require(scopes.iter().copied().map(credential).collect());
     let hosts = AllowedHosts::default();
-    let switch = HostSwitch::guarded(Arc::new(Waiting), hosts, Arc::clone(&gate));
+    let switch = HostSwitch::new(Arc::new(Waiting), hosts, Arc::clone(&gate));
     let host = Fake::new(Script::default());
     switch.open(host.clone());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("an address");
     let forever = std::future::pending();
-    tokio::spawn(serve_from_start(listener, Arc::new(switch), forever));
+    tokio::spawn(serve_from_start(
+        listener,
+        Arc::new(switch),
+        Limits::default(),
+        forever,
+    ));
     (address, gate, host)
 }
 

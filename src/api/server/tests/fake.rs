@@ -5,15 +5,16 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use consortium_application::{Application, Reader};
 use consortium_blocks::body::Reconfiguration;
 use consortium_blocks::evidence::FaultKind;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{
-    Bounds, Header, Link, ReceiptRoot, SignedGroup, Step, Transaction as Signed,
+    Bounds, Chance, Genesis, Header, Link, ReceiptRoot, SignedGroup, Step, Transaction as Signed,
 };
 use consortium_committee::{Ballot, Certificate, Height, Kind, MemberId, Regency, SeatSet, ViewId};
 use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, Signature};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -293,7 +294,7 @@ impl Host for Fake {
         (bytes_each > 200).then_some(32)
     }
 
-    fn signers_among(&self, _: Vec<PublicKey>) -> Answer<'_, Signers> {
+    fn signers(&self, _: Option<Vec<PublicKey>>) -> Answer<'_, Signers> {
         let nobody = Signers {
             height: Height(9),
             signers: Vec::new(),
@@ -388,16 +389,17 @@ impl Host for Fake {
         }
     }
 
-    fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, Answers> {
+    fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, DeferredAnswers> {
         let bounds = self.about().bounds;
         let transactions = group.transactions(&bounds).unwrap_or_default();
         let settle = |t: &Signed| self.settle(group.client, t.sequence, wait);
         let transactions = transactions.iter().map(settle).collect();
         self.asked().groups.push((group, wait));
-        self.answer(Answers {
+        self.answer(DeferredAnswers::from(ProvedAnswers {
             certificate: None,
             transactions,
-        })
+            proof: None,
+        }))
     }
 
     fn submit_operation(&self, operation: Operation, wait: Wait) -> Answer<'_, Answers> {
@@ -424,19 +426,25 @@ impl Host for Fake {
         vec!["the clock is behind".into()]
     }
 
-    fn block(&self, height: Height, page: Page) -> Answer<'_, Block> {
+    fn block(&self, height: Height, page: Page) -> Answer<'_, DetailedBlock> {
         self.asked().pages.push((height, page));
-        self.answer(block(height))
+        self.answer(DetailedBlock::new(block(height), |_| None))
     }
 
-    fn transaction(&self, client: PublicKey, seq: u64, proof: bool) -> Answer<'_, Transaction> {
+    fn transaction(
+        &self,
+        client: PublicKey,
+        seq: u64,
+        proving: Proving,
+    ) -> Answer<'_, Transaction> {
         self.answer(Transaction {
             submitted: submitted(client, seq, Wait::Durable),
-            proof: proof.then(|| golden("transaction")),
+            proof: (proving != Proving::Nothing).then(|| golden("transaction")),
         })
     }
 
-    fn value(&self, key: Bytes, is_certified: bool) -> Answer<'_, Value> {
+    fn value(&self, key: Bytes, proving: Proving) -> Answer<'_, Value> {
+        let is_certified = proving != Proving::Nothing;
         let is_absent = key.starts_with(b"absent");
         let (text, encoding) = Encoding::write(&key);
         self.asked().keys.push((key, is_certified));
@@ -451,33 +459,25 @@ impl Host for Fake {
         })
     }
 
-    fn events(&self, from: u64) -> Answer<'_, Events> {
+    /// No operation here is about a key, and nobody has a name.
+    fn events(&self, from: u64, filter: EventFilter) -> Answer<'_, Events> {
         self.asked().events.push(from);
         let script = self.script.clone();
+        let choose = move |sequence| {
+            let event = event(sequence, script.event_bytes);
+            Ok(if filter.takes(&[], &event.client, None) {
+                Chosen::Event(Box::new(DetailedEvent::new(event, 0, None, &[])))
+            } else {
+                Chosen::Passed { last: sequence }
+            })
+        };
         let kept = (from..script.events).filter(move |s| Some(*s) != script.gap);
-        let kept = stream::iter(kept).map(move |s| Ok(event(s, script.event_bytes)));
+        let kept = stream::iter(kept).map(choose);
         let events: Events = match script.events_end {
             Some(refusal) => Box::pin(kept.chain(stream::iter([Err(refusal)]))),
             None => Box::pin(kept.chain(stream::pending())),
         };
         self.answer(events)
-    }
-
-    /// No operation here is about a key, and nobody has a name.
-    fn chosen_events(&self, from: u64, filter: EventFilter) -> Answer<'_, ChosenEvents> {
-        let choose = move |event: Event| {
-            if filter.takes(&[], &event.client, None) {
-                Chosen::Event(Box::new(DetailedEvent::new(event, 0, None, &[])))
-            } else {
-                Chosen::Passed {
-                    last: event.sequence,
-                }
-            }
-        };
-        Box::pin(async move {
-            let events = self.events(from).await?;
-            Ok(Box::pin(events.map_ok(choose)) as ChosenEvents)
-        })
     }
 
     fn records(&self, _: RecordsQuery) -> Answer<'_, Records> {
@@ -495,11 +495,11 @@ impl Host for Fake {
         _: Vec<consortium_application::records::Query>,
         _: bool,
     ) -> Answer<'_, crate::StateProofs> {
-        self.proofs(vec!["k".into()])
+        self.proofs(vec!["k".into()], true)
     }
 
-    fn forgettable(&self) -> Option<&dyn ForgettableHost> {
-        Some(self)
+    fn forgettable(&self) -> &dyn ForgettableHost {
+        self
     }
 
     fn make_current(&self, read: CurrentRead) -> Answer<'_, Vec<String>> {
@@ -563,6 +563,132 @@ impl Host for Fake {
     fn ready(&self) -> Answer<'_, Vec<ReadyCheck>> {
         self.answer(self.script.checks.clone())
     }
+
+    fn genesis(&self) -> Option<&Genesis> {
+        None
+    }
+
+    fn submit_bundle(
+        &self,
+        _: Vec<(u64, SignedGroup)>,
+        _: usize,
+        _: Wait,
+    ) -> Answer<'_, DeferredAnswers> {
+        lacking()
+    }
+
+    fn sign_as(
+        &self,
+        _: &str,
+        _: &SecretKey,
+        _: &Operation,
+    ) -> Result<Option<SignedGroup>, Refusal> {
+        Ok(None)
+    }
+
+    fn submit_as<'a>(
+        &'a self,
+        _: &'a SecretKey,
+        _: SignedGroup,
+        _: Option<String>,
+        _: Wait,
+    ) -> Answer<'a, Answers> {
+        lacking()
+    }
+
+    fn health(&self) -> Answer<'_, Health> {
+        lacking()
+    }
+
+    fn first_block_time_us(&self) -> Option<u64> {
+        None
+    }
+
+    fn chance(&self) -> Option<Chance> {
+        None
+    }
+
+    fn not_listed(&self, _: &PublicKey) -> Problem {
+        Refusal::NotListed.into()
+    }
+
+    fn proofs(&self, mut keys: Vec<Bytes>, _: bool) -> Answer<'_, StateProofs> {
+        self.asked().keys.push((keys.swap_remove(0), true));
+        let Proof::State(proof) = golden("state") else {
+            panic!("it is a proof of the state")
+        };
+        self.answer(StateProofs::new(proof, []))
+    }
+
+    fn former_keys(&self, _: PublicKey) -> Answer<'_, FormerKeys> {
+        self.answer(FormerKeys::default())
+    }
+
+    fn directory(&self) -> Answer<'_, statements::Directory> {
+        lacking()
+    }
+
+    fn add_grant(&self, _: String) -> Answer<'_, ()> {
+        lacking()
+    }
+
+    fn upgrade(&self) -> Answer<'_, UpgradeStatus> {
+        lacking()
+    }
+
+    fn usage(&self) -> Usage {
+        Usage::default()
+    }
+
+    fn replication(&self) -> Answer<'_, Replication> {
+        self.answer(Replication::default())
+    }
+
+    fn report_job(&self, _: SignedJobReport) -> Answer<'_, ()> {
+        lacking()
+    }
+
+    fn overlay(&self) -> Answer<'_, OverlayStatus> {
+        lacking()
+    }
+
+    fn user_events(&self, _: u64) -> UserEvents {
+        UserEvents::default()
+    }
+
+    fn send_user_event(&self, _: &UserEventOrder) -> Result<(), Refusal> {
+        Err(Refusal::BadSignature)
+    }
+
+    fn closed(&self, _: Bytes) -> Answer<'_, Option<Problem>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    fn dry_runs(&self, _: Vec<DryRunRequest>) -> Answer<'_, Vec<Result<DryRun, Refusal>>> {
+        lacking()
+    }
+
+    fn plain_text_problem(&self, _: &DryRunRequest) -> Option<Problem> {
+        None
+    }
+
+    fn application_and_state(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
+        None
+    }
+
+    fn event_proof(&self, _: Vec<u64>) -> Answer<'_, EventProof> {
+        lacking()
+    }
+
+    fn ballots(&self, history: bool) -> Answer<'_, Ballots> {
+        Box::pin(async move { Ok(Ballots::of(&self.membership(history).await?)) })
+    }
+}
+
+/// Answers a request that only the tests with a real member make.
+fn lacking<T: Send + 'static>() -> Answer<'static, T> {
+    let what = "an answer of the fake".into();
+    Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
 }
 
 /// A server that is open.
@@ -585,7 +711,8 @@ impl Running {
             // Dropped without a word means the test is over, which is the same.
             let _ = stopped.await;
         };
-        let task = tokio::spawn(serve_with(listener, host.clone(), limits, shutdown));
+        let switch = HostSwitch::running(host.clone());
+        let task = tokio::spawn(serve_from_start(listener, switch, limits, shutdown));
         Self {
             host,
             address,

@@ -46,12 +46,9 @@ async fn starting_server() -> (String, Arc<HostSwitch>) {
     let listener = listener.expect("loopback has a free port");
     let address = listener.local_addr().expect("a bound listener has it");
     let hosts = AllowedHosts::new(Some(Vec::new()));
-    let switch = Arc::new(HostSwitch::guarded(
-        Arc::new(Waiting),
-        hosts,
-        Arc::default(),
-    ));
-    let serving = serve_from_start(listener, Arc::clone(&switch), std::future::pending());
+    let switch = Arc::new(HostSwitch::new(Arc::new(Waiting), hosts, Arc::default()));
+    let forever = std::future::pending();
+    let serving = serve_from_start(listener, Arc::clone(&switch), Limits::default(), forever);
     tokio::spawn(serving);
     (format!("http://{address}"), switch)
 }

@@ -3,7 +3,7 @@
 //! The pages of a book never change, so all chains share them. Its keeper, its forgettable values
 //! and its erasures differ between a ledger and its successors, and a successor may be a rehearsal
 //! that runs beside the real ledger. Each chain therefore claims a *folder* for them. The first one
-//! gets the book's own folder, where release 0.4.0 looks, and each later one gets one below it.
+//! gets the book's own folder, and each later one gets one below it.
 //!
 //! Invariants:
 //! - A chain writes and erases only in its own folder, and only its predecessor's erasures concern
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use consortium_blocks::{Genesis, NAME_BYTES_MAX};
 use consortium_crypto::Digest;
 
-use super::{BookError, Books, index_name, invalid, values};
+use super::{BookError, Books, invalid};
 
 /// The length of a chain id in hexadecimal, and of the line feed that an editor adds.
 const CLAIM_BYTES_MAX: u64 = 65;
@@ -74,7 +74,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Returns whether this is the folder that release 0.4.0 uses for every chain.
+    /// Returns whether this is the book's own folder, which the first chain gets.
     pub(super) fn is_first(&self) -> bool {
         self.path == first_path(&self.content)
     }
@@ -154,32 +154,6 @@ impl Books {
         Err(invalid(&name, "the store does not keep it"))
     }
 
-    /// Returns whether a chain may take the first folder, which no chain has claimed.
-    fn may_take_first(
-        &self,
-        content: &Digest,
-        prefix: &[u8],
-        lineage: Lineage,
-    ) -> Result<bool, BookError> {
-        if lineage.predecessor.is_none() {
-            return Ok(true);
-        }
-
-        let keeper = format!("{}/keeper", first_path(content));
-        let is_used = self.exists(&index_name(content))?
-            || self.exists(&keeper)?
-            || self.exists(&values::announcement(content))?;
-        if !is_used {
-            return Ok(true);
-        }
-
-        // Release 0.4.0 has written this book. It is a successor's only if no other chain uses it.
-        if !self.exists(&Self::anchor_name(&lineage.chain, prefix))? {
-            return Ok(false);
-        }
-        Ok(self.users_of_first(content, prefix)? == [lineage.chain])
-    }
-
     /// Returns the chain of the first folder, whose claim is damaged.
     fn first_owner(&self, content: &Digest, prefix: &[u8]) -> Result<Digest, BookError> {
         if let [chain] = self.users_of_first(content, prefix)?[..] {
@@ -191,7 +165,11 @@ impl Books {
     }
 
     /// Returns the chains that have an anchor for `prefix`, but no later folder.
-    fn users_of_first(&self, content: &Digest, prefix: &[u8]) -> Result<Vec<Digest>, BookError> {
+    pub(super) fn users_of_first(
+        &self,
+        content: &Digest,
+        prefix: &[u8],
+    ) -> Result<Vec<Digest>, BookError> {
         let mut users = Vec::new();
         for chain in self.chains()? {
             if self.exists(&Self::anchor_name(&chain, prefix))?

@@ -18,6 +18,7 @@ mod begun;
 mod folder;
 mod inventory;
 pub mod locations;
+mod migrate;
 mod pack;
 mod values;
 

@@ -116,8 +116,8 @@ impl Books {
         }
     }
 
-    /// Notes that this archive is about to get values of the book. Release 0.4.0 erases only from
-    /// books with this note.
+    /// Notes that this archive is about to get values of the book. Erasures look for values in a
+    /// folder without a claim only if it has this note.
     pub fn expect_values(&self, folder: &Folder) -> Result<(), BookError> {
         if !folder.is_first() {
             return Ok(());

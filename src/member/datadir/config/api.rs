@@ -11,7 +11,6 @@ const AUTOMATIC_FILES: [&str; 2] = ["api-auto.crt", "api-auto.key"];
 
 impl Settings {
     /// Returns whether the member creates its own certificate.
-    #[doc(hidden)]
     pub fn has_automatic_certificate(&self) -> bool {
         self.api_ledger_keys
             && self.api_certificate.as_os_str().is_empty()
@@ -19,7 +18,6 @@ impl Settings {
     }
 
     /// Returns the files of the API's certificate and key, or `None` if it uses plain HTTP.
-    #[doc(hidden)]
     pub fn api_tls_files(&self) -> Option<[&Path; 2]> {
         if self.has_automatic_certificate() {
             return Some(AUTOMATIC_FILES.map(Path::new));
@@ -31,7 +29,6 @@ impl Settings {
     }
 
     /// Returns the URL that a member publishes if it has `address` on the ledger.
-    #[doc(hidden)]
     pub fn api_url_for(&self, address: &str) -> String {
         if !self.api_url.is_empty() {
             return self.api_url.trim_end_matches('/').to_owned();

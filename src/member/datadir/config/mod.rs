@@ -174,7 +174,6 @@ impl Timing {
     /// Returns longer timeouts for a ledger whose members all run on one machine. The work per
     /// block grows with the square of the number of members, and resending messages too early would
     /// add more work.
-    #[doc(hidden)]
     pub fn sharing_a_machine(members: usize) -> Self {
         let usual = Self::default();
         let most = usual.progress_timeout_most_ms;

@@ -1,7 +1,4 @@
 //! Every key of `member.toml` in one struct, with the file's only reader and writer.
-//!
-//! [`Config`] is public and cannot gain fields without breaking existing programs, so new settings
-//! are added to [`Settings`] instead.
 
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
@@ -68,15 +65,14 @@ pub struct Settings {
     pub api_client_ca: PathBuf,
     /// Whether other machines may reach the API although it lacks TLS or credentials.
     ///
-    /// New member directories get `false`. A file without the key was written by an earlier
-    /// release, so its member starts anyway and prints a warning.
+    /// New member directories get `false`. If the key is absent, the member starts anyway and
+    /// prints a warning.
     pub api_open: Option<bool>,
     /// The host names under which clients may reach the member.
     ///
     /// Omitting the key is not the same as giving an empty list. New member directories get
-    /// `api_hosts = []`, so a file without the key was written by an earlier release. Such a member
-    /// may be behind a proxy whose host name is not in any list. It therefore serves requests for
-    /// unlisted host names, and only logs a warning.
+    /// `api_hosts = []`. A member without the key may be behind a proxy whose host name is not in
+    /// any list. It therefore serves requests for unlisted host names, and only logs a warning.
     pub api_hosts: Option<Vec<String>>,
     /// The number of seconds after which an idle HTTP connection is closed.
     pub api_idle_seconds: u64,
@@ -137,7 +133,7 @@ impl From<Config> for Settings {
             api_client_ca: PathBuf::new(),
             api_open: Some(false),
             api_hosts: Some(Vec::new()),
-            api_idle_seconds: consortium_api::IDLE.as_secs(),
+            api_idle_seconds: consortium_api::Limits::default().idle.as_secs(),
             ask_before_closing: false,
             closed_books: String::new(),
             datagrams: true,
@@ -336,7 +332,6 @@ pub fn is_host_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::HttpSettings;
 
     fn parse(text: &str) -> Result<Settings, ConfigError> {
         Settings::parse("member.toml", text, |_| None)
@@ -378,23 +373,6 @@ mod tests {
             "\napi_hosts = []\n{}",
             Config::default().to_toml()
         )));
-    }
-
-    #[test]
-    fn the_public_structs_read_and_write_the_same_file() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let load = || HttpSettings::load(dir.path()).expect("settings");
-        assert_eq!(load(), HttpSettings::default());
-        let http = HttpSettings {
-            api_idle_seconds: 620,
-        };
-        let text = http.and(&Config::default().explained());
-        std::fs::write(dir.path().join(crate::config::CONFIG_FILE), text).expect("written");
-        assert_eq!(load(), http);
-        assert_eq!(
-            Config::load(dir.path()).expect("settings"),
-            Config::default()
-        );
     }
 
     #[test]

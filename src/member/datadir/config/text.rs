@@ -166,7 +166,7 @@ pub(super) fn merged(
         if given.is_empty() || is_list {
             continue;
         }
-        // Earlier releases documented the same variable for `share --tables`.
+        // The option `share --tables` has a variable of the same name.
         if key == "tables" && !is_engine_name(&given) {
             continue;
         }

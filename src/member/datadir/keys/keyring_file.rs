@@ -12,7 +12,6 @@ use super::{KeyError, check_folder, read_secret, replace_secret};
 const KEYRING_FILE: &str = "keyring.key";
 
 /// Reads the keyring in `dir`. The keyring is empty if the file does not exist.
-#[doc(hidden)]
 pub fn read(dir: &Path) -> Result<Keyring, KeyError> {
     let path = dir.join(KEYRING_FILE);
     let text = match read_secret(&path) {
@@ -33,7 +32,6 @@ pub fn read(dir: &Path) -> Result<Keyring, KeyError> {
 }
 
 /// Replaces the keyring in `dir`.
-#[doc(hidden)]
 pub fn write(dir: &Path, keyring: &Keyring) -> Result<(), KeyError> {
     check_folder(dir)?;
     replace_secret(&dir.join(KEYRING_FILE), keyring.reveal())

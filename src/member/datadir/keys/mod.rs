@@ -346,15 +346,6 @@ fn is_erased(path: &Path) -> Result<bool, KeyError> {
     Ok(text.iter().all(|byte| *byte == 0))
 }
 
-/// Checks that the consensus keys in `dir` can be read, without changing any file.
-///
-/// # Errors
-///
-/// Fails for the same reasons as [`identity`], except that a key may be missing.
-pub fn check_held(dir: &Path) -> Result<(), KeyError> {
-    read_held(dir).map(drop)
-}
-
 /// Returns the current and the next consensus key, if they exist, without changing any file.
 pub fn read_held(dir: &Path) -> Result<Vec<Consensus>, KeyError> {
     let mut held = Vec::new();

@@ -204,6 +204,7 @@ pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirErro
     if !has_settings(dir) {
         settings.api_hosts.get_or_insert_default();
         settings.api_open.get_or_insert(false);
+        settings.api_ledger_keys = true;
         write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
 

@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! - The entries of a file are streamed, and are compared with the genesis file whenever they are
-//!   loaded into an application. Enforced by `fill_while`.
+//!   loaded into an application. Enforced by `fill`.
 //! - The names are compared with the genesis file before they are used. That needs only the
 //!   application's state digest, so a member notes that digest in a file and skips the entries at
 //!   later starts. A wrong note fails the comparison, and is then ignored. Enforced by `open`.
@@ -50,7 +50,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 /// The state that a successor ledger inherits from its predecessor.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct PredecessorState {
     names: Arc<Names>,
     ids: Ids,
@@ -64,19 +64,12 @@ pub struct PredecessorState {
 /// The place from which the application's entries are read.
 #[derive(Clone)]
 enum EntrySource {
-    Memory(Vec<(Bytes, Bytes)>),
     Application(Arc<dyn Application>),
     /// A state file, with the state digest that its entries must give.
     File {
         path: PathBuf,
         digest: Digest,
     },
-}
-
-impl Default for EntrySource {
-    fn default() -> Self {
-        Self::Memory(Vec::new())
-    }
 }
 
 impl fmt::Debug for PredecessorState {
@@ -126,19 +119,8 @@ pub enum PredecessorStateError {
 }
 
 impl PredecessorState {
-    /// Like [`PredecessorState::capture`], but copies all entries into memory.
-    #[doc(hidden)]
-    pub fn of(ledger: &Ledger, application: &dyn Application) -> Self {
-        Self::new(ledger, EntrySource::Memory(application.entries().collect()))
-    }
-
     /// Captures the state that `ledger` would pass on to a successor.
-    #[doc(hidden)]
     pub fn capture(ledger: &Ledger, application: Arc<dyn Application>) -> Self {
-        Self::new(ledger, EntrySource::Application(application))
-    }
-
-    fn new(ledger: &Ledger, source: EntrySource) -> Self {
         let mut names = ledger.used();
         for expiry in names.values_mut() {
             expiry.0 = expiry.0.saturating_sub(ledger.height().0);
@@ -147,36 +129,32 @@ impl PredecessorState {
         Self {
             names: Arc::new(names),
             ids: ledger.ids_for_successor(),
-            source,
+            source: EntrySource::Application(application),
             register: Some(Arc::clone(ledger.register())),
             end_us: Some(ledger.tip().timestamp_us),
         }
     }
 
     /// Returns the format that a successor must have, or `None` if the state was read from a file.
-    #[doc(hidden)]
     pub fn format(&self) -> Option<u8> {
         Some(self.register()?.rules_in_effect().format())
     }
 
     /// Returns the old ledger's membership list, or `None` if the state was read from a file.
-    #[doc(hidden)]
     pub fn register(&self) -> Option<&Register> {
         self.register.as_deref()
     }
 
     /// Returns the time of the old ledger's last block, or `None` if the state is from a file.
-    #[doc(hidden)]
     pub fn end_us(&self) -> Option<u64> {
         self.end_us
     }
 
     /// Returns the application's state, if it comes from [`PredecessorState::capture`].
-    #[doc(hidden)]
     pub fn reader(&self) -> Option<Arc<dyn Reader>> {
         match &self.source {
             EntrySource::Application(application) => Some(application.reader()),
-            EntrySource::Memory(_) | EntrySource::File { .. } => None,
+            EntrySource::File { .. } => None,
         }
     }
 
@@ -186,20 +164,17 @@ impl PredecessorState {
     }
 
     /// Returns the path of the list of the old ledger's named clients.
-    #[doc(hidden)]
     pub fn clients_path(document: &Path) -> PathBuf {
         document.with_extension("clients")
     }
 
     /// Returns the size of the state file for the genesis file at `document`, or 0 without one.
-    #[doc(hidden)]
     pub fn file_bytes(document: &Path) -> u64 {
         fs::metadata(Self::path(document)).map_or(0, |found| found.len())
     }
 
     /// Opens the state file next to the genesis file at `document`, and verifies as much of it as a
     /// start needs. Returns `None` if the ledger is not a successor.
-    #[doc(hidden)]
     pub fn load(
         genesis: &Genesis,
         document: &Path,
@@ -229,7 +204,6 @@ impl PredecessorState {
 
     /// Like [`PredecessorState::load`], but always verifies the whole file, with the help of the
     /// empty `application`. `progress` receives the size of each entry.
-    #[doc(hidden)]
     pub fn verify(
         genesis: &Genesis,
         document: &Path,
@@ -288,14 +262,12 @@ impl PredecessorState {
     }
 
     /// Returns the digest that identifies this state in a genesis file.
-    #[doc(hidden)]
     pub fn digest(&self, name: &str, application: &dyn Application) -> Digest {
         whole_digest(name, &application.state_digest(), &self.names, &self.ids)
     }
 
     /// Gives `ledger` the inherited transactions, and the inherited ids if it is at genesis. At a
     /// later height, those ids are part of its own state.
-    #[doc(hidden)]
     pub fn pass_to(&self, ledger: Ledger) -> Ledger {
         let ledger = ledger.inheriting(self.names());
         if ledger.height() > Height(0) {
@@ -307,17 +279,14 @@ impl PredecessorState {
     }
 
     /// Returns the client key and sequence number of each inherited transaction, with its expiry.
-    #[doc(hidden)]
     pub fn names(&self) -> Arc<Names> {
         Arc::clone(&self.names)
     }
 
     /// Returns the approximate size of the entries, or 0 if it is unknown.
-    #[doc(hidden)]
     pub fn bytes(&self) -> u64 {
         match &self.source {
             EntrySource::File { path, .. } => Self::file_bytes(path),
-            EntrySource::Memory(_) => 0,
             EntrySource::Application(application) => {
                 let resources = application.reader().usage().resources.into_iter();
                 let stored = resources.filter(|usage| usage.resource == Resource::StoredBytes);
@@ -330,30 +299,21 @@ impl PredecessorState {
 
     fn entries(&self) -> io::Result<Box<dyn Iterator<Item = Entry> + '_>> {
         Ok(match &self.source {
-            EntrySource::Memory(entries) => Box::new(entries.iter().cloned().map(Ok)),
             EntrySource::Application(application) => Box::new(application.entries().map(Ok)),
             EntrySource::File { path, .. } => Box::new(read(path)?.2),
         })
     }
 
-    /// Loads the entries into an empty application.
-    #[doc(hidden)]
-    pub fn fill(&self, application: &mut dyn Application) -> Result<(), RestoreError> {
-        let filled = self.fill_while(application, &|_| true);
-        filled.map_err(|error| io::Error::other(error).into())
-    }
-
-    /// Like [`PredecessorState::fill`], but passes the size of each entry to `should_continue`,
+    /// Loads the entries into an empty application. Passes the size of each to `should_continue`,
     /// and fails if that returns false. After an error, the application must be discarded.
-    #[doc(hidden)]
-    pub fn fill_while(
+    pub fn fill(
         &self,
         application: &mut dyn Application,
         should_continue: &dyn Fn(u64) -> bool,
     ) -> Result<(), PredecessorStateError> {
         let (path, digest) = match &self.source {
             EntrySource::File { path, digest } => (path.as_path(), Some(*digest)),
-            EntrySource::Memory(_) | EntrySource::Application(_) => (Path::new("the state"), None),
+            EntrySource::Application(_) => (Path::new("the state"), None),
         };
 
         let entries = self
@@ -377,17 +337,11 @@ impl PredecessorState {
         Ok(())
     }
 
-    /// Writes the state to a new file.
+    /// Writes the state to a new file, and passes the size of each entry to `progress`.
     ///
     /// # Errors
     ///
     /// Returns [`PredecessorStateError::Io`] if the file exists or cannot be written.
-    pub fn write(&self, path: &Path) -> Result<(), PredecessorStateError> {
-        self.write_reporting(path, &mut |_| ())
-    }
-
-    /// Like [`PredecessorState::write`], but passes the size of each entry to `progress`.
-    #[doc(hidden)]
     pub fn write_reporting(
         &self,
         path: &Path,

@@ -15,7 +15,7 @@ fn application() -> Box<dyn Application> {
 }
 
 /// A state of three keys, two names that were used, and one id.
-fn carried() -> (PredecessorState, Box<dyn Application>) {
+fn carried() -> (PredecessorState, Arc<dyn Application>) {
     let mut kv = application();
     let puts: Vec<Vec<u8>> = (b'a'..=b'c')
         .map(|key| {
@@ -33,13 +33,14 @@ fn carried() -> (PredecessorState, Box<dyn Application>) {
         operations: &operations,
         sealed: true,
     });
+    let kv: Arc<dyn Application> = kv.into();
     let name = |n: u8| ((PublicKey(Digest([n; 32])), u64::from(n)), Height(n.into()));
     // The chunk's number and times are 0, and it has one account with one record.
     let chunk = [&[0; 24][..], &[1, 0, 0, 0].repeat(3), &[7; 24]].concat();
     let carried = PredecessorState {
         names: Arc::new((1..=2).map(name).collect()),
         ids: vec![Arc::new(IdChunk::from_bytes(&chunk).expect("a chunk"))],
-        source: EntrySource::Memory(kv.entries().collect()),
+        source: EntrySource::Application(Arc::clone(&kv)),
         register: None,
         end_us: None,
     };
@@ -72,8 +73,13 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
         Err(PredecessorStateError::Missing { .. })
     ));
     let path = PredecessorState::path(&document);
-    carried.write(&path).expect("it is new");
-    assert!(carried.write(&path).is_err(), "nothing is overwritten");
+    carried
+        .write_reporting(&path, &mut drop)
+        .expect("it is new");
+    assert!(
+        carried.write_reporting(&path, &mut drop).is_err(),
+        "nothing is overwritten"
+    );
     let read = load(&genesis).expect("it fits").expect("it is there");
     assert_eq!((&read.names, &read.ids), (&carried.names, &carried.ids));
     assert_eq!(
@@ -82,7 +88,7 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
     );
     assert!(read.entries().expect("it opens").flatten().eq(kv.entries()));
     let mut filled = application();
-    read.fill(&mut *filled).expect("it fits");
+    read.fill(&mut *filled, &|_| true).expect("it fits");
     assert_eq!(
         (filled.height(), filled.state_digest()),
         (0, kv.state_digest())
@@ -115,7 +121,7 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
         assert_eq!(load(&genesis).is_ok(), place == in_value);
     }
     assert!(matches!(
-        read.fill_while(&mut *application(), &|_| true),
+        read.fill(&mut *application(), &|_| true),
         Err(PredecessorStateError::Damaged { .. })
     ));
     fs::write(&path, whole).expect("ours");
@@ -163,7 +169,7 @@ fn the_successor_of_a_successor_keeps_what_its_grandparent_remembered() {
     let (carried, _) = carried();
     let genesis = successor(Digest::ZERO);
     let ledger = Ledger::genesis(&genesis).inheriting(carried.names());
-    let again = PredecessorState::of(&ledger, &*application());
+    let again = PredecessorState::capture(&ledger, application().into());
     assert_eq!(
         again.names(),
         carried.names(),
@@ -188,14 +194,15 @@ fn inherited_records_that_do_not_fit_into_the_cache_are_verified() {
         sealed: true,
     });
     let (mut carried, _) = carried();
-    carried.source = EntrySource::Memory(records.entries().collect());
-    let mut genesis = successor(carried.digest("records", &records));
+    let records = Arc::new(records);
+    carried.source = EntrySource::Application(records.clone());
+    let mut genesis = successor(carried.digest("records", &*records));
     genesis.parameters.application = "records".into();
 
     let folder = tempfile::tempdir().expect("a folder");
     let document = folder.path().join("genesis.json");
     carried
-        .write(&PredecessorState::path(&document))
+        .write_reporting(&PredecessorState::path(&document), &mut drop)
         .expect("it is new");
     let loaded = PredecessorState::load(&genesis, &document, || Box::new(Records::new()));
     assert!(loaded.expect("it fits").is_some());

@@ -48,7 +48,7 @@ pub struct Notes {
     pub names: BTreeMap<MemberId, (String, bool)>,
     /// The ballots' proposals, indexed by the digest that each ballot names.
     pub proposals: BTreeMap<Digest, Proposal>,
-    /// The addresses that members announced. Rows of earlier releases end before this field.
+    /// The addresses that members announced. A stored row may end before this field.
     #[serde(skip)]
     pub addresses: BTreeMap<(Height, MemberId), String>,
 }
@@ -170,7 +170,7 @@ impl AuditNotes {
         held.is_unsaved = true;
     }
 
-    /// Notes the time of a block that was applied without taking notes, by an earlier release.
+    /// Notes the time of a block that was applied without taking notes.
     pub fn add_time(&self, header: &Header) {
         let held = &mut *self.lock();
         held.notes

@@ -24,8 +24,8 @@ use consortium_storage::{
 use serde::{Deserialize, Serialize};
 
 use super::audit_notes::AuditNotes;
-use super::inline_results::InlineResults;
 use super::long_results::{self, LongResults, is_long, is_truncated};
+use super::migrate::InlineResults;
 use super::pages::pages;
 use super::receipt_log::ReceiptLog;
 use super::result_rows::{decode_results, expiry};
@@ -122,7 +122,7 @@ pub fn kept(applied: &Applied) -> Vec<StoredResult> {
     kept
 }
 
-/// Like [`kept`], but with whole results, as earlier releases stored them.
+/// Like [`kept`], but with whole results.
 pub fn kept_whole(applied: &Applied) -> Vec<StoredResult> {
     let mut receipts = applied.receipts.iter();
     let mut kept = Vec::with_capacity(applied.answers.len());
@@ -476,7 +476,7 @@ impl Index {
                     .scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
             for (_, row) in &rows {
                 for mut result in decode_results(row)? {
-                    // Earlier releases stored a copy of a long result for every transaction.
+                    // Old rows have a copy of a long result for every transaction (see `migrate`).
                     let executed = &mut result.executed;
                     if is_long(&executed.outcome) {
                         let shared = long.entry(executed.outcome_digest);

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The height has its own row so that returning a result again does not rewrite its bytes. Rows
-//! of blocks that were written by earlier releases contain whole results and are read as they are.
+//! of old blocks may contain whole results, which `migrate` finds.
 
 use std::collections::BTreeMap;
 

@@ -15,10 +15,11 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
-use consortium_storage::{Batch, Direction, Range, Row, TableError, Tables};
+use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
-use super::index::{RUNS, STATE};
+use super::index::RUNS;
+use super::migrate::old_rows;
 
 /// The size of a row. Together with its key and the engine's overhead, it fits into 64 KiB, because
 /// redb rounds each allocation up to a power of two.
@@ -27,13 +28,9 @@ const ROW_BYTES: usize = (64 << 10) - 64;
 const HEAD_BYTES: usize = 8;
 /// The value length that marks a tombstone.
 const GONE: u32 = u32::MAX;
-/// The number of rows that are converted at once from [`STATE`], the table of the old database
+/// The number of rows that are converted at once from `STATE`, the table of the old database
 /// format. The number is lower in tests, so that even a small test state needs several rounds.
 const OLD_ROWS_AT_ONCE: usize = if cfg!(test) { 20 } else { 256 };
-/// The number of rows that one scan reads from [`STATE`], the table of the old database format.
-const OLD_ROWS_TOGETHER: usize = 16;
-/// Rows in the old database format may be long, so converting them pauses after this many bytes.
-const OLD_BYTES_AT_ONCE: usize = 4 << 20;
 
 /// A key and its value, or `None` for a tombstone.
 pub(crate) type Entry<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -137,7 +134,7 @@ impl RunWriter {
 pub(crate) enum MergeInput {
     /// A run, and the index of the next row to read.
     Run(Run, u32),
-    /// The rows of [`STATE`] from this key on, or `None` when all have been read.
+    /// The rows of `STATE` from this key on, or `None` when all have been read.
     Rows(Option<Vec<u8>>),
 }
 
@@ -175,33 +172,6 @@ impl MergeInput {
             Self::Rows(_) => 0,
         }
     }
-}
-
-/// Passes rows of [`STATE`] to `take`, starting at the key `from`, until it has read about `most`
-/// rows or 4 MiB. Returns the key at which to continue, or `None` at the end.
-pub(crate) fn old_rows(
-    tables: &dyn Tables,
-    from: &[u8],
-    most: usize,
-    mut take: impl FnMut(Row),
-) -> Result<Option<Vec<u8>>, TableError> {
-    let mut range = Range::starting_at(from);
-    let mut count = 0;
-    let mut bytes = 0;
-    while count < most && bytes < OLD_BYTES_AT_ONCE {
-        let rows = tables.scan(STATE, &range, Direction::Forward, OLD_ROWS_TOGETHER)?;
-        let Some((last, _)) = rows.last() else {
-            return Ok(None);
-        };
-        range.from = [last, &[0][..]].concat();
-
-        count += rows.len();
-        let lengths = rows.iter().map(|(key, value)| key.len() + value.len());
-        bytes += lengths.sum::<usize>();
-        rows.into_iter().for_each(&mut take);
-    }
-
-    Ok(Some(range.from))
 }
 
 /// Returns row number `before` of `run`, counting from 0, or `None` at the end of the run.

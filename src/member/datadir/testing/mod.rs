@@ -81,7 +81,8 @@ impl World {
             },
             config: Config::default(),
         };
-        let genesis = init::cluster(folder.path(), &cluster).expect("directories are made");
+        let genesis = init::found(folder.path(), &cluster, &Default::default())
+            .expect("directories are made");
         let view = genesis.view().expect("one founder makes a view");
         Self {
             folder,
@@ -144,7 +145,8 @@ impl World {
             file_bytes: LOG_FILE_BYTES,
             ..Options::default()
         };
-        let opened = Log::open(&store.log_dir(), store.id(), options, |_| {});
+        let reading = consortium_storage::Reading::ALL;
+        let opened = Log::open(&store.log_dir(), store.id(), options, reading, |_| {});
         let (mut log, _) = opened.expect("an empty log opens");
         let mut positions = Vec::new();
         for (index, record) in records.iter().enumerate() {

@@ -26,7 +26,7 @@ fn swim(keys: &[u8]) -> OverlayOptions {
     OverlayOptions {
         name: Some("swim"),
         keyring: Some(keyring(keys)),
-        loss_percent: 0,
+        ..OverlayOptions::default()
     }
 }
 
@@ -271,7 +271,7 @@ fn the_keyring_gives_no_authority() {
     b.until_fate(Fate::Unreadable, 1);
     // Nor does a secret outlast its member's place on the list.
     let (late, before) = (a.seal(&key(7), b"late"), b.fate(Fate::Stranger));
-    b.net.set_peers(Vec::new());
+    b.net.set_peers(Vec::new(), Vec::new());
     b.is_sent(&late);
     b.until_fate(Fate::Stranger, before + 1);
     assert!(b.inbox.try_recv().is_err());

@@ -10,11 +10,11 @@ fn pair(is_on_demand: [bool; 2]) -> [Member; 2] {
     let start = |name: u8, listener, other: Peer| {
         let mut options = options(name, listener, vec![other]);
         options.limits.ping_interval = Duration::from_millis(20);
-        let system = System {
+        let overlay = OverlayOptions {
             is_on_demand: is_on_demand[usize::from(name) - 1],
-            ..System::default()
+            ..OverlayOptions::default()
         };
-        Member::start_on(system, options)
+        Member::start_for(System::default(), overlay, options)
     };
     [
         start(1, first, peer(2, second_at)),

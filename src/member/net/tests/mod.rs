@@ -178,8 +178,7 @@ fn pair() -> (Member, Member) {
 fn only_an_explicit_send_reaches_a_restricted_peer() {
     let (a, b) = pair();
     let restricted = vec![peer(2, b.net.local_addr())];
-    a.net
-        .set_peers_and_restricted(Vec::new(), restricted.clone());
+    a.net.set_peers(Vec::new(), restricted.clone());
     let secret = || Bytes::from_static(b"secret");
     assert_eq!(a.net.send(id(2), Lane::Votes, secret()), Sent::Stranger);
     assert_eq!(a.net.broadcast(&[id(2)], Lane::Votes, secret()), 0);
@@ -189,7 +188,7 @@ fn only_an_explicit_send_reaches_a_restricted_peer() {
         .send_to_restricted(id(2), Lane::Votes, "notice".into());
     assert_eq!(b.next().payload, "notice");
 
-    a.net.set_peers(restricted);
+    a.net.set_peers(restricted, Vec::new());
     let events = [a.event(), a.event()];
     assert!(events.contains(&Event::Up(id(2))), "{events:?}");
 }
@@ -621,7 +620,7 @@ fn a_full_queue_drops_the_oldest_vote_and_the_newest_bulk() {
 
     // The peer turns up at a new address.
     let b = Member::start(options(2, b, vec![peer(1, at_a)]));
-    a.net.set_peers(vec![peer(2, at_b)]);
+    a.net.set_peers(vec![peer(2, at_b)], Vec::new());
     let mut got: Vec<(Lane, u8)> = (0..6)
         .map(|_| {
             let inbound = b.next();
@@ -686,12 +685,12 @@ fn the_newest_connection_of_a_peer_and_lane_wins() {
 fn a_peer_off_the_list_is_cut_off_and_one_put_back_is_reached() {
     let (a, b) = pair();
     let at_b = b.net.local_addr();
-    a.net.set_peers(vec![]);
+    a.net.set_peers(vec![], Vec::new());
     assert_eq!(a.event(), Event::Down(id(2)));
     assert_eq!(b.event(), Event::Down(id(1)));
     b.until("it is denied", |s| s.failed[&Refusal::Denied] > 0);
     assert_eq!(a.net.send(id(2), Lane::Votes, Bytes::new()), Sent::Stranger);
-    a.net.set_peers(vec![peer(2, at_b)]);
+    a.net.set_peers(vec![peer(2, at_b)], Vec::new());
     assert_eq!((a.event(), b.event()), (Event::Up(id(2)), Event::Up(id(1))));
 }
 
@@ -756,7 +755,8 @@ fn a_taken_port_is_named() {
         listen: Listen::Address(at),
         ..options(1, unused, vec![])
     };
-    let error = Net::start(taken, |_| {}, |_| {}).expect_err("the port is taken");
+    let error =
+        Net::start(Default::default(), taken, |_| {}, |_| {}).expect_err("the port is taken");
     assert!(error.to_string().contains(&at.to_string()), "{error}");
 }
 
@@ -767,7 +767,8 @@ fn a_key_of_the_simulated_scheme_is_refused() {
         identity: simulated_key([1; 32], Digest::ZERO),
         ..options(1, a, vec![])
     };
-    let error = Net::start(simulated, |_| {}, |_| {}).expect_err("it makes no TLS signature");
+    let error = Net::start(Default::default(), simulated, |_| {}, |_| {})
+        .expect_err("it makes no TLS signature");
     assert!(matches!(error, NetError::Identity { .. }), "{error}");
 }
 
@@ -789,7 +790,7 @@ fn bounds_that_nothing_could_pass_are_refused() {
     for (name, spoil) in bounds {
         let mut options = options(1, socket().0, vec![]);
         spoil(&mut options.limits);
-        let error = Net::start(options, |_| {}, |_| {}).expect_err(name);
+        let error = Net::start(Default::default(), options, |_| {}, |_| {}).expect_err(name);
         assert!(error.to_string().contains(name), "{error}");
     }
 }

@@ -1,7 +1,6 @@
-//! The reports that follow pongs, between members of this release and of an earlier one.
+//! The reports that follow pongs.
 
 use super::*;
-use crate::frame::number_frame;
 
 #[test]
 fn a_report_arrives_within_its_bound_and_outlasts_the_link() {
@@ -51,34 +50,5 @@ fn a_report_arrives_while_the_queue_of_votes_is_never_empty() {
         assert!(started.elapsed() < PATIENCE, "the report never arrives");
         send();
         b.next();
-    }
-}
-
-#[test]
-fn a_peer_that_does_not_offer_reports_gets_only_the_frames_that_it_knows() {
-    let (a, at_a) = alone(|_| {});
-    a.net.report_with(|| b"report".to_vec());
-    let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
-    let mut config = identity.client(secret(1).public(), Lane::Votes);
-    let name = format!("consortium/1/{}/votes/tells", chain(1));
-    let offered = Arc::get_mut(&mut config).expect("it is not shared");
-    offered.alpn_protocols = vec![name.into_bytes()];
-    let mut client = raw_dial(at_a, config);
-    let ping = header(Kind::Ping, Lane::Votes, 0);
-    let process_id = number_frame(Kind::ProcessId, Lane::Votes, 1);
-    let sent = [&process_id[..], &ping, &ping].concat();
-    client.write_all(&sent).expect("it is written");
-    for expected in [
-        Kind::Welcome,
-        Kind::Pong,
-        Kind::Clock,
-        Kind::Pong,
-        Kind::Clock,
-    ] {
-        let mut head = [0; HEADER_BYTES];
-        client.read_exact(&mut head).expect("a header");
-        let (kind, length) = parse(head, Lane::Votes).expect("a valid header");
-        assert_eq!(kind, expected);
-        client.read_exact(&mut vec![0; length]).expect("a payload");
     }
 }

@@ -231,8 +231,7 @@ impl Exposure {
         format!("{scheme}://{}", self.address)
     }
 
-    /// Applies the setting `api_open`. A directory from an earlier release, which lacks the
-    /// setting, gets a warning instead of an error.
+    /// Applies the setting `api_open`. If the setting is absent, an exposed API gives only a warning.
     fn check_protection(
         &self,
         dir: &Path,

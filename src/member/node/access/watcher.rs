@@ -160,7 +160,7 @@ impl Watcher {
             for (_, warning) in new {
                 warn!("{warning}");
             }
-            gate.set_warnings_by_kind(warnings.clone());
+            gate.set_warnings(warnings.clone());
             self.warnings = warnings;
         }
     }

@@ -5,9 +5,6 @@
 //! quorum counts.
 //!
 //! Invariants:
-//! - A request goes only to a peer that reports that it knows these frames, because earlier
-//!   releases count an unknown frame as invalid. Tested by
-//!   `a_relay_gives_up_at_once_if_too_few_peers_can_attest`.
 //! - Only the valid attestations of distinct seats count. Tested by
 //!   `a_faulty_peer_neither_counts_nor_delays_a_quorum_of_others`.
 
@@ -24,7 +21,7 @@ use crate::status::report::Report;
 /// How far one peer has got.
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
-    /// The peer is down, or runs an earlier release.
+    /// The peer is down, or is still starting.
     Unavailable,
     /// The link is being opened, or the peer's first report has not arrived yet.
     Connecting,
@@ -65,8 +62,7 @@ impl Tally {
         }
         let reach = presence.map(|presence| presence.reach);
         let report = presence.and_then(|presence| presence.report.as_deref());
-        let parsed = report.and_then(Report::from_bytes);
-        let can_attest = parsed.is_some_and(|report| report.has_attestations);
+        let can_attest = report.and_then(Report::from_bytes).is_some();
 
         let progress = self.peers.entry(peer).or_insert(Progress::Unavailable);
         *progress = match (&*progress, reach) {

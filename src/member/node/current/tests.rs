@@ -120,12 +120,10 @@ struct Committee {
     tally: Tally,
 }
 
-fn up(has_attestations: bool) -> Presence {
+fn up() -> Presence {
     let report = Report {
         height: Height(0),
         is_halted: false,
-        has_directory: true,
-        has_attestations,
         version: None,
     };
     Presence {
@@ -193,7 +191,7 @@ impl Committee {
 }
 
 fn asked_committee() -> Committee {
-    let mut committee = Committee::new([up(true), up(true), up(true)]);
+    let mut committee = Committee::new([up(), up(), up()]);
     assert_eq!(committee.tally.take_unasked().len(), 3);
     committee
 }
@@ -249,8 +247,12 @@ fn a_relay_catches_up_with_the_lowest_quorum() {
 
 #[test]
 fn a_relay_gives_up_at_once_if_too_few_peers_can_attest() {
-    for unable in [up(false), silent(Reach::Up), down()] {
-        let mut committee = Committee::new([up(true), unable.clone(), unable.clone()]);
+    let starting = Presence {
+        reach: Reach::Up,
+        report: Some(Vec::new()),
+    };
+    for unable in [starting, silent(Reach::Up), down()] {
+        let mut committee = Committee::new([up(), unable.clone(), unable.clone()]);
         assert_eq!(committee.outlook(5), Outlook::Impossible, "{unable:?}");
         assert_eq!(committee.tally.take_unasked(), [committee.id(1)]);
     }
@@ -264,7 +266,7 @@ fn a_relay_gives_up_at_once_if_too_few_peers_can_attest() {
 
 #[test]
 fn a_peer_without_a_link_is_asked_once_it_has_reported() {
-    let mut committee = Committee::new([silent(Reach::Unlinked), up(true), down()]);
+    let mut committee = Committee::new([silent(Reach::Unlinked), up(), down()]);
     assert_eq!(committee.tally.take_unasked(), [committee.id(2)]);
 
     for presence in [silent(Reach::Connecting), silent(Reach::Up)] {
@@ -273,9 +275,9 @@ fn a_peer_without_a_link_is_asked_once_it_has_reported() {
         assert_eq!(committee.tally.take_unasked(), []);
     }
 
-    committee.sees(1, &up(true));
+    committee.sees(1, &up());
     assert_eq!(committee.tally.take_unasked(), [committee.id(1)]);
-    committee.sees(1, &up(true));
+    committee.sees(1, &up());
     assert_eq!(committee.tally.take_unasked(), []);
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A member sends its peers a summary with one digest for each *bundle* of statements. A peer
 //! responds with its own bundles whose digests are missing. A company's statements are one bundle,
-//! as earlier releases expect, unless it has more clients than their formats allow.
+//! unless it has more than 128 clients.
 
 use std::collections::BTreeMap;
 

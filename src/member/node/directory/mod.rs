@@ -4,10 +4,6 @@
 //! ledger alone. Addresses and scopes are statements that each company signs. Every member stores
 //! and relays them, so they outlast the disk of the member that signed them. `book` decides which
 //! statements count, `gossip` spreads them, and `state` applies them.
-//!
-//! Invariants:
-//! - A frame goes only to a peer that has sent such a frame or reports that it knows them, because
-//!   earlier releases count an unknown frame as a fault. Enforced by `capable_peers`.
 
 mod book;
 mod gossip;
@@ -103,7 +99,7 @@ impl Directory {
         let mut announced = Vec::new();
         let mut informed = BTreeSet::new();
         for round in (0_usize..).take_while(|_| !self.shared_status.is_ending()) {
-            let peers = capable_peers(net);
+            let peers = running_peers(net);
             let mut state = self.current();
             let mail = std::mem::take(&mut *lock(&self.mail));
             for received in mail.values() {
@@ -143,10 +139,11 @@ impl Directory {
     }
 }
 
-fn capable_peers(net: &Net) -> BTreeSet<PeerId> {
+/// Returns the connected peers that have finished starting.
+fn running_peers(net: &Net) -> BTreeSet<PeerId> {
     let peers = net.presence().into_iter().filter(|(_, presence)| {
         let report = presence.report.as_deref().and_then(Report::from_bytes);
-        presence.reach == Reach::Up && report.is_some_and(|report| report.has_directory)
+        presence.reach == Reach::Up && report.is_some()
     });
     peers.map(|(id, _)| id).collect()
 }

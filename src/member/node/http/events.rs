@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
+use consortium_api::{Chosen, DetailedEvent, Event, EventFilter, Events, Refusal};
 use consortium_application::{ordered_json, ordered_keys};
 use consortium_datadir::store::index::{StoredResult, client_and_sequence};
 use consortium_datadir::store::proofs::{self, LookupError};
@@ -54,7 +54,7 @@ struct Tail {
 }
 
 /// Returns the past and future events that match `filter`, starting at sequence number `from`.
-pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> ChosenEvents {
+pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> Events {
     let tail = Tail {
         cursor: Cursor {
             unread: from,

@@ -13,9 +13,9 @@ use consortium_datadir::store::proofs::LookupError;
 use consortium_replica::{Completed, Verdict};
 
 use super::block_readers::TRANSACTIONS;
-use super::host::refusal;
+use super::host::{promise, refusal};
 use super::readiness::refuse_if_removed;
-use super::{answers, late_retries, retention, signed_operations};
+use super::{answers, late_retries, private_fields, retention, signed_operations};
 use crate::handle::{Handle, Parts};
 use crate::threads::messages::ToReplica;
 
@@ -70,7 +70,7 @@ pub(super) fn possible_retry() -> Problem {
     let message = "another key with this signer's name has executed the same operation, perhaps \
                    with this id, so nothing more was written";
     let help = "If this is a retry, the write has succeeded. If it is a second write, submit it \
-                with the same id from a client that supports format 6, or else without an id.";
+                with the same id from a client that holds the key, or else without an id.";
     Problem::new(410, ID_IN_USE, message, help)
 }
 
@@ -85,13 +85,13 @@ pub(super) async fn submit(
 ) -> Result<Answers, Refusal> {
     refuse_if_removed(&handle.parts)?;
     let Some(id) = id else {
-        return api::Host::submit(handle, group, wait).await;
+        return submit_without_proof(handle, group, wait).await;
     };
     if let Some(first) = earlier_answer(handle, &group, &id).await? {
         return Ok(first);
     }
 
-    let answers = api::Host::submit(handle, group.clone(), wait).await?;
+    let answers = submit_without_proof(handle, group.clone(), wait).await?;
     let is_possible_retry = matches!(
         &answers.transactions[..],
         [api::Settled::Refused(refused)] if refused.error.code == ID_IN_USE
@@ -116,9 +116,31 @@ pub(super) async fn submit(
     {
         transaction.expiry = transaction.expiry.minus(1);
         let confirmed = SignedGroup::sign(&genesis.chain(), key, &[transaction]);
-        return api::Host::submit(handle, confirmed, wait).await;
+        return submit_without_proof(handle, confirmed, wait).await;
     }
     Ok(answers)
+}
+
+/// Submits `group`. The response to an operation in JSON has no proof of the result.
+async fn submit_without_proof(
+    handle: &Handle,
+    group: SignedGroup,
+    wait: Wait,
+) -> Result<Answers, Refusal> {
+    let refused = private_fields::refuse(handle, &group).await;
+    if let Some(answers) = refused.map_err(refusal)? {
+        return Ok(answers);
+    }
+
+    let mut settlement = handle.submit(group, promise(wait)).await.map_err(refusal)?;
+    if answers::has_repeats(&settlement) {
+        let read = move |parts: &Parts| {
+            late_retries::add_first_results(parts, &mut settlement);
+            Ok(answers::answers(parts, settlement, wait))
+        };
+        return handle.read_in_turn(&TRANSACTIONS, read).await;
+    }
+    Ok(answers::answers(&handle.parts, settlement, wait))
 }
 
 /// Answers `group`, which this member has signed for a caller, if a former key of the signer's

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Refusal, Wait};
+use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Proving, Refusal, Wait};
 use consortium_application::records::Query;
 use consortium_application::{Application, Reader};
 use consortium_blocks::proof::Proof;
@@ -17,10 +17,9 @@ use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_replica::{Denied, Executed};
-use futures_util::TryStreamExt;
 use tokio::task::JoinError;
 
-use super::answers::{answers, has_repeats, proved, transaction};
+use super::answers::{has_repeats, proved, transaction};
 use super::block_readers::{BlockReaders, DRY_RUNS, EVENTS, PAGES, TRANSACTIONS};
 use super::group_proof::Origin;
 use super::readiness::{behind, refuse_if_removed, status};
@@ -47,33 +46,7 @@ impl api::Host for Handle {
         Some(&self.parts.who.genesis)
     }
 
-    fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, Answers> {
-        Box::pin(async move {
-            refuse_if_removed(&self.parts)?;
-            let refused = private_fields::refuse(self, &group).await;
-            if let Some(answers) = refused.map_err(refusal)? {
-                return Ok(answers);
-            }
-
-            let settlement = Handle::submit(self, group, promise(wait)).await;
-            let mut settlement = settlement.map_err(refusal)?;
-
-            if has_repeats(&settlement) {
-                let read = move |parts: &Parts| {
-                    super::late_retries::add_first_results(parts, &mut settlement);
-                    Ok(answers(parts, settlement, wait))
-                };
-                return self.read_in_turn(&TRANSACTIONS, read).await;
-            }
-            Ok(answers(&self.parts, settlement, wait))
-        })
-    }
-
-    fn submit_proved(&self, group: SignedGroup, wait: Wait) -> Answer<'_, ProvedAnswers> {
-        Box::pin(async move { self.submit_deferred(group, wait).await?.load().await })
-    }
-
-    fn submit_deferred(&self, group: SignedGroup, wait: Wait) -> Answer<'_, api::DeferredAnswers> {
+    fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, api::DeferredAnswers> {
         Box::pin(async move {
             refuse_if_removed(&self.parts)?;
             let refused = private_fields::refuse(self, &group).await;
@@ -105,15 +78,6 @@ impl api::Host for Handle {
             let key = self.parts.who.client.as_ref();
             former_keys::submit(self, key, group, operation.id, wait).await
         })
-    }
-
-    fn submit_for_caller(
-        &self,
-        group: SignedGroup,
-        id: Option<String>,
-        wait: Wait,
-    ) -> Answer<'_, Answers> {
-        Box::pin(former_keys::submit(self, None, group, id, wait))
     }
 
     fn submit_as<'a>(
@@ -181,15 +145,7 @@ impl api::Host for Handle {
         super::problems::warnings(&self.parts)
     }
 
-    fn lists_all_problems(&self) -> bool {
-        true
-    }
-
-    fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
-        self.read_in_turn(&PAGES, move |parts| responses::block(parts, height, page))
-    }
-
-    fn detailed_block(&self, height: Height, page: api::Page) -> Answer<'_, api::DetailedBlock> {
+    fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::DetailedBlock> {
         self.read_in_turn(&PAGES, move |parts| {
             responses::detailed_block(parts, height, page)
         })
@@ -199,49 +155,40 @@ impl api::Host for Handle {
         &self,
         client: PublicKey,
         sequence: u64,
-        with_proof: bool,
+        proving: Proving,
     ) -> Answer<'_, api::Transaction> {
         Box::pin(async move {
+            let with_proof = proving != Proving::Nothing;
             let mut found = self.look_up(client, sequence, with_proof).await?;
-            self.add_views(&mut found.proof).await?;
+            if proving == Proving::WithViews {
+                self.add_views(&mut found.proof).await?;
+            }
             Ok(found)
         })
     }
 
-    fn transaction_without_views(
-        &self,
-        client: PublicKey,
-        sequence: u64,
-    ) -> Answer<'_, api::Transaction> {
-        Box::pin(self.look_up(client, sequence, true))
-    }
-
-    fn value(&self, key: Bytes, is_certified: bool) -> Answer<'_, api::Value> {
-        if !is_certified {
+    fn value(&self, key: Bytes, proving: Proving) -> Answer<'_, api::Value> {
+        if proving == Proving::Nothing {
             return self.read(move |parts| present_value(parts, &key));
         }
 
         Box::pin(async move {
             let mut value = certified_value(self, key).await?;
-            self.add_views(&mut value.proof).await?;
+            if proving == Proving::WithViews {
+                self.add_views(&mut value.proof).await?;
+            }
             Ok(value)
         })
     }
 
-    fn value_without_views(&self, key: Bytes) -> Answer<'_, api::Value> {
-        Box::pin(certified_value(self, key))
-    }
-
-    fn proofs(&self, keys: Vec<Bytes>) -> Answer<'_, api::StateProofs> {
+    fn proofs(&self, keys: Vec<Bytes>, with_views: bool) -> Answer<'_, api::StateProofs> {
         Box::pin(async move {
             let mut proofs = state_proofs(self, keys).await?;
-            proofs.views = self.steps_to(&proofs.header).await?;
+            if with_views {
+                proofs.views = self.steps_to(&proofs.header).await?;
+            }
             Ok(proofs)
         })
-    }
-
-    fn proofs_without_views(&self, keys: Vec<Bytes>) -> Answer<'_, api::StateProofs> {
-        Box::pin(state_proofs(self, keys))
     }
 
     fn make_current(&self, read: api::CurrentRead) -> Answer<'_, Vec<String>> {
@@ -285,12 +232,6 @@ impl api::Host for Handle {
         private_fields::dry_run_problem(&self.parts, request)
     }
 
-    fn dry_run(&self, request: api::DryRunRequest) -> Answer<'_, api::DryRun> {
-        self.read_in_turn(&DRY_RUNS, move |parts| {
-            super::dry_run::dry_run(parts, &request)
-        })
-    }
-
     fn dry_runs(
         &self,
         requests: Vec<api::DryRunRequest>,
@@ -310,21 +251,7 @@ impl api::Host for Handle {
         })
     }
 
-    fn events(&self, from: u64) -> Answer<'_, api::Events> {
-        let plain = |step| {
-            std::future::ready(Ok(match step {
-                api::Chosen::Event(detailed) => Some(detailed.event),
-                api::Chosen::Passed { .. } => None,
-            }))
-        };
-
-        Box::pin(async move {
-            let all = self.chosen_events(from, api::EventFilter::default());
-            Ok(Box::pin(all.await?.try_filter_map(plain)) as api::Events)
-        })
-    }
-
-    fn chosen_events(&self, from: u64, filter: api::EventFilter) -> Answer<'_, api::ChosenEvents> {
+    fn events(&self, from: u64, filter: api::EventFilter) -> Answer<'_, api::Events> {
         let parts = Arc::clone(&self.parts);
         self.read(move |_| match retention::pruned_event(&parts, from) {
             Some(pruned) => Err(pruned),
@@ -336,8 +263,8 @@ impl api::Host for Handle {
         Box::pin(super::event_proof::prove(self, sequences))
     }
 
-    fn forgettable(&self) -> Option<&dyn api::ForgettableHost> {
-        Some(self)
+    fn forgettable(&self) -> &dyn api::ForgettableHost {
+        self
     }
 
     fn membership(&self, history: bool) -> Answer<'_, api::Membership> {
@@ -351,12 +278,11 @@ impl api::Host for Handle {
         })
     }
 
-    fn signers(&self) -> Answer<'_, api::Signers> {
-        self.read(|parts| Ok(super::signers::named(parts)))
-    }
-
-    fn signers_among(&self, keys: Vec<PublicKey>) -> Answer<'_, api::Signers> {
-        self.read(move |parts| Ok(super::signers::among(parts, &keys)))
+    fn signers(&self, among: Option<Vec<PublicKey>>) -> Answer<'_, api::Signers> {
+        self.read(move |parts| match among {
+            Some(keys) => Ok(super::signers::among(parts, &keys)),
+            None => Ok(super::signers::named(parts)),
+        })
     }
 
     fn former_keys(&self, client: PublicKey) -> Answer<'_, api::FormerKeys> {
@@ -521,8 +447,8 @@ impl Handle {
         let steps = self.read(move |parts| proofs::steps(&parts.index, &header).map_err(not_found));
         // With `NotFound`, a client could conclude that its transaction has not executed.
         steps.await?.ok_or_else(|| Refusal::Malformed {
-            reason: "this ledger has had too many committee changes for one proof. Upgrade the \
-                     client, or add views=false and read them from GET /v1/views"
+            reason: "this ledger has had too many committee changes for one proof. Add \
+                     views=false and read them from GET /v1/views"
                 .into(),
         })
     }

@@ -141,8 +141,7 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
         return Err(Refusal::BadSignature);
     }
 
-    // Reject the event if the overlay is plain broadcast. Some peers may then be running an older
-    // release, which treats a user event as a protocol violation.
+    // Plain broadcast has no gossip that could carry the event.
     if published.offers.is_plain() {
         return Err(invalid(format!(
             "the overlay {} does not support user events: set overlay = \"swim\" in member.toml",

@@ -69,7 +69,7 @@ pub(crate) fn value(key: &[u8], value: Option<&[u8]>, height: Height) -> Value {
 }
 
 /// Returns the block at `height` with one page of its transactions.
-pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, Refusal> {
+fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, Refusal> {
     let genesis = Block {
         header: parts.who.genesis.header(),
         body: Body::Genesis(parts.who.genesis.chain()),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_api::{HostSwitch, serve_from_start_with};
+use consortium_api::{HostSwitch, Limits, serve_from_start};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -22,7 +22,11 @@ impl HttpServer {
     pub fn spawn(listener: TcpListener, host_switch: Arc<HostSwitch>, idle: Duration) -> Self {
         let (stop, stopped) = oneshot::channel();
         let until = async move { stopped.await.unwrap_or_default() };
-        let task = tokio::spawn(serve_from_start_with(listener, host_switch, idle, until));
+        let limits = Limits {
+            idle,
+            ..Limits::default()
+        };
+        let task = tokio::spawn(serve_from_start(listener, host_switch, limits, until));
         Self { stop, task }
     }
 

@@ -121,7 +121,7 @@ impl Checks {
     }
 
     /// Sets the rules in effect. Call this only after the block that introduced them has executed,
-    /// so that no earlier block can contain an operation that an older program rejects.
+    /// so that no earlier block can contain an operation that a member without these rules rejects.
     pub(crate) fn use_rules(&self, rules: LedgerRules) {
         *self.rules.write().unwrap_or_else(PoisonError::into_inner) = rules;
     }

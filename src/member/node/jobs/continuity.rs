@@ -2,8 +2,7 @@
 //!
 //! A new process does not know for how long its predecessor was stuck, and one on another machine
 //! cannot read the last report. It therefore says what it has yet to show, and whoever stores the
-//! report lets the earlier measurements continue. It says so in gauges, which members of all
-//! releases accept.
+//! report lets the earlier measurements continue. It says so in two gauges.
 
 use std::time::Duration;
 
@@ -72,7 +71,7 @@ mod tests {
             (Stopped, Some((0, 1)), (0, 210, false)),
             (Stopped, Some((0, 0)), (0, 0, false)),
             (Finished, Some((1, 1)), (0, 0, false)),
-            // A job of an earlier release would never say that it has recovered.
+            // A job without the gauges would never say that it has recovered.
             (Stopped, None, (0, 0, false)),
         ] {
             let mut last = JobReport::default();

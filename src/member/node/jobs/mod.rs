@@ -43,14 +43,12 @@ pub(crate) struct Job {
     silence: Duration,
 }
 
-/// The content of a job's file. Earlier releases wrote no `job`.
+/// The content of a job's file. A file without `job` counts as a job that has stopped.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Stored {
     job: Option<JobReport>,
     database: Option<String>,
-    running: bool,
-    lag_seconds: f64,
 }
 
 fn path_of(dir: &Path, id: &str) -> PathBuf {
@@ -144,10 +142,6 @@ impl Job {
             let mut report = JobReport::default();
             report.command = command.into();
             report.name = stored.database.unwrap_or_else(|| name.into());
-            report.lag_seconds = stored.lag_seconds as u64;
-            if stored.running {
-                report.state = JobState::Running;
-            }
             report
         });
 

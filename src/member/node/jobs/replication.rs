@@ -1,13 +1,11 @@
 //! Reads the details that `share` and `apply` add to their files (see `jobs`), for `consortium
 //! status` and `GET /v1/replication`.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use consortium_api::{Replication, ReplicationProcess};
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 
 use crate::jobs::{self, SILENCE_MAX};
 
@@ -46,24 +44,6 @@ pub fn read<T: DeserializeOwned>(dir: &Path) -> Vec<StatusFile<T>> {
     paths.iter().filter_map(|path| read(path)).collect()
 }
 
-/// The fields of a file that an earlier release has written. Messages are skipped, because they can
-/// quote rows that only the readers of a confidential space may see.
-#[derive(Deserialize)]
-struct Reported {
-    job: Option<IgnoredAny>,
-    verb: String,
-    database: String,
-    running: bool,
-    trouble: Option<IgnoredAny>,
-    lag_rows: u64,
-    lag_bytes: u64,
-    lag_seconds: f64,
-    #[serde(default)]
-    problems: Vec<IgnoredAny>,
-    #[serde(default)]
-    paused: BTreeMap<String, IgnoredAny>,
-}
-
 /// Builds the response to `GET /v1/replication`.
 pub(crate) fn response(dir: &Path) -> Replication {
     let mut response = Replication::default();
@@ -84,21 +64,6 @@ pub(crate) fn response(dir: &Path) -> Replication {
         process.lag_ms = job.lag_seconds().saturating_mul(1000);
         process.table_problems = gauge("table_problems");
         process.paused.clone_from(&report.paused);
-        response.processes.push(process);
-    }
-
-    let earlier = read::<Reported>(dir).into_iter();
-    for StatusFile { status, is_recent } in earlier.filter(|file| file.status.job.is_none()) {
-        let mut process = ReplicationProcess::default();
-        process.command = status.verb;
-        process.database = status.database;
-        process.running = status.running && is_recent;
-        process.waiting = status.trouble.is_some();
-        process.lag_rows = status.lag_rows;
-        process.lag_bytes = status.lag_bytes;
-        process.lag_ms = (status.lag_seconds * 1000.0) as u64;
-        process.table_problems = status.problems.len() as u64;
-        process.paused = status.paused.into_keys().collect();
         response.processes.push(process);
     }
 

@@ -20,7 +20,6 @@ use self::keeper::Keeper;
 
 /// The overlay's configuration, as read from a member's directory.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Prepared {
     /// The options for the network.
     pub(crate) network: OverlayOptions,
@@ -63,6 +62,7 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
             name: Some(overlay.name()),
             keyring: has_datagrams.then(|| keyring.clone()),
             loss_percent: percent,
+            is_on_demand: false,
         },
         notices,
         links_target: is_sparse.then_some(settings.links_target.into()),

@@ -37,10 +37,10 @@ pub(super) fn read_log(
         file: start.files.settled,
         go_on: &|| !opening.progress.is_ended(),
     };
-    let place = (&*opening.store.log_dir(), opening.store.id());
+    let dir = opening.store.log_dir();
 
     let mut scanned = Ok(());
-    let (log, found) = Log::open_from(reading, place, options, |record| {
+    let (log, found) = Log::open(&dir, opening.store.id(), options, reading, |record| {
         if scanned.is_ok() && scan.needs(record.position, log_records::is_indexed(record.kind)) {
             scanned = decode(opening, &record).map(|decoded| scan.take(&decoded, record.position));
         }

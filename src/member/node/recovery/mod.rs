@@ -303,7 +303,7 @@ fn inherit(
         paged.use_pages(with_small_cache(store));
     }
 
-    let filled = carried.fill_while(&mut *start.application, &|bytes| {
+    let filled = carried.fill(&mut *start.application, &|bytes| {
         progress.restored(bytes);
         !progress.is_ended()
     });

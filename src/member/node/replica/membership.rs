@@ -64,7 +64,7 @@ impl Membership {
     pub(crate) fn update_links(&self) {
         self.mailbox.set_former(self.peers.former());
         self.net
-            .set_peers_and_restricted(self.peers.full(), self.peers.restricted());
+            .set_peers(self.peers.full(), self.peers.restricted());
     }
 
     /// Counts a report that `from` has no blocks below `first`, and returns whether to fetch a

@@ -91,11 +91,11 @@ impl NextIdentity {
                     },
                     seed: 0,
                 };
-                Net::start(options, drop, |_| {})?
+                Net::start(Default::default(), options, drop, |_| {})?
             }
         };
 
-        net.set_peers(committee);
+        net.set_peers(committee, Vec::new());
         self.delivery = Some(Delivery {
             net,
             committee: ids,

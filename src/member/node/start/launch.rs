@@ -23,6 +23,7 @@ use super::member_files::{Options, name_of};
 use super::signals::{outlive_hangups, signalled};
 use crate::access::{self, Exposure};
 use crate::directory::Admission;
+use crate::http::server::HttpServer;
 use crate::http::startup::StartingMember;
 use crate::status::progress::Progress;
 use crate::threads::no_thread;
@@ -59,7 +60,6 @@ impl Launch {
     }
 
     /// Like [`Launch::new`], but with a certificate and tokens that are already loaded.
-    #[doc(hidden)]
     pub fn with_gate(options: &Options, gate: Arc<Gate>) -> Result<Self, NodeError> {
         let genesis = read_genesis(&options.dir, &options.config)?;
         let id = MemberId::of(&keys::identity(&options.dir)?.public());
@@ -82,7 +82,7 @@ impl Launch {
                 settings,
             }),
             gate: Arc::clone(&gate),
-            host_switch: Arc::new(HostSwitch::guarded(Arc::new(starting_member), hosts, gate)),
+            host_switch: Arc::new(HostSwitch::new(Arc::new(starting_member), hosts, gate)),
             progress,
         })
     }
@@ -187,17 +187,7 @@ pub async fn run(
         tracing::warn!("{warning}");
     }
 
-    let (close, closed) = oneshot::channel::<()>();
-    let closing = async move {
-        closed.await.ok(); // an error also means that the member has stopped
-    };
-    let host_switch = launch.entrance();
-    let server = tokio::spawn(api::serve_from_start_with(
-        listener,
-        host_switch,
-        idle,
-        closing,
-    ));
+    let server = HttpServer::spawn(listener, launch.entrance(), idle);
 
     let node = launch.start(options, signalled()).await;
     if let Ok(Some(node)) = &node {
@@ -205,8 +195,7 @@ pub async fn run(
         node.wait().await;
     }
 
-    drop(close);
-    server.await.ok(); // the server logs its own errors
+    server.stop().await;
     let Some(node) = node? else {
         return Ok(());
     };

@@ -80,7 +80,6 @@ pub(super) fn start(
     files: &MemberFiles,
     options: Options,
     overlay: net::OverlayOptions,
-    is_on_demand: bool,
     peers: &Peers,
     router: FrameRouter,
     to_replica: &WakingSender<ToReplica>,
@@ -114,8 +113,5 @@ pub(super) fn start(
     };
     let on_frame = move |frame| router.route(frame);
 
-    if is_on_demand {
-        return Ok(Net::start_on_demand(overlay, options, on_frame, on_event)?);
-    }
-    Ok(Net::start_for(overlay, options, on_frame, on_event)?)
+    Ok(Net::start(overlay, options, on_frame, on_event)?)
 }

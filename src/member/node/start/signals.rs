@@ -4,7 +4,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Ignores SIGHUP from now on, so that neither a closing terminal nor an attempt to reload the
 /// settings stops the member. Must be called within a Tokio runtime.
-#[doc(hidden)]
 pub fn outlive_hangups() {
     let mut hangups = match signal(SignalKind::hangup()) {
         Ok(hangups) => hangups,

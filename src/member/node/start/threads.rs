@@ -78,11 +78,14 @@ pub(super) fn start(
     let verifier = verifier.map_err(no_thread)?;
     let submissions = verifier.submissions();
 
+    let overlay = consortium_net::OverlayOptions {
+        is_on_demand: sparse.is_some(),
+        ..prepared.network
+    };
     let net = Arc::new(network::start(
         &files,
         options,
-        prepared.network,
-        sparse.is_some(),
+        overlay,
         &known.peers,
         FrameRouter::new(&shared, verifier),
         &to_replica,

@@ -49,7 +49,7 @@ impl Findings {
 
     pub(crate) fn read(&self) -> Vec<(&'static str, String)> {
         let gate = self.gate.get().and_then(Weak::upgrade);
-        let mut all = gate.map_or_else(Vec::new, |gate| gate.warnings_by_kind());
+        let mut all = gate.map_or_else(Vec::new, |gate| gate.warnings());
 
         let recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
         all.extend(recorded.clone());

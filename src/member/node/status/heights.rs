@@ -28,8 +28,8 @@ pub(crate) struct KnownHeights {
     pub(crate) certified: Height,
     /// The height that was certified [`GRACE`] ago, which every healthy member has reached.
     pub(crate) due: Height,
-    /// The highest height in each peer's votes and certificates. It stands in for the report that
-    /// earlier releases do not send. Only known peers can connect, so the map is bounded.
+    /// The highest height in each peer's votes and certificates. It is often newer than the peer's
+    /// report. Only known peers can connect, so the map is bounded.
     pub(crate) mentioned: BTreeMap<MemberId, Height>,
 }
 

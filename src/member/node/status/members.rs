@@ -144,8 +144,6 @@ mod tests {
         let report = Report {
             height: Height(height),
             is_halted,
-            has_directory: true,
-            has_attestations: true,
             version: Some("1.0.0".into()),
         };
         Some(report.to_bytes())
@@ -180,8 +178,8 @@ mod tests {
             ("halted", report(50, true), None, NotVoting, Some(50)),
             ("starting", Some(Vec::new()), Some(99), Starting, None),
             ("a broken report", Some(vec![1]), None, Up, None),
-            ("an earlier release", None, Some(99), Up, Some(1)),
-            ("an earlier release that fetched", None, Some(50), Up, None),
+            ("no report yet", None, Some(99), Up, Some(1)),
+            ("only an old vote", None, Some(50), Up, None),
         ] {
             let reach = Reach::Up;
             let member = judged(Presence { reach, report }, mentioned, Sanctions::default());

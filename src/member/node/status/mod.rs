@@ -611,8 +611,6 @@ impl SharedStatus {
         Report {
             height: state.tip.header.height,
             is_halted: state.halted.is_some() || state.lapsed.is_some(),
-            has_directory: true,
-            has_attestations: true,
             version: Some(env!("CARGO_PKG_VERSION").into()),
         }
     }

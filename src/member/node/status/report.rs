@@ -8,10 +8,9 @@ use consortium_committee::Height;
 
 /// The flag that says that the member has stopped voting.
 const HALTED: u8 = 1;
-/// The flag that says that the member understands the frames of `directory`.
-const DIRECTORY: u8 = 4;
-/// The flag that says that the member understands the frames of `current`.
-const ATTESTATIONS: u8 = 8;
+/// The flags that say that the member understands the frames of `directory` (4) and of `current`
+/// (8). Every supported peer does, but some send those frames only after seeing these flags.
+const KNOWN_FRAMES: u8 = 4 | 8;
 /// The maximum length of a version that is shown.
 const VERSION_BYTES_MAX: usize = 32;
 
@@ -20,8 +19,6 @@ const VERSION_BYTES_MAX: usize = 32;
 pub(crate) struct Report {
     pub(crate) height: Height,
     pub(crate) is_halted: bool,
-    pub(crate) has_directory: bool,
-    pub(crate) has_attestations: bool,
     /// `None` if the peer sent something that does not look like a version.
     pub(crate) version: Option<String>,
 }
@@ -30,14 +27,7 @@ impl Report {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let version = self.version.as_deref().unwrap_or_default().as_bytes();
         let version = &version[..version.len().min(VERSION_BYTES_MAX)];
-        let flags = if self.is_halted { HALTED } else { 0 };
-        let flags = flags | if self.has_directory { DIRECTORY } else { 0 };
-        let flags = flags
-            | if self.has_attestations {
-                ATTESTATIONS
-            } else {
-                0
-            };
+        let flags = KNOWN_FRAMES | if self.is_halted { HALTED } else { 0 };
         let height = self.height.0.to_le_bytes();
         [&height[..], &[flags, version.len() as u8], version].concat()
     }
@@ -56,8 +46,6 @@ impl Report {
         Some(Self {
             height: Height(u64::from_le_bytes(*height)),
             is_halted: flags & HALTED != 0,
-            has_directory: flags & DIRECTORY != 0,
-            has_attestations: flags & ATTESTATIONS != 0,
             version: is_version.then(|| String::from_utf8_lossy(version).into_owned()),
         })
     }
@@ -74,11 +62,9 @@ mod tests {
         let report = Report {
             height: Height(258),
             is_halted: true,
-            has_directory: false,
-            has_attestations: false,
             version: Some("1.2.0-rc.1".into()),
         };
-        assert_eq!(report.to_bytes(), b"\x02\x01\0\0\0\0\0\0\x01\x0a1.2.0-rc.1");
+        assert_eq!(report.to_bytes(), b"\x02\x01\0\0\0\0\0\0\x0d\x0a1.2.0-rc.1");
         let later = b"\x02\x01\0\0\0\0\0\0\x81\x0a1.2.0-rc.1 and more";
         assert_eq!(Report::from_bytes(later), Some(report));
     }

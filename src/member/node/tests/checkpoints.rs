@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-use consortium_api::{self as api, Host, Refusal};
+use consortium_api::{self as api, Host, Proving, Refusal};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{
     CheckpointRules, Header, Link, Parameters, SignedGroup, Transaction, ViewRules, codec,
@@ -150,21 +150,30 @@ async fn told_of_what_went(handle: &dyn Host) {
     let future = handle.block(Height(1 << 40), page).await;
     assert!(matches!(future, Err(Refusal::NotFound { .. })));
     let oldest = async || {
-        let refused = handle.events(0).await.err().expect("it is gone");
+        let refused = super::all_events(handle, 0)
+            .await
+            .err()
+            .expect("it is gone");
         lowest(&refused.to_string(), "event 0 was pruned: event ")
     };
-    let read = async |from| handle.events(from).await?.next().await.expect("an event");
+    let read = async |from| {
+        super::all_events(handle, from)
+            .await?
+            .next()
+            .await
+            .expect("an event")
+    };
     let (first, event) = read_oldest(oldest, read).await;
     assert_eq!(event.sequence, first);
 
     // What is remembered is told though its block is gone, and cannot be proved any more.
     let client = client().public();
     let found = handle
-        .transaction(client, 1, false)
+        .transaction(client, 1, Proving::Nothing)
         .await
         .expect("remembered");
     assert_eq!((found.submitted.block, found.submitted.sequence), (None, 1));
-    let refused = handle.transaction(client, 1, true).await;
+    let refused = handle.transaction(client, 1, Proving::WithViews).await;
     assert!(
         matches!(refused, Err(Refusal::Pruned { .. })),
         "{refused:?}"
@@ -354,7 +363,10 @@ async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
     for sequence in last + 1..last + 9 {
         put_bytes(&nodes[3], sequence, b"late", Promise::Durable).await;
     }
-    let value = nodes[3].handle().value(b"key".to_vec().into(), true).await;
+    let value = nodes[3]
+        .handle()
+        .value(b"key".to_vec().into(), Proving::WithViews)
+        .await;
     assert_eq!(value.expect("certified").value.as_deref(), Some("late"));
     follows(&observer, last + 8).await;
     observer.shutdown().expect("a clean end");
@@ -549,14 +561,14 @@ async fn receipts_below_a_checkpoint_go_and_those_above_are_proved_as_before() {
         assert!(last < 2_000, "nothing is pruned");
     }
     let proved = async |handle: &Handle| {
-        let found = Host::transaction(handle, client().public(), last, true).await;
+        let found = Host::transaction(handle, client().public(), last, Proving::WithViews).await;
         let proof = found.expect("it is kept").proof.expect("asked for");
         let Proof::Transaction(proof) = proof else {
             panic!("a proof of a transaction was asked for");
         };
         let verified = proof.verify(handle.genesis(), &Verifier::ed25519());
         verified.expect("it holds");
-        let gone = Host::transaction(handle, client().public(), 1, true).await;
+        let gone = Host::transaction(handle, client().public(), 1, Proving::WithViews).await;
         assert!(matches!(gone, Err(Refusal::Pruned { .. })), "{gone:?}");
     };
     proved(&handle).await;

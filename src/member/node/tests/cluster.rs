@@ -4,14 +4,14 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use consortium_api::{self as api, Host, Page, Wait};
+use consortium_api::{self as api, Host, Page, Proving, Wait};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Parameters, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey, Verifier};
 use consortium_datadir::init::{self, Cluster};
 use consortium_datadir::{Config, NodeError, Resources, Unusable, read_genesis};
-use consortium_offline::{Verdict as Verified, VerifyDir, verify_dir};
+use consortium_offline::{Verdict as Verified, VerifyDir, verify_group};
 use consortium_replica::{Denied, Verdict};
 use futures_util::StreamExt;
 use tokio::net::TcpSocket;
@@ -72,7 +72,7 @@ pub(super) fn prepare_as(
         parameters,
         config,
     };
-    init::cluster(dir, &cluster).expect("directories are made");
+    init::found(dir, &cluster, &Default::default()).expect("directories are made");
     // Tests of pruning cannot wait for a week.
     for entry in std::fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("readable").path().join("member.toml");
@@ -181,12 +181,12 @@ pub(super) fn verdict_in(dir: PathBuf) -> Verified {
     let config = Config::load(&dir).expect("its settings");
     let genesis = read_genesis(&dir, &config).expect("its document");
     let progress = &mut |_, _| {};
-    let verdict = verify_dir(VerifyDir {
+    let verdict = verify_group(VerifyDir {
         dir,
         genesis,
         progress,
     });
-    verdict.expect("it is readable")
+    verdict.expect("it is readable").0
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -263,7 +263,9 @@ async fn an_observer_follows_serves_and_passes_submissions_on() {
     assert_eq!(status.order.role, api::Role::Observer);
     let checks = api::Host::ready(&handle).await.expect("checks");
     assert!(checks.iter().all(|check| check.ok), "{checks:?}");
-    let value = handle.value(b"key".to_vec().into(), true).await;
+    let value = handle
+        .value(b"key".to_vec().into(), Proving::WithViews)
+        .await;
     assert_eq!(value.expect("certified").value, Some("07".to_owned()));
 
     observer.shutdown().expect("a clean end");
@@ -385,7 +387,9 @@ async fn the_handle_answers_with_proofs_and_events() {
     let genesis = handle.genesis().clone();
     let verifier = Verifier::ed25519();
 
-    let found = handle.transaction(client().public(), 3, true).await;
+    let found = handle
+        .transaction(client().public(), 3, Proving::WithViews)
+        .await;
     let found = found.expect("it is here");
     assert_eq!(found.submitted.persistence, Wait::Durable);
     let proof = found.proof.expect("asked for");
@@ -398,7 +402,9 @@ async fn the_handle_answers_with_proofs_and_events() {
     }
 
     for (key, want) in [("key", Some("01".to_owned())), ("absent", None)] {
-        let value = handle.value(key.as_bytes().to_vec().into(), true).await;
+        let value = handle
+            .value(key.as_bytes().to_vec().into(), Proving::WithViews)
+            .await;
         let value = value.expect("a certified answer");
         assert_eq!(value.value, want, "{key}");
         match value.proof.expect("asked for") {
@@ -410,7 +416,7 @@ async fn the_handle_answers_with_proofs_and_events() {
         }
     }
 
-    let events = handle.events(1).await.expect("a stream");
+    let events = super::all_events(&handle, 1).await.expect("a stream");
     let events: Vec<_> = events.take(4).collect().await;
     let sequences = events
         .into_iter()

@@ -213,7 +213,8 @@ fn withhold_headers(dir: &Path, address: SocketAddr, has_request: Arc<AtomicBool
         limits: net::Limits::default(),
         seed: 0,
     };
-    let net = Arc::new(Net::start(options, on_frame, |_| {}).expect("it starts"));
+    let net =
+        Arc::new(Net::start(Default::default(), options, on_frame, |_| {}).expect("it starts"));
     started.get_or_init(|| Arc::downgrade(&net));
     net
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use consortium_api::{self as api, Host, Refusal, Wait};
+use consortium_api::{self as api, Host, Proving, Refusal, Wait};
 use consortium_application::kv::Operation;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
@@ -35,7 +35,8 @@ fn writes(node: &Node, expiry: u64) -> [SignedGroup; 2] {
 async fn retry(node: &Node) -> Vec<String> {
     let (handle, mut names) = (node.handle(), Vec::new());
     for group in writes(node, 1_000) {
-        let mut answers = Host::submit(&handle, group, Wait::Durable).await;
+        let answers = Host::submit(&handle, group, Wait::Durable).await;
+        let mut answers = answers.expect("answered").load().await;
         names.push(
             match answers.as_mut().expect("answered").transactions.remove(0) {
                 api::Settled::Done(done) => format!("height {}", done.height),
@@ -67,13 +68,13 @@ async fn a_late_retry_never_executes_after_a_restart_pruning_or_a_start_from_a_s
     let handle = nodes[0].handle();
     assert_eq!(handle.recall(client().public(), 1).await, Ok(None));
     assert_eq!(retry(&nodes[0]).await, first);
-    let found = Host::transaction(&handle, client().public(), 1, true).await;
+    let found = Host::transaction(&handle, client().public(), 1, Proving::WithViews).await;
     assert!(found.expect("it is found").proof.is_some());
 
     fill(&nodes, std::slice::from_ref(&dir), 200).await;
     let pruned = ["already_executed", "already_rejected"];
     assert_eq!(retry(&nodes[0]).await, pruned);
-    let found = Host::transaction(&handle, client().public(), 1, true).await;
+    let found = Host::transaction(&handle, client().public(), 1, Proving::WithViews).await;
     assert!(matches!(found, Err(Refusal::Pruned { .. })), "{found:?}");
     let [node] = nodes;
     drop(handle);

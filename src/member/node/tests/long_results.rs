@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use consortium_api::{self as api, Host, Page, ProvedAnswers};
+use consortium_api::{self as api, Host, Page, ProvedAnswers, Proving};
 use consortium_application::kv::Operation;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Parameters, SignedGroup, Transaction, codec};
@@ -12,8 +12,8 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_datadir::init;
 use consortium_datadir::store::index::{LONG_RESULTS, RESULTS, unplaced_result};
-use consortium_datadir::store::inline_results::InlineResults;
 use consortium_datadir::store::long_results;
+use consortium_datadir::store::migrate::InlineResults;
 use consortium_datadir::store::result_rows::{decode_results, result_rows};
 use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_replica::{Executed, Outcome};
@@ -88,7 +88,7 @@ async fn read_on_every_route(handle: Handle) {
     let height = done[0].height;
     assert_whole("submit", done.into_iter().filter_map(|it| it.result));
 
-    let events = handle.events(0).await.expect("a stream");
+    let events = super::all_events(&handle, 0).await.expect("a stream");
     let events = events.take(KEYS.len() + READS).map_ok(|event| event.result);
     assert_whole(
         "events",
@@ -104,7 +104,9 @@ async fn read_on_every_route(handle: Handle) {
     }
     assert_whole("blocks", listed.into_iter().filter_map(|it| it.result));
 
-    let proved = handle.transaction(client().public(), 3, true).await;
+    let proved = handle
+        .transaction(client().public(), 3, Proving::WithViews)
+        .await;
     let Some(Proof::Transaction(proof)) = proved.expect("a transaction").proof else {
         panic!("no proof of the transaction");
     };

@@ -27,3 +27,20 @@ mod table_writer;
 mod values;
 mod verifier;
 mod views;
+
+use consortium_api::{Chosen, Event, EventFilter, Host, Refusal};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+
+/// Streams every event of `host`, starting at the sequence `from`.
+async fn all_events(
+    host: &dyn Host,
+    from: u64,
+) -> Result<BoxStream<'static, Result<Event, Refusal>>, Refusal> {
+    let steps = host.events(from, EventFilter::default()).await?;
+    let events = steps.try_filter_map(async |step| match step {
+        Chosen::Event(detailed) => Ok(Some(detailed.event)),
+        Chosen::Passed { .. } => Ok(None),
+    });
+    Ok(events.boxed())
+}

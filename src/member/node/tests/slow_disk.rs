@@ -34,7 +34,7 @@ async fn a_stalled_log_stops_neither_timers_nor_the_network() {
             handle.clone(),
             group(&handle.genesis().chain(), sequence, b""),
         );
-        let request = async move { handle.submit_proved(group, Wait::Durable).await.is_ok() };
+        let request = async move { Host::submit(&handle, group, Wait::Durable).await.is_ok() };
         requests.push(tokio::spawn(request));
         wait_until_executed(&nodes[(stalled + 1) % 4], sequence).await;
     }

@@ -56,7 +56,7 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
             sender.send(held.votes).ok();
         }
     };
-    let net = Net::start(options, on_frame, |_| {}).expect("it starts");
+    let net = Net::start(Default::default(), options, on_frame, |_| {}).expect("it starts");
 
     let secret = keys::consensus(&dir).expect("a key").secret;
     let vote = |ballot: Ballot, signer: &SecretKey| Vote {

@@ -1,6 +1,6 @@
 //! A certified read of an empty ledger creates one block, however many clients ask.
 
-use consortium_api::{self as api, Host};
+use consortium_api::{self as api, Host, Proving};
 use consortium_blocks::Parameters;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
@@ -11,7 +11,10 @@ use crate::{Handle, Node};
 
 /// A certified answer, checked against the genesis document alone.
 async fn certified(handle: &Handle) -> api::Value {
-    let value = tokio::time::timeout(PATIENCE, handle.value(b"key".to_vec().into(), true));
+    let value = tokio::time::timeout(
+        PATIENCE,
+        handle.value(b"key".to_vec().into(), Proving::WithViews),
+    );
     let value = value.await.expect("in time").expect("a certified answer");
     let Some(Proof::State(proof)) = &value.proof else {
         panic!("a proof of the state was asked for: {value:?}");

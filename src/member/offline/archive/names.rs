@@ -3,8 +3,8 @@
 //! Heights are zero-padded, so names sort in height order, and each object has exactly one valid
 //! name.
 //!
-//! Earlier releases reject any object that they do not know in the chain's folder. Newer kinds of
-//! objects are therefore in a second folder, `CHAIN.v2`, in which we ignore unknown subfolders.
+//! An unknown object in the chain's folder counts as damage. Further kinds of objects are
+//! therefore in a second folder, `CHAIN.v2`, in which we ignore unknown subfolders.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -238,14 +238,12 @@ impl Archiver {
 
     /// Sets how checkpoints are archived. If `is_continuous`, costly ones are skipped, and a
     /// failure is only reported by [`Self::problem`]. With `keep`, older ones are deleted.
-    #[doc(hidden)]
     pub fn schedule_checkpoints(&mut self, is_continuous: bool, keep: Option<NonZeroUsize>) {
         self.schedule.is_continuous = is_continuous;
         self.schedule.keep = keep;
     }
 
     /// Returns the archive's checkpoints and gaps.
-    #[doc(hidden)]
     pub fn contents(&self) -> Contents {
         let gaps = self.listing.missing().into_iter();
         Contents {
@@ -259,7 +257,6 @@ impl Archiver {
     }
 
     /// Returns a problem that needs the operator, although new blocks are being archived.
-    #[doc(hidden)]
     pub fn problem(&self) -> Option<String> {
         if let Some(error) = self.schedule.failure() {
             return Some(format!(
@@ -279,7 +276,6 @@ impl Archiver {
 
     /// Names blocks that the archive has lost and that this member could not replace. Unlike a gap
     /// that a writer has recorded, they make the archive fail its verification.
-    #[doc(hidden)]
     pub fn loss_problem(&self) -> Option<String> {
         let mut missing = self.listing.missing().into_iter();
         let (first, last) = missing.find(|&(first, last)| !self.listing.is_gap(first, last))?;
@@ -291,7 +287,6 @@ impl Archiver {
     }
 
     /// Says why the archive still has forgotten values among its blocks, if it does.
-    #[doc(hidden)]
     pub fn erasure_problem(&self) -> Option<String> {
         self.erasures.problem(&self.chain)
     }

@@ -140,7 +140,7 @@ impl Archive {
             let proof = reader.state_proof(state, key, state.reader.prove(key, &root)?);
             let shown = self.trust.check_proof(&proof)?;
 
-            // Older verifiers expect the map's proof of an absence.
+            // Without closings, the map's proof is enough to show an absence.
             let is_enough = matches!(shown, Shown::State { value: Some(_), .. })
                 || closed.is_none()
                 || !self.genesis.rules().has(Feature::Closings);

@@ -44,29 +44,12 @@ pub struct VerifyArchive<'a> {
     pub progress: &'a mut dyn FnMut(u64, u64),
 }
 
-/// Verifies the archive of a chain.
+/// Verifies an archive, and returns the final state, from which a new ledger (a successor) could
+/// start.
 ///
 /// # Errors
 ///
-/// Fails if the archive cannot be read or contains nothing of this chain. Invalid data is not an
-/// error, and is reported in the [`Verdict`].
-pub fn verify_archive(options: VerifyArchive<'_>) -> Result<Verdict, VerifyError> {
-    look(options, Cut::FORMAT).map(|(verdict, _)| verdict)
-}
-
-/// Like [`verify_archive`], but also returns the statistics of the group engine, the protocol by
-/// which all members agree that a block is final.
-#[doc(hidden)]
-pub fn archive_group(options: VerifyArchive<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
-    look(options, Cut::FORMAT).map(|(verdict, walked)| (verdict, walked.group))
-}
-
-/// Like [`verify_archive`], but also returns the final state, from which a new ledger (a successor)
-/// could start.
-///
-/// # Errors
-///
-/// Fails for the same reasons as [`verify_archive`].
+/// Fails for the same reasons as [`audit_archive`].
 pub fn archive_legacy(options: VerifyArchive<'_>) -> Result<(Verdict, Legacy), VerifyError> {
     let genesis = options.genesis.clone();
     let (verdict, walked) = look(options, Cut::FORMAT)?;
@@ -87,8 +70,12 @@ pub struct ArchiveAudit {
     pub closings: Option<ReplayedClosings>,
 }
 
-/// Like [`archive_group`], but also finds out what the archive lacks.
-#[doc(hidden)]
+/// Verifies the archive of a chain, and finds out what it lacks.
+///
+/// # Errors
+///
+/// Fails if the archive cannot be read or contains nothing of this chain. Invalid data is not an
+/// error, and is reported in the [`Verdict`].
 pub fn audit_archive(options: VerifyArchive<'_>) -> Result<ArchiveAudit, VerifyError> {
     let objects = options.objects;
     let chain = options.genesis.chain();
@@ -115,15 +102,13 @@ pub fn audit_archive(options: VerifyArchive<'_>) -> Result<ArchiveAudit, VerifyE
 }
 
 /// Like [`archive_legacy`], but starts at the newest intact checkpoint.
-#[doc(hidden)]
 pub fn newest_legacy(options: VerifyArchive<'_>) -> Result<(Verdict, Legacy), VerifyError> {
     let genesis = options.genesis.clone();
     let (verdict, walked) = read(options, Cut::FORMAT, Scope::NewestState)?;
     Ok((verdict, legacy(&genesis, walked)))
 }
 
-/// Like [`verify_archive`], but with different limits on how many blocks and bytes one object
-/// contains.
+/// Verifies an archive. `cut` limits how many blocks and bytes one object contains.
 pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Walked), VerifyError> {
     read(options, cut, Scope::Everything)
 }

@@ -207,7 +207,7 @@ impl<'a> Walk<'a> {
 
     /// Looks for newer blocks in the pieces that the tail does not lead to.
     ///
-    /// An earlier release knows no pieces, and can make `tail` end in the middle of one. We then
+    /// A writer that knew no pieces may have made `tail` end in the middle of one. We then
     /// continue with that piece. Blocks that no piece leads to show that one has been lost.
     /// Obsolete pieces stay in the archive, and their damage is reported only if `checks_all` is
     /// set.

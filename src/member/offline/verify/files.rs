@@ -176,7 +176,6 @@ fn is_sled_name(name: &str) -> bool {
 }
 
 /// Describes the process that holds the lock on the data directory.
-#[doc(hidden)]
 pub fn owner(data: &Path) -> String {
     let found = fs::metadata(data.join(LOCK)).and_then(|lock| {
         let locks = fs::read_to_string("/proc/locks")?;

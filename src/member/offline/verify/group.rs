@@ -19,7 +19,6 @@ use super::walk::Walk;
 /// What the verification found about the group engine, the protocol by which all members agree that
 /// a block is final.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct GroupSeen {
     /// The number of members in the newest view, including those outside the committee.
     pub members: usize,

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_datadir::store::index::{LONG_RESULTS, RESULTS, StoredResult, kept, kept_whole};
-use consortium_datadir::store::long_results::{self, is_long};
+use consortium_datadir::store::index::{LONG_RESULTS, StoredResult, kept, kept_whole};
+use consortium_datadir::store::long_results;
+use consortium_datadir::store::migrate::has_inline_results;
 use consortium_datadir::store::pages::pages;
-use consortium_datadir::store::result_rows::decode_results;
 use consortium_replica::Applied;
 use consortium_storage::{Range, TableError, Tables};
 
@@ -28,7 +28,7 @@ impl Expected {
         let long = long_results::of_block(applied);
 
         // Ignore a read error here, because it is reported later, when the rows are compared.
-        if !long.is_empty() && has_whole_results(tables, height).unwrap_or(false) {
+        if !long.is_empty() && has_inline_results(tables, height).unwrap_or(false) {
             return kept_whole(applied);
         }
 
@@ -83,20 +83,4 @@ impl Expected {
         }
         Ok(())
     }
-}
-
-/// Returns whether an earlier release wrote long results into the rows of the block at `height`.
-fn has_whole_results(tables: &dyn Tables, height: Height) -> Result<bool, TableError> {
-    let range = Range::prefix(&height.0.to_be_bytes());
-    for page in pages(tables, RESULTS, range, ROWS_AT_ONCE) {
-        let rows = page?;
-        let mut kept = rows
-            .iter()
-            .flat_map(|(_, row)| decode_results(row))
-            .flatten();
-        if kept.any(|result| is_long(&result.executed.outcome)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -57,19 +57,15 @@ use consortium_storage::{LogError, ObjectsError, Store, TableError};
 use serde::Serialize;
 
 pub use self::absent_books::{Absence, AbsentBook, ReplayedClosings};
-#[doc(hidden)]
-pub use self::archive::{ArchiveAudit, archive_group, audit_archive, newest_legacy};
-pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
+pub use self::archive::{ArchiveAudit, audit_archive, newest_legacy};
+pub use self::archive::{VerifyArchive, archive_legacy};
 pub use self::books::{BookVerdict, verify_book};
 use self::checkpoints::VerifiedSnapshots;
 use self::compare::{Compare, Opened};
-#[doc(hidden)]
 pub use self::files::owner as process_on;
 use self::files::{Folder, Scratch};
 use self::findings::{Findings, Place};
-#[doc(hidden)]
 pub use self::group::GroupSeen;
-#[doc(hidden)]
 pub use self::read::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArchiveError};
 pub use self::snapshots::{SnapshotFault, SnapshotVerdict, SnapshotsVerdict, verify_snapshots};
 
@@ -200,7 +196,8 @@ impl From<ViewError> for VerifyError {
     }
 }
 
-/// Verifies a member's directory.
+/// Verifies a member's directory. Also returns the statistics of the group engine, the protocol by
+/// which all members agree that a block is final.
 ///
 /// If the member is running, a consistent prefix of the log is verified and the local database is
 /// skipped. A note says so and names the process. Because the member may be pruning, the directory
@@ -210,13 +207,6 @@ impl From<ViewError> for VerifyError {
 ///
 /// Fails if the directory cannot be read. Invalid data is not an error, and is reported in the
 /// [`Verdict`].
-pub fn verify_dir(options: VerifyDir<'_>) -> Result<Verdict, VerifyError> {
-    look(options).map(|(verdict, _)| verdict)
-}
-
-/// Like [`verify_dir`], but also returns the statistics of the group engine, the protocol by which
-/// all members agree that a block is final.
-#[doc(hidden)]
 pub fn verify_group(options: VerifyDir<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
     look(options).map(|(verdict, walked)| (verdict, walked.group))
 }
@@ -241,12 +231,12 @@ pub struct Legacy {
     pub carried: PredecessorState,
 }
 
-/// Like [`verify_dir`], but also returns the final state, from which a new ledger (a successor)
+/// Like [`verify_group`], but also returns the final state, from which a new ledger (a successor)
 /// could start.
 ///
 /// # Errors
 ///
-/// Fails for the same reasons as [`verify_dir`].
+/// Fails for the same reasons as [`verify_group`].
 pub fn verify_legacy(options: VerifyDir<'_>) -> Result<(Verdict, Legacy), VerifyError> {
     let genesis = options.genesis.clone();
     let (verdict, walked) = look(options)?;

@@ -80,7 +80,7 @@ impl Replay {
         context.prepare(Height(0), on_bytes)?;
         let mut application = context.application();
         if let Some(carried) = context.carried() {
-            carried.fill_while(&mut *application, &|bytes| {
+            carried.fill(&mut *application, &|bytes| {
                 on_bytes(bytes);
                 true
             })?;

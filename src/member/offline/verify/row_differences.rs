@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::iter::Peekable;
 
 use consortium_datadir::store::index::RESULTS;
-use consortium_datadir::store::result_rows;
+use consortium_datadir::store::migrate;
 use consortium_datadir::store::sorted_run::Merged;
 use consortium_storage::{Direction, Range, Row, TableError, Tables};
 
@@ -79,7 +79,7 @@ impl RowSource {
                 }
                 if table == RESULTS {
                     for (key, row) in &mut rows {
-                        result_rows::renew(key, row);
+                        migrate::renew_results(key, row);
                     }
                 }
                 Ok(rows)

@@ -15,7 +15,7 @@ use consortium_datadir::Tip;
 use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Block, Record};
 use consortium_storage::{
-    self as storage, DetailedReport, FrameDamage, LogError, Position, StoreId, verify_log_in_detail,
+    self as storage, FrameDamage, LogError, Position, Report, StoreId, verify_log,
 };
 
 use super::batches::Batches;
@@ -102,7 +102,7 @@ pub(super) fn walk(
         if is_pruned {
             walk.begin();
         }
-        let report = verify_log_in_detail(&log.dir, log.store, |record| {
+        let report = verify_log(&log.dir, log.store, |record| {
             on_bytes(record.payload.len() as u64);
             walk.visit(record);
         });
@@ -133,15 +133,15 @@ pub(super) fn is_pruned(dir: &Path) -> bool {
 }
 
 /// Reports damaged frames. A torn write at the end of the log is only a note.
-fn report_damage(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
-    for problem in detailed.report.problems {
+fn report_damage(log: &Log, report: Report, findings: &mut Findings) {
+    for problem in report.problems {
         let file = format!("log/{}", problem.file);
         let what = format!("byte {}: {}", problem.offset, problem.what);
         let number = problem.file.strip_suffix(".log");
         let number = number.and_then(|number| number.parse().ok());
         let offset = u32::try_from(problem.offset).unwrap_or(u32::MAX);
         let position = number.map(|file| Position { file, offset });
-        let damage = position.and_then(|position| detailed.damage.get(&position));
+        let damage = position.and_then(|position| report.damage.get(&position));
 
         let is_torn = || {
             let path = log.dir.join(&problem.file);

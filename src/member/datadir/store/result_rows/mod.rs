@@ -10,8 +10,8 @@
 //! number, the operation's digest, and the fields that the flags do not imply.
 
 use bytes::Bytes;
+use consortium_blocks::Outcome;
 use consortium_blocks::receipts::outcome_digest;
-use consortium_blocks::{Outcome, codec};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_replica::Executed;
@@ -100,7 +100,7 @@ fn none(height: Height) -> StoredResult {
     }
 }
 
-fn encode(height: Height, kept: &[StoredResult]) -> Vec<u8> {
+pub(super) fn encode(height: Height, kept: &[StoredResult]) -> Vec<u8> {
     let expiry = kept.iter().map(|result| result.executed.expiry).max();
     let mut row = Vec::with_capacity(HEAD_BYTES + 64 * kept.len());
     for number in [SECOND, height.0, expiry.unwrap_or_default().0] {
@@ -196,21 +196,10 @@ pub fn expiry(row: &[u8]) -> Option<Height> {
     (marker == SECOND).then_some(Height(expiry))
 }
 
-/// Converts a row from the old format to the current one. An unreadable row is left unchanged.
-pub fn renew(key: &[u8], row: &mut Vec<u8>) {
-    if let Some(height) = key.first_chunk()
-        && expiry(row).is_none()
-        && let Ok(kept) = decode_results(row)
-    {
-        *row = encode(Height(u64::from_be_bytes(*height)), &kept);
-    }
-}
-
 /// Decodes a row in either format.
 pub fn decode_results(row: &[u8]) -> Result<Vec<StoredResult>, IndexError> {
     if expiry(row).is_none() {
-        return codec::decode(row, codec::ENCODED_BYTES_MAX)
-            .map_err(|error| damaged("a row of results".into(), error));
+        return super::migrate::decode_old_results(row);
     }
 
     let none = none(Height(Reader::new(&row[8..]).u64().unwrap_or_default()));

@@ -65,7 +65,7 @@ fn any_transactions_are_read_as_they_were_written() {
 #[test]
 fn rows_of_the_first_format_are_read() {
     let kept = kept(&mut ChaCha8Rng::seed_from_u64(2), 50);
-    let row = codec::encode(&kept);
+    let row = consortium_blocks::codec::encode(&kept);
     assert_eq!(expiry(&row), None);
     assert_eq!(decode_results(&row).expect("the first format"), kept);
 }

@@ -27,11 +27,11 @@ use super::page_store::PageStore;
 use super::state_runs::StateRuns;
 use super::table_writer::STANDING;
 
-/// The key of a row in [`META`] that exists if the runs describe an [`Image`]. Earlier releases
-/// stored the rows of `records` in the runs, and such a database is converted at startup.
+/// The key of a row in [`META`] that exists if the runs describe an [`Image`]. A database whose
+/// runs contain the rows of `records` instead is converted at startup.
 pub const PAGED: &[u8] = b"runs-paged";
-/// The value of the row [`PAGED`]. Up to release 0.4.0 it was 1, and the runs had an entry for each
-/// key and each leaf. Such an image is read once, and then saved whole in the current layout.
+/// The value of the row [`PAGED`]. With the value 1, the runs have an entry for each key and each
+/// leaf. Such an image is read once, and then saved whole in the current layout.
 const LAYOUT: [u8; 1] = [2];
 
 /// The changes that an application hands over after a sealed block.

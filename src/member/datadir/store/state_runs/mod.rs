@@ -14,7 +14,8 @@ use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
 use super::index::{META, RUNS, STATE};
-use super::sorted_run::{MergeInput, Merged, Run, RunWriter, old_rows, row_key, run_key};
+use super::migrate::old_rows;
+use super::sorted_run::{MergeInput, Merged, Run, RunWriter, row_key, run_key};
 use super::table_writer::STANDING;
 
 /// The key of the row in [`META`] that lists the live runs.

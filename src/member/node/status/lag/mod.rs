@@ -25,7 +25,7 @@ use super::report::Report;
 
 /// How long we may lack a block that we have heard of before we stop serving reads.
 const GRACE: Duration = Duration::from_secs(1);
-/// How long we wait for the report of a newly connected peer, which earlier releases do not send.
+/// How long we wait for the report of a newly connected peer. A faulty peer may send none.
 const REPORT_WAIT: Duration = Duration::from_secs(1);
 /// How long we wait for the claims of a newly connected peer to reach the height of its report.
 /// Without a limit, a peer could block reads by reporting a height that does not exist.

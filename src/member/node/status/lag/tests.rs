@@ -67,8 +67,6 @@ impl Member {
         let report = Report {
             height: Height(height),
             is_halted: false,
-            has_directory: true,
-            has_attestations: true,
             version: None,
         };
         let presence = Presence {

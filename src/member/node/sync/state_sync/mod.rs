@@ -97,7 +97,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
         seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
     };
     let (overlay, prepared) = setup.overlay;
-    let net = Net::start_for(
+    let net = Net::start(
         prepared.network,
         options,
         move |frame| drop(inputs.send(Arrival::Frame(frame))), // fails only during shutdown
@@ -382,7 +382,7 @@ impl Driver<'_> {
 
     fn on_event(&mut self, event: Event) -> Result<(), NodeError> {
         match event {
-            Event::Members(contacts) => self.net.set_peers(self.peers(&contacts)),
+            Event::Members(contacts) => self.net.set_peers(self.peers(&contacts), Vec::new()),
             Event::Stage(stage) => {
                 tracing::info!(stage = stage.name(), "bootstrap");
                 self.progress.entered(stage);

@@ -29,12 +29,13 @@ fn verify(world: &World) -> Verdict {
 }
 
 fn verify_with(world: &World, genesis: Genesis) -> Verdict {
-    verify_dir(VerifyDir {
+    verify_group(VerifyDir {
         dir: world.member(),
         genesis,
         progress: &mut |done, total| assert!(done <= total, "progress has an end"),
     })
     .expect("a verdict")
+    .0
 }
 
 fn world() -> (World, Vec<Record>) {
@@ -551,7 +552,7 @@ fn on_a_running_member_only_faults_that_recur_are_reported() {
     // takes a checkpoint and prunes after the snapshots were read.
     fs::rename(&file, &away).expect("moved");
     assert!(!verify(&world).ok, "the gap stays");
-    let verdict = verify_dir(VerifyDir {
+    let verdict = verify_group(VerifyDir {
         dir: world.member(),
         genesis: world.genesis.clone(),
         progress: &mut |_, _| {
@@ -560,14 +561,14 @@ fn on_a_running_member_only_faults_that_recur_are_reported() {
             }
         },
     });
-    let verdict = verdict.expect("a verdict");
+    let (verdict, _) = verdict.expect("a verdict");
     assert_eq!((verdict.faults, verdict.height), (vec![], Height(BLOCKS)));
 }
 
 #[test]
 fn a_directory_without_data_is_refused() {
     let world = World::new();
-    let verdict = verify_dir(VerifyDir {
+    let verdict = verify_group(VerifyDir {
         dir: world.member(),
         genesis: world.genesis.clone(),
         progress: &mut |_, _| {},
