@@ -174,7 +174,7 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
     let receiver = args.receiver()?;
     let targets = Targets::find(common)?;
     let members = targets.asks();
-    let rules = targets.trust()?;
+    let trust = targets.trust()?;
     let reader = args
         .reader
         .secret(common, targets.genesis.as_ref(), PRIVATE.as_bytes())?;
@@ -182,14 +182,14 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
     let member_dir = has_keys(&home).then_some(home.as_path());
     let remote = match &reader {
         Some(key) if member_dir.is_none() => {
-            Some(Remote::new(targets.apis(), *rules.chain(), key.clone()))
+            Some(Remote::new(targets.apis(), *trust.chain(), key.clone()))
         }
         Some(_) | None => None,
     };
     let job = Job::new(member_dir, "deliver", &args.name);
     let plan = Plan {
         members,
-        rules,
+        trust,
         selection: args.selection(&targets)?,
         prefix: args.prefix.clone().unwrap_or_default().into(),
         reader,
@@ -199,7 +199,7 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
         health: job.health(),
     };
 
-    let mut store = Store::open(&dir, *rules.chain()).map_err(explain)?;
+    let mut store = Store::open(&dir, *trust.chain()).map_err(explain)?;
     let from = match store.position() {
         Some(position) => position,
         None => first_position(&targets, args.from).await?,

@@ -24,7 +24,7 @@ pub(crate) struct Audiences<'a> {
 impl<'a> Audiences<'a> {
     pub(crate) fn new(plan: &'a Plan<'a>) -> Self {
         // `forget` could not reach the receiver's copy of a forgettable value.
-        let mut entries = plan.members.entries(plan.rules).withholding();
+        let mut entries = plan.members.entries(plan.trust).withholding();
         if let Some(secret) = &plan.reader {
             entries = entries.read_as(secret.clone());
         }
@@ -92,7 +92,7 @@ impl<'a> Audiences<'a> {
             *key = stored_key;
         }
 
-        let page = page_since(height, query, self.plan.members, self.plan.rules).await?;
+        let page = page_since(height, query, self.plan.members, self.plan.trust).await?;
         let Some(entry) = page.answer.entries.into_iter().next() else {
             return Ok(None);
         };

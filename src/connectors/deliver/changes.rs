@@ -13,7 +13,7 @@ use crate::{Plan, Selection};
 
 pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) -> Infallible {
     let mut feed = feed.without_unrelated_votes();
-    let mut entries = plan.members.entries(plan.rules);
+    let mut entries = plan.members.entries(plan.trust);
     if let Some(secret) = plan.reader.clone() {
         entries = entries.read_as(secret.clone());
         feed = feed.read_as(secret);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consortium_blocks::time;
-use consortium_client::Rules;
+use consortium_client::TrustRoot;
 use consortium_client::entries::OpenedChange;
 use consortium_client::feed::Kind;
 use consortium_client::unstable::{Meaning, News, meaning};
@@ -63,7 +63,7 @@ impl Event {
             id: text("id").into(),
             message_id: format!("msg_{}", short_hash(name.as_bytes())),
             time_us: time::read(text("time")).unwrap_or_default(),
-            is_reload: text("type") == "consortium.reload",
+            is_reload: false,
             attributes,
             data: json.slice(data_start..data_end),
             json,
@@ -77,7 +77,7 @@ impl Event {
         let meaning = meaning(News::Change(change));
         if matches!(&meaning, Meaning::Reload(reload) if reload.is_gap) {
             let order = end_of_gap(change.position.sequence(), change.time_us);
-            return Self::of_reload(plan.rules, order, data);
+            return Self::of_reload(plan.trust, order, data);
         }
 
         let sequence = change.sequence;
@@ -87,7 +87,7 @@ impl Event {
             rank: change.rank,
         };
         if change.kind == Kind::Reload {
-            return Self::of_reload(plan.rules, order, data);
+            return Self::of_reload(plan.trust, order, data);
         }
 
         let kind = data["kind"].as_str().unwrap_or_default();
@@ -110,7 +110,7 @@ impl Event {
             json_paths.push(vec!["value"]);
         }
 
-        let mut event = envelope(plan.rules, &id, &kind, order, data);
+        let mut event = envelope(plan.trust, &id, &kind, order, data);
         event["subject"] = subject;
         event["signer"] = change.signers.join(",").into();
         Self::new(event, &json_paths)
@@ -128,10 +128,13 @@ impl Event {
 
     /// Converts a reload. Its height can grow when it is read again, and the receiver must then not
     /// drop it as a duplicate, so the id has the height.
-    pub(crate) fn of_reload(rules: &Rules, order: EventOrder, data: Value) -> Self {
+    pub(crate) fn of_reload(trust: &TrustRoot, order: EventOrder, data: Value) -> Self {
         let prefix = short_hash(data["key"].as_str().unwrap_or_default().as_bytes());
         let id = format!("{}.reload.{}.{prefix}", data["sequence"], data["height"]);
-        Self::new(envelope(rules, &id, "reload", order, data), &[])
+        Self {
+            is_reload: true,
+            ..Self::new(envelope(trust, &id, "reload", order, data), &[])
+        }
     }
 }
 
@@ -145,15 +148,15 @@ pub(crate) fn end_of_gap(next: u64, time_us: u64) -> EventOrder {
     }
 }
 
-fn envelope(rules: &Rules, id: &str, kind: &str, order: EventOrder, data: Value) -> Value {
+fn envelope(trust: &TrustRoot, id: &str, kind: &str, order: EventOrder, data: Value) -> Value {
     let mut event = json!({
         "specversion": "1.0",
         "id": id,
-        "source": format!("urn:consortium:{}", rules.chain()),
+        "source": format!("urn:consortium:{}", trust.chain()),
         "type": format!("consortium.{kind}"),
         "time": data["time"],
         "sequence": format!("{:020}", data["sequence"].as_u64().unwrap_or_default()),
-        "order": order.attribute(rules),
+        "order": order.attribute(trust),
         "datacontenttype": "application/json",
     });
     event["data"] = data;

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use consortium_client::{Members, Rules, other_ledger};
+use consortium_client::{Members, TrustRoot, other_ledger};
 use consortium_health::{Reading, Task};
 use tokio::time::{Instant, sleep};
 
@@ -63,10 +63,10 @@ impl Progress {
 
 /// Returns the number of transactions that the ledger has executed. A minority of members that lie
 /// or lag cannot change the result. Returns `None` if no member of this ledger responds.
-async fn executed(members: &Members, rules: &Rules) -> Option<u64> {
+async fn executed(members: &Members, trust: &TrustRoot) -> Option<u64> {
     let answers = members.ask_most(|api, limit| async move {
         let status = api.status(limit).await?;
-        if status.member.chain == *rules.chain() {
+        if status.member.chain == *trust.chain() {
             Ok(status.tip.sequence)
         } else {
             Err(other_ledger())
@@ -77,7 +77,7 @@ async fn executed(members: &Members, rules: &Rules) -> Option<u64> {
 
 pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infallible {
     loop {
-        let end = executed(plan.members, plan.rules).await;
+        let end = executed(plan.members, plan.trust).await;
         let standing = {
             let progress = progress.borrow();
             if let Some(end) = end {

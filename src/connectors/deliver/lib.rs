@@ -35,14 +35,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_application::records::Who;
 use consortium_client::feed::Position;
-use consortium_client::{ClientError, Members, Rules};
+use consortium_client::{ClientError, Members, TrustRoot};
 use consortium_crypto::SecretKey;
 use consortium_health::Health;
 use tokio::sync::mpsc;
 
 pub use self::command::Command;
 pub use self::headers::HeadersError;
-#[doc(hidden)]
 pub use self::headers::parse as parse_headers;
 pub use self::sender::Receiver;
 pub use self::store::{Store, StoreError, skip};
@@ -53,7 +52,7 @@ pub struct Plan<'a> {
     /// The members to read from.
     pub members: &'a Members,
     /// The root of trust, which must come from a genesis file.
-    pub rules: &'a Rules,
+    pub trust: &'a TrustRoot,
     /// The kind of events.
     pub selection: Selection,
     /// The prefix of the keys whose events are delivered.
@@ -116,7 +115,7 @@ pub enum Halt {
 ///
 /// It is safe to cancel. Call [`Store::save`] afterwards, so that fewer events are repeated.
 pub async fn run(plan: &Plan<'_>, store: &mut Store, from: Position) -> Halt {
-    let feed = match plan.members.changes(plan.prefix.clone(), from, plan.rules) {
+    let feed = match plan.members.changes(plan.prefix.clone(), from, plan.trust) {
         Ok(feed) => feed,
         Err(error) => return Halt::Ledger(error),
     };

@@ -36,7 +36,7 @@ pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) 
         ranks_used: 0,
     };
     let reader = plan.reader.as_ref().map(SecretKey::public);
-    let open = |from| plan.members.events_for(reader, from, plan.rules);
+    let open = |from| plan.members.events_for(reader, from, plan.trust);
     let mut tail = open(from);
 
     loop {
@@ -120,7 +120,7 @@ impl Rows<'_> {
         let audiences = &self.audiences;
         let read = |query| audiences.version(query, event.event.height);
         let ranks_used = self.ranks_used;
-        let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.rules, ranks_used);
+        let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.trust, ranks_used);
         self.ranks_used += part.changes.len() as u64;
         let position = event.event.sequence.into();
 
@@ -142,7 +142,7 @@ impl Rows<'_> {
         let plan = self.plan;
         let any = plan
             .members
-            .query(Query::Get(TABLES.into(), None), plan.rules);
+            .query(Query::Get(TABLES.into(), None), plan.trust);
 
         let page = any.await.ok().filter(|page| page.sequence > sequence)?;
 
@@ -173,6 +173,6 @@ impl Rows<'_> {
             "height": height,
             "time": time::write(order.time_us),
         });
-        Event::of_reload(self.plan.rules, order, data)
+        Event::of_reload(self.plan.trust, order, data)
     }
 }

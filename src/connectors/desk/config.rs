@@ -12,9 +12,9 @@ use consortium_util::text_file;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
-use crate::compat::implied_provider_groups;
 use crate::decimal::Decimal;
 use crate::mail::settings::MailConfig;
+use crate::migrate::implied_provider_groups;
 
 /// The name of the settings in the desk's directory.
 pub const CONFIG_FILE: &str = "desk.toml";

@@ -19,8 +19,7 @@ use crate::http::Server;
 use crate::problem::Problem;
 use crate::writes::journal::Ticket;
 
-/// The text of the example's rulebook.
-pub const RULEBOOK: &str = include_str!("../../../examples/supply-chain/rulebook.toml");
+const SUPPLY_CHAIN: &str = include_str!("../../../examples/supply-chain/rulebook.toml");
 
 /// Each company, with the role of the person who works at its desk.
 pub const COMPANIES: [(&str, &str); 6] = [
@@ -32,12 +31,17 @@ pub const COMPANIES: [(&str, &str); 6] = [
     ("bank", "Payments clerk"),
 ];
 
-/// The confidential space that the desks of these companies must be allowed to read.
-pub const PRICES: (&str, [&str; 2]) = ("_private/maker/prices/", ["maker", "buyer"]);
-
 const GROUPS: [&str; 2] = ["approvers", "administrators"];
 const LINK_LIFETIME: Duration = Duration::from_secs(86_400);
 const LOG: &str = "time,celsius\n08:00,4.1\n09:00,4.3\n10:00,4.2\n11:00,4.6\n";
+
+/// Returns the example's rulebook. It names two desks as readers, so set those up first.
+pub fn rulebook() -> String {
+    SUPPLY_CHAIN.replace(
+        r#"readers = ["maker", "buyer"]"#,
+        r#"readers = ["maker", "maker/desk", "buyer", "buyer/desk"]"#,
+    )
+}
 
 /// Writes the settings of a desk in `dir` that listens on any free port, unless it has settings.
 ///

@@ -111,7 +111,6 @@ impl Desk {
         let options = procedure::Options {
             existing: import.existing,
             is_dry_run: import.previewed.is_none(),
-            allows_near_misses: false,
         };
         let judge = Judge::new(
             self.client.clone(),

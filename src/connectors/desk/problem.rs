@@ -3,7 +3,7 @@
 use std::io;
 
 use consortium_client::entries::Error;
-use consortium_client::{ClientError, confidential::ConfidentialError};
+use consortium_client::{ClientError, NEEDS_UPGRADE_CODE, confidential::ConfidentialError};
 use consortium_procedures::RequestError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,7 @@ pub(crate) enum Code {
     Rule,
     Rejected,
     NeedsApproval,
+    NeedsUpgrade,
     Busy,
     Unavailable,
     Internal,
@@ -37,9 +38,9 @@ pub(crate) enum Code {
 pub(crate) struct Problem {
     /// A stable name: `unauthenticated` (401), `forbidden` or `forgery` (403), `not_found` (404),
     /// `invalid` (400), `too_large` (413), `media_type` (415), `changed`, `key_reused`, `closed` or
-    /// `outcome_unknown` (409), `rule`, `needs_approval` or `rejected` (422), `busy` (429),
-    /// `unavailable` (503) or `internal` (500). After 429, 500 or 503, repeat the request with the
-    /// same idempotency key.
+    /// `outcome_unknown` (409), `rule`, `needs_approval`, `needs_upgrade` or `rejected` (422),
+    /// `busy` (429), `unavailable` (503) or `internal` (500). After 429, 500 or 503, repeat the
+    /// request with the same idempotency key.
     #[schemars(with = "String")]
     pub(crate) code: Code,
     /// An explanation for people. It can quote a partner's text.
@@ -76,7 +77,7 @@ impl Code {
             Self::Changed | Self::KeyReused | Self::Closed | Self::OutcomeUnknown => 409,
             Self::TooLarge => 413,
             Self::MediaType => 415,
-            Self::Rule | Self::Rejected | Self::NeedsApproval => 422,
+            Self::Rule | Self::Rejected | Self::NeedsApproval | Self::NeedsUpgrade => 422,
             Self::Busy => 429,
             Self::Internal => 500,
             Self::Unavailable => 503,
@@ -118,6 +119,12 @@ impl From<io::Error> for Problem {
 
 impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
+        if let ClientError::Refused { problem } = &error
+            && problem.code == NEEDS_UPGRADE_CODE
+        {
+            return Code::NeedsUpgrade.because(format!("{}: {}", problem.message, problem.help));
+        }
+
         // A faulty member can deny access, and still pass the transaction on.
         let is_final = matches!(&error, ClientError::Refused { problem }
             if matches!(problem.status, 400 | 409 | 413 | 422))

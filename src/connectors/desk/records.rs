@@ -8,7 +8,7 @@ use consortium_blocks::time;
 use consortium_client::closing_query;
 use consortium_client::entries::{Entry, Hidden, HiddenField, QueryOptions};
 use consortium_client::unstable::erasure_condition;
-use consortium_rulebook::{Edition, Space};
+use consortium_rulebook::Space;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -39,7 +39,6 @@ impl Desk {
         let is_erasable =
             space.settings.is_forgettable || space.groups.iter().any(|group| group.is_erasable);
         if is_erasable
-            && book.edition() >= Edition::Second
             && let (_, Condition::Version(count @ 1..)) =
                 Box::pin(erasure_condition(&self.entries, &key)).await?
         {

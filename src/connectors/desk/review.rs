@@ -105,21 +105,17 @@ pub(crate) async fn unreadable_among(
     desk: &Desk,
     spaces: &[&Space],
 ) -> Result<BTreeSet<String>, ConfidentialError> {
-    let client = desk.signer.rsplit('/').next().unwrap_or_default();
-    let lack = |what: &str| {
-        format!(
-            "the desk's key is not a reader of {what}, so its operator must run `consortium desk \
-             setup --client {client}` on the member's machine"
-        )
-    };
-
     let keyring = Keyring::new(&desk.client, Some(desk.keystore.clone()));
     let mut found = BTreeSet::new();
 
     if spaces.iter().any(|space| space.has_private_fields()) {
         let readers = keyring.company_readers(&desk.company).await?;
         if !readers.iter().any(|who| who.to_string() == desk.signer) {
-            found.insert(lack("the private fields"));
+            let client = desk.signer.rsplit('/').next().unwrap_or_default();
+            found.insert(format!(
+                "the desk's key is not a reader of the private fields, so its operator must run \
+                 `consortium desk setup --client {client}` on the member's machine"
+            ));
         }
     }
 
@@ -129,7 +125,11 @@ pub(crate) async fn unreadable_among(
             && let Some(stored) = keyring.space(&space.prefix).await?
             && !stored.readers.contains_key(&desk.client.public())
         {
-            found.insert(lack(&format!("'{}'", space.name)));
+            found.insert(format!(
+                "the desk's key is not a reader of '{}', so the rulebook must list {} among its \
+                 readers, and the space's owner must approve that",
+                space.name, desk.signer
+            ));
         }
     }
     Ok(found)

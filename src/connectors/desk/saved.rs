@@ -3,9 +3,11 @@
 //! They are in the encrypted store, because a filter or a constant can quote a private value.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 use std::time::Duration;
 
 use consortium_crypto::{Digest, sha256};
+use serde::Serialize;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -20,6 +22,26 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 /// Every item of the store has a lifetime, and these must not expire.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
+/// What is saved. Its name in JSON is part of the stored item's id.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Kind {
+    Views,
+    Layouts,
+}
+
+impl FromStr for Kind {
+    type Err = Problem;
+
+    fn from_str(name: &str) -> Result<Self, Problem> {
+        match name {
+            "views" => Ok(Self::Views),
+            "layouts" => Ok(Self::Layouts),
+            _ => Err(Code::NotFound.because("only 'views' and 'layouts' can be saved")),
+        }
+    }
+}
+
 /// The settings of one kind for one space, to which a caller has been admitted.
 pub(crate) struct Saved<'a> {
     desk: &'a Desk,
@@ -31,12 +53,11 @@ impl Desk {
         &self,
         caller: &Caller,
         space: &str,
-        kind: &str,
+        kind: Kind,
     ) -> Result<Saved<'_>, Problem> {
         let (right, owner) = match kind {
-            "views" => (Right::Read, Some(&caller.identity.subject)),
-            "layouts" => (Right::Replace, None),
-            _ => return Err(Code::NotFound.because("only 'views' and 'layouts' can be saved")),
+            Kind::Views => (Right::Read, Some(&caller.identity.subject)),
+            Kind::Layouts => (Right::Replace, None),
         };
         caller.view(right, &self.mirror.book(), space)?;
 

@@ -1,10 +1,11 @@
-//! Gives a desk's key all the access that its company has, so that only `desk.toml` limits people.
+//! Gives a desk's key the access that its company has, so that only `desk.toml` limits people. The
+//! exception is a confidential space, whose readers only the rulebook can change.
 //!
-//! Each step is skipped if it has been done, so a repetition finishes an interrupted setup, and
-//! catches up with a new rulebook. A limit on what the key writes stays as it is.
+//! Each step is skipped if it has been done, so a repetition finishes an interrupted setup. A
+//! limit on what the key writes stays as it is.
 
 use consortium_application::records::{Query, RULEBOOK, Who};
-use consortium_client::confidential::{Change, ConfidentialError, Keyring};
+use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_membership::register::Act;
 use consortium_procedures::clients::{self, Member};
 use consortium_procedures::consent::{AnnounceError, ClientConsent};
@@ -32,16 +33,8 @@ pub enum Error {
     Readers(#[from] ConfidentialError),
 }
 
-/// The names of the confidential spaces that the company reads, and the desk did not.
-#[derive(Default)]
-pub struct Spaces {
-    /// The desk now reads these.
-    pub added: Vec<String>,
-    /// Only their owners can let the desk read these.
-    pub missing: Vec<String>,
-}
-
-/// Sets up the client `name` of `member`, whose identity key `keyring` has.
+/// Sets up the client `name` of `member`, whose identity key `keyring` has. Returns the names of
+/// the confidential spaces that the company reads, and the desk does not.
 ///
 /// # Errors
 ///
@@ -56,7 +49,7 @@ pub async fn run(
     keyring: &Keyring,
     name: &str,
     consent: Option<&ClientConsent>,
-) -> Result<Spaces, Error> {
+) -> Result<Vec<String>, Error> {
     let named = member.key_of(name);
     if let Some(line) = consent
         && named != Some(line.consent.key)
@@ -79,37 +72,23 @@ pub async fn run(
         .change_company_readers(std::slice::from_ref(&desk), &[])
         .await?;
 
-    let mut spaces = Spaces::default();
     let page = keyring
         .client()
         .query(Query::Get(RULEBOOK.into(), None))
         .await;
     let book = book_in(page.map_err(ConfidentialError::Client)?);
     let book = book.map_err(|problem| Error::Rulebook(problem.message))?;
-    let company = Who::Member(member.name.clone());
-    for space in book.spaces() {
-        if !space
-            .readers
-            .iter()
-            .flatten()
-            .any(|reader| [&company, &desk].contains(&reader))
-        {
-            continue;
-        }
-        let stored = keyring.space(&space.prefix).await?;
-        if stored.is_none_or(|stored| stored.readers.contains_key(&key)) {
-            continue;
-        }
 
-        if space.owner == company {
-            let change = Change::default().add(desk.clone());
-            let submitted = keyring.change_readers(&space.prefix, &change).await?;
-            if submitted.result.is_some_and(|result| result.code == 0) {
-                spaces.added.push(space.name.clone());
-                continue;
-            }
+    let company = Who::Member(member.name.clone());
+    let is_ours = |reader: &Who| [&company, &desk].contains(&reader);
+    let mut missing = Vec::new();
+    for space in book.spaces() {
+        if space.readers.iter().flatten().any(is_ours)
+            && let Some(stored) = keyring.space(&space.prefix).await?
+            && !stored.readers.contains_key(&key)
+        {
+            missing.push(space.name.clone());
         }
-        spaces.missing.push(space.name.clone());
     }
-    Ok(spaces)
+    Ok(missing)
 }

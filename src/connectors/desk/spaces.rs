@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
-use consortium_rulebook::{Edition, Rulebook, Space};
+use consortium_rulebook::{Rulebook, Space};
 
 use crate::access::rule_inputs::{Input, inputs_of};
 use crate::config::ALL_SPACES;
@@ -28,13 +28,6 @@ impl Book {
             rulebook: Some(rulebook),
             text,
         }
-    }
-
-    pub(crate) fn edition(&self) -> Edition {
-        self.rulebook
-            .as_ref()
-            .map(Rulebook::edition)
-            .unwrap_or_default()
     }
 
     pub(crate) fn spaces(&self) -> &[Space] {

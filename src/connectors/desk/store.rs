@@ -50,7 +50,7 @@ pub(crate) enum Shelf {
     Draft = 5,
     DecidedDraft = 6,
     TwoPeople = 7,
-    // Release 0.5.0 has used 8 and 9.
+    // 8 and 9 are reserved, because existing files can have items there.
     Signed = 20,
     Saved = 21,
     Mail = 40,

@@ -52,7 +52,7 @@ impl DeskArgs {
 
 #[derive(Debug, Subcommand)]
 enum DeskCommand {
-    /// Name the desk's key, and let it read all that the member in --dir reads.
+    /// Name the desk's key, and let it read the private fields of the member in --dir.
     #[command(after_help = "Example:  consortium desk setup --dir hospital")]
     Setup(SetupArgs),
     /// Serve the web page and the API, until a signal arrives.

@@ -43,25 +43,19 @@ impl SetupArgs {
 
         let consent = self.consent(&targets, &member).await?;
         let set_up = setup::run(&targets, &member, &keyring, &self.client, consent.as_ref());
-        let spaces = Box::pin(set_up).await.map_err(explain)?;
+        let missing = Box::pin(set_up).await.map_err(explain)?;
 
         let name = member.full_name(&self.client);
-        let document = json!({"name": name, "added": spaces.added, "missing": spaces.missing});
+        let document = json!({"name": name, "missing": missing});
         let name = terminal::line(&name);
         Output::new(common).document(&document, |_| {
             format!("{name} can sign, and reads the company's private fields")
         })?;
 
-        for space in spaces.added {
+        for space in missing {
             say(format!(
-                "note: it also reads '{space}'. List {name} among that space's readers in the next \
-                 rulebook, which would otherwise remove it"
-            ));
-        }
-        for space in spaces.missing {
-            say(format!(
-                "next: only the owners of '{space}' can let the desk read it, so propose a \
-                 rulebook that lists {name} among its readers"
+                "next: the desk cannot read '{space}' yet, so propose a rulebook that lists {name} \
+                 among its readers"
             ));
         }
         Ok(())

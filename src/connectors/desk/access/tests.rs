@@ -11,8 +11,8 @@ use super::caller::Identity;
 use super::files::{Files, LINK_LIFETIME, Membership};
 use super::provider::{Logout, ProviderSession};
 use super::sessions::{SESSIONS_MAX, Session, Sessions};
-use crate::compat::create_memberships;
 use crate::config::{CONFIG_FILE, Config, STARTER};
+use crate::migrate::create_memberships;
 use crate::problem::Code;
 use crate::store::{Shelf, Store, now_s};
 
@@ -182,7 +182,7 @@ async fn a_new_session_replaces_an_old_one_at_the_limit() {
 }
 
 #[tokio::test]
-async fn a_session_of_an_earlier_release_continues_but_cannot_end_others() {
+async fn a_session_with_copied_groups_continues_but_cannot_end_others() {
     let desk = Fixture::new();
     let Identity { subject, person } = desk.identify("buyer", "buyers");
     fs::remove_dir_all(desk.dir.path().join("memberships")).unwrap();

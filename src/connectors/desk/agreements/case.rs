@@ -49,8 +49,7 @@ pub(crate) struct Draft {
     pub(crate) stage: Stage,
     /// How often sending it has failed. The journal keeps the outcome of each attempt.
     pub(crate) refusals: u32,
-    /// The id for the ledger, which the same request has at every desk. Release 0.5.0 had none.
-    #[serde(default)]
+    /// The id for the ledger, which the same request has at every desk.
     pub(crate) ledger_id: Option<Digest>,
     /// Whether it has no parties. `operation` then names our company, because it needs one.
     #[serde(default)]
@@ -121,10 +120,6 @@ pub(crate) struct Case {
 }
 
 impl Draft {
-    pub(super) fn ledger_id(&self) -> Digest {
-        self.ledger_id.unwrap_or(self.id)
-    }
-
     pub(crate) fn proposal(&self) -> Result<Proposal, Problem> {
         let bytes = hex::decode(&self.operation).map_err(Problem::internal)?;
         match Operation::from_bytes(&bytes) {

@@ -9,7 +9,7 @@ use consortium_application::records::{Operation, Stamp};
 use consortium_blocks::time;
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, sha256};
-use consortium_procedures::closing::{has_single_consent, is_voted, unfinished};
+use consortium_procedures::closing::{is_voted, unfinished};
 use consortium_procedures::effects;
 use consortium_procedures::pending::{self, Matter};
 use tokio::sync::Mutex;
@@ -273,9 +273,7 @@ impl Desk {
 
     async fn read_closings(&self) -> Result<Vec<Waiting>, Problem> {
         let mut all = Vec::new();
-        if has_single_consent(&self.ledger).await?
-            && let Some(identity) = self.ledger.signers().await?.key_of(&self.company)
-        {
+        if let Some(identity) = self.ledger.signers().await?.key_of(&self.company) {
             let own = [NamedMember::new(
                 MemberId::of(&identity),
                 self.company.clone(),

@@ -6,7 +6,7 @@
 
 mod amounts;
 mod approvals;
-mod case;
+pub(crate) mod case;
 pub(crate) mod closings;
 mod drafts;
 pub(crate) mod inbox;

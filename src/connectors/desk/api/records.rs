@@ -23,7 +23,7 @@ pub(crate) struct Record {
     /// Rows of a list lack it, so read the record before you edit it. It is 0 for a key that was
     /// never written.
     pub(crate) version: Option<u64>,
-    /// How often it has been erased under edition 2, if ever. Only a read of one record has it.
+    /// How often it has been erased, if ever. Only a read of one record has it.
     pub(crate) erasures: Option<u64>,
     pub(crate) height: Option<u64>,
     /// When it was written. It is written as in RFC 3339.

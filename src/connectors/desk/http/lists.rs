@@ -136,7 +136,10 @@ async fn saved(
     Known(caller): Known,
     Path((space, kind)): Path<(String, String)>,
 ) -> Answer<api::SavedItems> {
-    app.desk.saved(&caller, &space, &kind)?.items().map(Json)
+    app.desk
+        .saved(&caller, &space, kind.parse()?)?
+        .items()
+        .map(Json)
 }
 
 async fn save(
@@ -146,7 +149,7 @@ async fn save(
     uri: Uri,
     body: Body,
 ) -> Result<NoContent, Problem> {
-    let saved = app.desk.saved(&caller, &space, &kind)?;
+    let saved = app.desk.saved(&caller, &space, kind.parse()?)?;
     let name = Parameters::only(&uri, &["name"])?.required("name")?;
     let api::SavedText { text } = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
 
@@ -162,7 +165,7 @@ async fn remove(
     Path((space, kind)): Path<(String, String)>,
     uri: Uri,
 ) -> Result<NoContent, Problem> {
-    let saved = app.desk.saved(&caller, &space, &kind)?;
+    let saved = app.desk.saved(&caller, &space, kind.parse()?)?;
     let name = Parameters::only(&uri, &["name"])?.required("name")?;
     saved.set(name, None).await?;
     Ok(NoContent)

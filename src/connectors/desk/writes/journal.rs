@@ -62,7 +62,7 @@ struct Note {
     /// Whether the outcome is a [`Failure::Verdict`].
     #[serde(default)]
     is_verdict: bool,
-    /// Release 0.5.0 gave a request another id on the ledger, or none.
+    /// Whether the request was sent with [`Ticket::ledger_id`]. If not, it cannot be repeated.
     #[serde(default)]
     has_ledger_id: bool,
 }
@@ -175,8 +175,9 @@ impl Desk {
         note.outcome = Some(match outcome.as_ref().map_err(Failure::problem) {
             Ok(result) => Ok(serde_json::to_value(result).map_err(Problem::internal)?),
             Err(problem) if problem.code.is_inconclusive() => return outcome,
-            // The key belongs to a request at another desk, which may yet be repeated here.
-            Err(problem) if problem.code == Code::KeyReused => {
+            // The key belongs to a request at another desk, which may yet be repeated here, or the
+            // request may succeed once the ledger is upgraded.
+            Err(problem) if matches!(problem.code, Code::KeyReused | Code::NeedsUpgrade) => {
                 self.store.remove(Shelf::Journal, &ticket.id).await?;
                 return outcome;
             }

@@ -121,7 +121,7 @@ pub(crate) fn changed_meanwhile() -> Problem {
     )
 }
 
-pub(super) fn erased(what: &str) -> Problem {
+fn erased(what: &str) -> Problem {
     Code::Changed.because(format!(
         "{what} has been erased, so nothing was written. To write it again on purpose, send the \
          change with the number that a read of the record gives as erasures, or else with 0"

@@ -191,12 +191,11 @@ impl Desk {
         let terms = terms_of(opened);
         let submitted = Box::pin(acceptance.submit(Some(people))).await;
         let submitted = submitted.map_err(|error| rejection::of_error(error, &terms, book))?;
-        if !result_of(&submitted, &terms, book)?.starts_with("executed") {
-            return Ok(AgreementState::Open);
+        let state = state_after_acceptance(&result_of(&submitted, &terms, book)?)?;
+        if state == AgreementState::Executed {
+            self.mirror.note_own_write(submitted.height.0);
         }
-
-        self.mirror.note_own_write(submitted.height.0);
-        Ok(AgreementState::Executed)
+        Ok(state)
     }
 
     /// Consents to a closing, or declines it.
@@ -250,4 +249,13 @@ fn result_of(submitted: &Submitted, terms: &Update, book: &Book) -> Result<Strin
 
     let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Parses the result of a successful acceptance.
+fn state_after_acceptance(result: &str) -> Result<AgreementState, Problem> {
+    match result.split_once(' ') {
+        Some(("executed", _)) => Ok(AgreementState::Executed),
+        Some(("waiting", _)) => Ok(AgreementState::Open),
+        Some(_) | None => Err(Problem::internal("an acceptance has an unknown result")),
+    }
 }

@@ -4,13 +4,10 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use bytes::Bytes;
-use consortium_application::records::unstable::stated_erasures;
 use consortium_application::records::{Condition, FieldSet, Operation, PARTIES_MAX, Update, Who};
-use consortium_client::entries::Content;
 use consortium_client::failed_key_of;
 use consortium_client::unstable::erasure_condition;
-use consortium_rulebook::{Edition, Kind, Space};
+use consortium_rulebook::{Kind, Space};
 
 use super::plan::{Plan, check_types, encode, proposal_of, write_of};
 use super::rejection;
@@ -61,37 +58,7 @@ impl Desk {
     /// Checks what the members cannot see in the records of `terms`.
     pub(crate) async fn check_records(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
         Box::pin(self.check_places(terms, book)).await?;
-        Box::pin(self.refuse_forgotten(terms, book)).await?;
         Box::pin(self.check_secret_sets(terms, book)).await
-    }
-
-    /// Fails if `terms` replace a version that has been forgotten as a whole, which the ledger and
-    /// the client allow in edition 1.
-    async fn refuse_forgotten(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
-        let all = &terms.transaction;
-        if book.edition() >= Edition::Second || !stated_erasures(all).is_empty() {
-            return Ok(());
-        }
-
-        for (key, condition) in &all.conditions {
-            let Condition::Version(number @ 1..) = condition else {
-                continue;
-            };
-            let space = book.space_of(key);
-            let is_forgettable = space.is_some_and(|space| space.settings.is_forgettable);
-            let is_put = |change: &(Bytes, Option<Bytes>)| change.0 == *key && change.1.is_some();
-            if !is_forgettable || !all.changes.iter().any(is_put) {
-                continue;
-            }
-
-            if let Some(newest) = self.versions(key, None, 1).await?.pop()
-                && newest.version == Some(*number)
-                && newest.content == Content::Forgotten
-            {
-                return Err(book.locate(rejection::erased("the record"), key));
-            }
-        }
-        Ok(())
     }
 
     /// Adds `set` to `terms`, as a put if it removes an undeclared field. The ledger's set would

@@ -1,16 +1,20 @@
-//! Keeps the settings and the stored data of earlier releases working.
+//! Converts the settings and the stored data of a desk that lack something which it needs today.
+//!
+//! A stored field whose default value is right needs no conversion, and has `#[serde(default)]`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_crypto::Digest;
 use serde::Deserialize;
 
 use crate::access::caller::Identity;
 use crate::access::files::{Files, LINKS, Membership};
+use crate::agreements::case::Draft;
 use crate::config::{Config, Grant, ProviderGroups, Registration};
 use crate::problem::Problem;
 use crate::store::{Shelf, Store};
 
-/// The groups that earlier releases wrote into a new `desk.toml`, and a comment above them.
+/// The groups in a generated `desk.toml` without `[provider_groups]`, and a comment above them.
 const EXAMPLE_GROUPS: &str = r#"
     readers = { read = ["*"] }
     clerks = { write = ["*"] }
@@ -43,7 +47,7 @@ pub(crate) fn implied_provider_groups(config: &Config, text: &str) -> ProviderGr
         .collect()
 }
 
-/// A person as links, sessions and approvals stored them before there were memberships.
+/// A person in a link, a session or an approval that has its own copy of their groups.
 #[derive(Deserialize)]
 struct CopiedPerson {
     #[serde(flatten)]
@@ -104,4 +108,11 @@ pub(crate) fn create_memberships(
         }
     }
     Ok(())
+}
+
+impl Draft {
+    /// Returns the id for the ledger. A draft that was stored without one is sent with its own id.
+    pub(crate) fn ledger_id(&self) -> Digest {
+        self.ledger_id.unwrap_or(self.id)
+    }
 }
