@@ -161,11 +161,9 @@ pub(crate) fn malformed(reason: impl ToString) -> AskError {
 }
 
 /// The [`Problem::code`] with which a client reports that a member serves another ledger.
-#[doc(hidden)]
 pub const OTHER_LEDGER_CODE: &str = "other_ledger";
 
 /// Returns the error for a member that serves another ledger, with the status Misdirected Request.
-#[doc(hidden)]
 pub fn other_ledger() -> AskError {
     AskError::Problem(Problem::new(
         421,

@@ -76,7 +76,6 @@ mod keystore;
 mod mutex;
 mod private_prefix;
 mod read;
-#[doc(hidden)]
 pub mod unstable;
 mod verify;
 mod write;
@@ -96,41 +95,28 @@ pub use {
     consortium_committee as committee, serde_json,
 };
 
-#[allow(deprecated)]
-pub use self::compat::Home;
-pub use self::compat::{Doors, Rules};
+pub use self::compat::{Doors, NEAR_MISS_CODE, Rules};
 pub use self::connect::credentials::{Credentials, CredentialsFile};
 pub use self::connect::discovery::Discovery;
-#[doc(hidden)]
 pub use self::connect::discovery::KEYS_DISABLED_CODE;
 pub use self::connect::event_stream::EventStream;
-pub use self::connect::member_api::Api;
-#[doc(hidden)]
-pub use self::connect::member_api::{StatusDetails, Surroundings};
+pub use self::connect::member_api::{Api, StatusDetails};
 pub use self::connect::members::Members;
 pub use self::connect::roots::Roots;
 pub use self::connect::transport::{Asked, HttpTransport, Transport};
 pub use self::connect::views::walk_views;
 pub use self::error::{AskError, ClientError};
-#[doc(hidden)]
 pub use self::error::{OTHER_LEDGER_CODE, other_ledger};
-#[doc(hidden)]
 pub use self::invisible::is_invisible;
 pub use self::invisible::printable;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
 use self::mutex::lock;
 pub use self::read::certified::CertifiedValue;
-#[doc(hidden)]
 pub use self::read::closed::{closing_query, dropped_at};
-pub use self::read::forgettable::Forgettable;
-#[doc(hidden)]
 pub use self::read::freshness;
-#[doc(hidden)]
 pub use self::read::freshness::Proved;
 pub use self::read::tail::Tail;
-#[doc(hidden)]
 pub use self::read::withheld::PageContents;
-#[doc(hidden)]
 pub use self::verify::event_check;
 pub use self::verify::page::Page;
 pub use self::verify::pages_file::{PagesFile, ProvedAnswer};
@@ -141,11 +127,9 @@ pub use self::write::agreements::{AgreementEvent, AgreementStep};
 use self::write::client::Shared;
 pub use self::write::client::{Client, EXPIRY_BLOCKS, Options, QUEUE_MAX};
 pub use self::write::failed_key::failed_key_of;
-#[doc(hidden)]
-pub use self::write::guard::{NEAR_MISS_CODE, new_forgettable_space};
+pub use self::write::guard::{NEEDS_UPGRADE_CODE, new_forgettable_space};
 pub use self::write::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
-#[doc(hidden)]
-pub use self::write::salting::{ForgettableSpace, needs_salt};
+pub use self::write::salting::ForgettableSpace;
 
 /// Digests, keys and signatures.
 pub mod crypto {

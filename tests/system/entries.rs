@@ -300,9 +300,9 @@ async fn mix_spaces(entries: &Entries) {
 
 async fn slips_publish_nothing(entries: &Entries) {
     let refused = entries.write("People/1", "hush-slip").await;
-    let is_near_miss = matches!(&refused,
-        Err(Error::Client(ClientError::Refused { problem })) if problem.code == "near_miss");
-    assert!(is_near_miss, "{refused:?}");
+    let is_undeclared = matches!(&refused,
+        Err(Error::Client(ClientError::Refused { problem })) if problem.code == "undeclared");
+    assert!(is_undeclared, "{refused:?}");
 
     let refused = entries
         .write("_private/member-0/file/hush-name", "hush-slip")
@@ -514,7 +514,7 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
 #[test]
 fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
     let place = &Place::new();
-    place.done(&words("init --members 1 --dir ledger"));
+    place.found(&["--members", "1"]);
     let settings = place.path("ledger/member-0/member.toml");
     let text = fs::read_to_string(&settings).expect("the settings");
     fs::write(settings, format!("closed_books = \"../../books\"\n{text}")).expect("written");
@@ -540,19 +540,17 @@ fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
 async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
     let place = &Place::new();
     let _dev = Dev::with_members(place, 1, &["--format", "2"]);
-    run(
-        place,
-        "space create people/ --forgettable --writers everybody --as member-0",
-    );
     let entries = &connect(place, 1);
 
     let mut follower = entries.follow("", 0).expect("a follower").reveal();
     for (key, value) in [
         ("lookalike", stand_in(b"", &[0; 32], b"")),
         ("_private/notes/1", "plain".into()),
-        ("people/1", "Ada".into()),
     ] {
-        entries.write(key, &value).await.expect("it is written");
+        // No client writes a value on this format, but a member still signs one for its caller.
+        let text = str::from_utf8(&value).expect("text");
+        let put = json!({ "operation": { "put": { "key": key, "value": text } } });
+        assert_eq!(place.post("ledger/member-0", &put).0, 200);
 
         let expected = (Bytes::from(key), Content::Value(value));
         assert_eq!(read(entries, key).await, expected.1);
@@ -568,6 +566,9 @@ async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
         Err(Error::Confidential(ConfidentialError::NoSpace { .. }))
     );
     assert!(has_no_space, "{refused:?}");
+
+    let deleted = entries.delete("_private/notes/1").await;
+    deleted.expect("a deletion needs no upgrade");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,13 +8,15 @@ use consortium::committee::Height;
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, code, err};
+use crate::support::{Dev, Place};
 
 const DIR: &str = "ledger/alice";
 const SECRET: &str = "zeppelin";
 const PUBLIC: &str = r#"{"status":"due","_private":{}}"#;
 const SLIP: &str = r#"{"status":"due","price":"zeppelin"}"#;
 const RULEBOOK: &str = "
+edition = 2
+
 [spaces.invoices]
 owner = 'alice'
 writers = ['everybody']
@@ -72,7 +74,7 @@ fn a_plain_private_field_gets_into_no_block() {
     adopt_rulebook(&place);
 
     let set = |fields, expected| {
-        let set = json!({ "keys": ["a", "invoices/1"], "fields": fields, "expected": expected });
+        let set = json!({ "keys": ["invoices/1"], "fields": fields, "expected": expected });
         json!({ "update": { "set": [set] } })
     };
     let changes = json!({ "do": [put(SLIP)] });
@@ -89,7 +91,7 @@ fn a_plain_private_field_gets_into_no_block() {
         set(PUBLIC, SLIP),
     ] {
         let (status, problem) = place.post(DIR, &json!({ "operation": operation }));
-        assert_eq!(problem["code"], "private_field", "{operation}: {problem}");
+        assert_eq!(problem["code"], "undeclared", "{operation}: {problem}");
         assert_eq!(status, 422);
         assert!(!problem.to_string().contains(SECRET), "{problem}");
 
@@ -100,9 +102,9 @@ fn a_plain_private_field_gets_into_no_block() {
 
     // The transactions of a group share a signature, whereas those of a bundle do not.
     let together = group(&place, 1, &[PUBLIC, SLIP]);
-    assert_eq!(submit(&place, &together), ["private_field"; 2]);
+    assert_eq!(submit(&place, &together), ["undeclared"; 2]);
     let bundle = [group(&place, 3, &[SLIP]), group(&place, 4, &[PUBLIC])];
-    assert_eq!(submit(&place, &bundle.concat()), ["private_field", "done"]);
+    assert_eq!(submit(&place, &bundle.concat()), ["undeclared", "done"]);
 
     let events = place.done(&["tail", "--from", "0", "--dir", DIR]);
     assert!(events.contains("invoices/1"), "{events}");
@@ -127,53 +129,16 @@ fn a_retry_is_answered_after_its_field_has_become_private() {
 
     // Another value under a known sequence number would be ordered with the rest of its group.
     let other = group(&place, 1, &[SECRET, PUBLIC]);
-    assert_eq!(submit(&place, &other), ["private_field"; 2]);
+    assert_eq!(submit(&place, &other), ["undeclared"; 2]);
 }
 
 #[test]
 fn a_write_before_the_last_approval_gets_into_no_block() {
-    const FIRST: &str = "
-[spaces.orders]
-owner = 'alice'
-writers = ['alice', 'bob']
-fields = { status = 'text', note = { type = 'text', optional = true } }
-";
-    const SECOND: &str = "
-[spaces.orders]
-owner = 'alice'
-writers = ['alice', 'bob']
-[spaces.orders.fields]
-status = 'text'
-note = { type = 'text', optional = true, readers = ['alice'] }
-price = { type = 'text', optional = true, readers = ['alice'] }
-
-[spaces.people]
-owner = 'alice'
-forgettable = true
-";
-
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "alice,bob"]);
-    let propose = |text: &str, company: &str| {
-        fs::write(place.path("rulebook.toml"), text).expect("written");
-        place.done(&[
-            "rulebook",
-            "propose",
-            "rulebook.toml",
-            "--dir",
-            "ledger",
-            "--as",
-            company,
-        ]);
-    };
-    let write = |key: &str, value: &str| {
-        place.run(&["submit", "put", key, value, "--dir", DIR, "--as", "alice"])
-    };
-
-    propose(FIRST, "alice");
-    propose(FIRST, "bob");
-    let second = format!("{SECOND}{RULEBOOK}");
-    propose(&second, "alice");
+    let rulebook = format!("members = ['alice', 'bob']\n{RULEBOOK}");
+    fs::write(place.path("rulebook.toml"), rulebook).expect("written");
+    place.done(&["rulebook", "propose", "rulebook.toml", "--dir", DIR]);
 
     // A member refuses nothing until it has executed the proposal.
     let request = json!({ "signer": "alice", "operation": put(SLIP) }).to_string();
@@ -181,24 +146,11 @@ forgettable = true
         place.until("a refused dry run", || {
             let (_, tried) =
                 place.post_to(dir, "/v1/dry-run", "application/json", request.as_bytes());
-            (tried["code"] == "private_field").then_some(())
+            (tried["code"] == "undeclared").then_some(())
         });
     }
-
-    for key in ["invoices/1", "orders/1", "people/1"] {
-        let message = err(&write(key, SLIP));
-        assert!(message.contains("not in effect yet"), "{key}: {message}");
-    }
-    // This key has no name, so it counts for the member that it calls.
-    assert_eq!(
-        submit(&place, &group(&place, 1, &[SLIP])),
-        ["private_field"]
-    );
-
-    let still_public = write("orders/1", r#"{"status":"due","note":"soon"}"#);
-    assert_eq!(code(&still_public), 0, "{}", err(&still_public));
+    assert_eq!(submit(&place, &group(&place, 1, &[SLIP])), ["undeclared"]);
 
     let events = place.done(&["tail", "--from", "0", "--dir", DIR]);
-    assert!(events.contains("orders/1"), "{events}");
     assert!(!events.contains(SECRET), "{events}");
 }

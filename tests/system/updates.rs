@@ -7,7 +7,7 @@ use consortium::api::Wait;
 use consortium::application::records::{FieldSet, Operation, Proposal, Transaction, Update};
 use consortium::blocks::Genesis;
 use consortium::client::entries::{Content, Error};
-use consortium::client::{Api, Client, Doors, Keystore, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
 use consortium_testing::tiered;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -44,9 +44,11 @@ fn client_of(place: &Place, name: &str) -> Client {
     let genesis = fs::read(place.path("ledger/genesis.json")).expect("a genesis file");
     let genesis: Genesis = serde_json::from_slice(&genesis).expect("JSON");
     let api = |member| Api::new(&format!("http://{}", place.api_address(member))).expect("a URL");
-    let doors = Arc::new(Doors(["ledger/maker", "ledger/haulier"].map(api).into()));
+    let doors = Arc::new(HttpTransport(
+        ["ledger/maker", "ledger/haulier"].map(api).into(),
+    ));
 
-    let rules = Rules::of(&genesis).expect("a valid genesis file");
+    let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
     let secret = consortium_datadir::keys::identity(&place.path(&format!("ledger/{name}")));
     Client::new(
         doors,
@@ -66,6 +68,8 @@ fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
     fs::write(place.path("rules.toml"), RULES).expect("written");
     for space in [
         "packs/ --rules rules.toml",
+        "crates/",
+        "notes/",
         "people/ --forgettable",
         "_private/maker/deals/ --readers maker,haulier",
     ] {
@@ -170,7 +174,7 @@ fn hand_over(place: &Place, count: usize) {
     let open = place.json(&words("agreement list haulier"));
     assert_eq!(open["agreements"], json!([]));
 
-    // A proposal in the form of earlier releases is made anyway.
+    // A proposal without an update is made anyway.
     let output = place.run(&words(&format!(
         "{propose} put packs/B2/1 {{\"holder\":\"x\"}}"
     )));

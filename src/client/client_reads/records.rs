@@ -1,15 +1,14 @@
 //! The queries of the `records` application (see `docs/use/records.md`).
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, LIMIT, LIMIT_MAX, Moment, Query, Range};
+use consortium_application::records::{LIMIT, Moment, Query, Range};
 use consortium_crypto::{Digest, PublicKey};
 
-use crate::connect::challenge::Attested;
 use crate::connect::denial::PROOF_WITHHELD;
 use crate::read::closed::frozen_page;
 use crate::read::records::PageRequest;
 use crate::read::withheld::PageContents;
-use crate::{AskError, Client, ClientError, Page, closing_query, dropped_at};
+use crate::{Client, ClientError, Page};
 
 impl Client {
     /// Returns the first page of the entries whose keys begin with `prefix`. The proof also shows
@@ -63,26 +62,6 @@ impl Client {
     ) -> Result<Page, ClientError> {
         let key = key.into();
         self.query(Query::Provenance { key, version }).await
-    }
-
-    /// Returns the confidential space that contains `key`, and the first page of the grants of
-    /// `reader`. The members see `key`, so pass the prefix if the space hides its names.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`].
-    pub async fn confidential_space(
-        &self,
-        key: impl Into<Bytes>,
-        reader: Option<PublicKey>,
-    ) -> Result<Page, ClientError> {
-        let query = Query::Confidential {
-            key: key.into(),
-            reader,
-            from: 0,
-            limit: LIMIT_MAX,
-        };
-        self.query(query).await
     }
 
     /// Returns the reading keys that have been announced for 1 to 32 signing keys.
@@ -139,7 +118,6 @@ impl Client {
 
     /// Like [`Client::query`] for entries or agreements, but a credential for a prefix, which gets
     /// no proof, accepts the page that f + 1 members give.
-    #[doc(hidden)]
     pub async fn query_contents(&self, query: Query) -> Result<PageContents, ClientError> {
         match self.query(query.clone()).await {
             Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
@@ -178,63 +156,12 @@ impl Client {
         self.query(Query::Closings(Range::of(prefix))).await
     }
 
-    /// Like [`Client::next_page`], but continues after a closed prefix that no member serves, and
-    /// adds its closing to `skipped`. The keys under that prefix still exist.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`].
-    pub async fn next_open_page(
-        &self,
-        page: &Page,
-        skipped: &mut Vec<Closing>,
-    ) -> Result<Option<Page>, ClientError> {
-        let error = match self.next_page(page).await {
-            Err(error) if error.is_closed_key() => error,
-            next => return next,
-        };
-
-        let next = page.query.after(&page.answer);
-        let Some((query, next)) = next.as_ref().and_then(closing_query).zip(next) else {
-            return Err(error);
-        };
-
-        let closings = self.query(query).await?;
-        let skip = dropped_at(&next, &closings)
-            .and_then(|closing| Some((closing, page.skipping(closing)?)));
-        let (closing, before) = skip.ok_or(error)?;
-
-        skipped.push(closing.clone());
-        self.next_page(&before).await
-    }
-
     #[crate::compiled_once]
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
         let link = &self.shared.link();
         let known = self.shared.known_height();
         let prove = |to_member| link.prover.page(to_member, request);
-        let unknown = &std::sync::OnceLock::new();
-        let noting = |to_member| async move {
-            let page: Result<Attested<Page>, AskError> = prove(to_member).await;
-            if let Err(AskError::Problem(problem)) = &page
-                && problem.code == "unknown_path"
-            {
-                unknown.get_or_init(|| problem.clone());
-            }
-            page
-        };
-        let found = self.read_from(link, request.state(known), noting).await;
-
-        // A client may list fewer than f + 1 members, all of which run a release without
-        // signatures. It then treats everything as unsigned, which never passes in silence.
-        if found.is_err()
-            && matches!(request.query, Query::Signatures(_))
-            && let Some(problem) = unknown.get()
-        {
-            let problem = problem.clone();
-            return Err(ClientError::Refused { problem });
-        }
-
+        let found = self.read_from(link, request.state(known), prove).await;
         if !found.as_ref().is_err_and(ClientError::is_closed_key) {
             return found;
         }

@@ -147,7 +147,6 @@ impl Keyring {
 
     /// Returns the stored key for `key`. That can already be a stored key, because an entry whose
     /// name does not open must be erasable too.
-    #[doc(hidden)]
     pub async fn key_to_forget(&self, key: &[u8]) -> Result<Bytes, ConfidentialError> {
         self.0.pins.0.expire(PENDING, PENDING_AGE)?;
         self.check_space_of(key).await?;
@@ -343,7 +342,6 @@ impl Keyring {
 
     /// Uploads the forgettable values of an open agreement again. A party does this before it
     /// accepts, because the proposer may have given them only to a member that will drop them.
-    #[doc(hidden)]
     pub async fn secure_values(&self, agreement: &Agreement) -> Result<(), ConfidentialError> {
         let proposer = &agreement.proposer;
         let changes = &agreement.ordinary_terms().changes;

@@ -93,7 +93,6 @@ impl Keyring {
     /// Lets `key`, which the user has accepted as the identity of `company`, read all that the
     /// keyring can read in their common field spaces. A company that has lost its former key cannot
     /// do that itself. A space that cannot be changed only causes a warning.
-    #[doc(hidden)]
     pub async fn admit_identity(
         &self,
         company: &str,
@@ -129,7 +128,6 @@ impl Keyring {
     }
 
     /// Returns the prefixes of the field spaces that `company` writes or is a party to.
-    #[doc(hidden)]
     pub async fn field_spaces_of(&self, company: &str) -> Result<Vec<Bytes>, ConfidentialError> {
         let mut prefixes = self.0.opener.prefixes(PRIVATE.as_bytes()).await?;
         prefixes.retain(|prefix| {

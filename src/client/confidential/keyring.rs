@@ -3,8 +3,8 @@
 //! Every member keeps a rejected envelope, so a writer must not rely on the ledger to reject an old
 //! epoch: a removed reader could open the attempt. A proof shows only that a state once existed.
 //! The keyring therefore uses a state only if the read is current, or if the state includes a
-//! transaction that the keyring has just submitted. Members of earlier releases cannot make a read
-//! current, so beside them it also accepts f + 1 answers or a recent block, and warns.
+//! transaction that the keyring has just submitted. A client that lists too few members for a
+//! current read also accepts a recent block, and warns.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,7 @@ use super::opener::{Fetched, Opener, Pages, SPACE_AGE, Seen};
 use super::pins::Pins;
 use super::{ConfidentialError, DisclosureFile, OpenedAnswer, Sealer, Unreadable, is_private};
 use crate::error::timed_out;
-use crate::{Client, ClientError, Keystore, Page, StaleReason, lock};
+use crate::{Client, ClientError, Keystore, Page, lock};
 
 /// How long a read waits for the certificate of a block that the members have executed.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
@@ -246,7 +246,6 @@ impl Keyring {
     }
 
     /// Returns the secrets of one epoch of the space that contains the public `key`.
-    #[doc(hidden)]
     pub async fn epoch_keys(
         &self,
         key: &[u8],
@@ -299,7 +298,7 @@ impl Keyring {
         self.0.opener.existing(key).await?.ok_or_else(none)
     }
 
-    /// Returns whether `seen` is current, or else is the best that earlier releases can give.
+    /// Returns whether `seen` is current, or else is recent and the best that the client can get.
     fn accepts(&self, seen: &Seen) -> bool {
         let shared = &self.client().shared;
         let sizes = shared.rules.sizes();
@@ -312,8 +311,7 @@ impl Keyring {
             return sizes.q > 1 || listed > 1 || is_recent;
         };
 
-        let is_compared = reason == StaleReason::OlderMembers && listed >= sizes.q.max(2);
-        let is_accepted = reason.is_tolerable() && (is_compared || is_recent);
+        let is_accepted = reason.is_tolerable() && is_recent;
         if is_accepted {
             shared.warn_of_stale_spaces(reason);
         }
@@ -332,7 +330,6 @@ impl Keyring {
     }
 
     /// Returns the key that this client has seen or accepted for `who`.
-    #[doc(hidden)]
     pub fn remembered_key(&self, who: &Who) -> Result<Option<PublicKey>, ClientError> {
         self.0.pins.key_of(who)
     }

@@ -2,8 +2,7 @@
 //!
 //! With the feature `confidential`, a `Keyring` creates such spaces and changes their readers, and
 //! [`entries`](crate::entries) encrypts and decrypts. Without it, the crate can still verify a
-//! [`DisclosureFile`], and a [`Client`] still refuses to send a plain value under [`PRIVATE`],
-//! unless it can prove that the ledger has a format in which that is an ordinary prefix.
+//! [`DisclosureFile`], and a [`Client`] still refuses to send a plain value under [`PRIVATE`].
 //!
 //! `docs/use/confidential.md` is the guide, and `docs/reference/confidential.md` specifies the
 //! encryption and the duties of a client.
@@ -77,7 +76,6 @@ pub(crate) use self::{
     opener::{Fetched, Opener, Pages, Verified},
 };
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 pub use self::{
     forms::private_keys,
     opener::{Fetched, Opener, Pages, Verified},
@@ -85,12 +83,10 @@ pub use self::{
     signatures::first_announcement,
 };
 
-#[doc(hidden)]
 pub use crate::private_prefix::is_possible;
 pub use crate::private_prefix::is_private;
 
 /// Shortens `prefix` to `_private/MEMBER/` or `_private/` if the rest of it may be a hidden name.
-#[doc(hidden)]
 pub fn public_part(prefix: Bytes) -> Bytes {
     if !is_private(&prefix) {
         return prefix;

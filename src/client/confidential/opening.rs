@@ -59,13 +59,6 @@ impl<P: Pages> Opener<P> {
         Ok(is_sealed.then(|| value.clone()))
     }
 
-    /// Returns the prefix of the space that contains `prefix`, if that space hides its names.
-    pub async fn hiding(&self, prefix: &[u8]) -> Result<Option<Bytes>, Failed<P>> {
-        let seen = self.find(prefix).await?;
-        let hiding = seen.filter(|seen| seen.space.names == Names::Hidden);
-        Ok(hiding.map(|seen| seen.space.prefix.clone()))
-    }
-
     /// Returns `query` as the members may see it. A range of hidden names becomes its whole space.
     /// A key in no space is shortened if the ledger has no entry for it.
     pub async fn stored_query(&self, query: Query) -> Result<Query, Failed<P>> {

@@ -27,8 +27,8 @@ use crate::ClientError;
 /// The number of names in a pin above which those of former readers are dropped.
 const NAMES_MAX: usize = 256;
 const RECREATED: &str = "it was removed and created again";
-const UNSIGNED: &str = "its owner has not signed these readers. Either the owner has used an \
-                        earlier release, and can sign them by starting an epoch, or the members \
+const UNSIGNED: &str = "its owner has not signed these readers. Either they date from before \
+                        format 4, and the owner can sign them by starting an epoch, or the members \
                         are lying";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ struct Pin {
     /// Whether the user has created or trusted the space, so that it supersedes overlapping pins.
     #[serde(default)]
     trusted: bool,
-    /// The newest list of readers. The files of earlier releases lack it.
+    /// The newest list of readers. An old file may lack it.
     #[serde(default)]
     list: Option<PinnedList>,
     /// The readers whose replacement the user has accepted since that list, with their successors.
@@ -413,13 +413,6 @@ impl Pins {
 
         self.write(&list.prefix, &self.updated(list, is_signed, Some(own)))?;
         self.remember_names(list)
-    }
-
-    /// Returns whether the client has seen a signature for the space of `list`.
-    pub(super) fn is_signed(&self, list: &List) -> bool {
-        let pin = self.read(&list.prefix).unwrap_or_default();
-        pin.and_then(|pin| pin.list)
-            .is_some_and(|pinned| pinned.signed)
     }
 
     /// Returns the key that `who` had in the last list that the user has made or trusted.

@@ -20,7 +20,7 @@ use consortium_confidential::{Header, Names, PRIVATE};
 
 use super::opener::{Failed, Opener, Pages, Seen};
 use super::{is_private, public_part};
-use crate::write::guard::{PAGE_SPACES, resume};
+use crate::write::guard::{PAGE_SPACES, resume, shared_bytes};
 
 /// Where a caller's key or prefix lies.
 #[derive(Clone, Debug)]
@@ -191,8 +191,7 @@ impl<P: Pages> Opener<P> {
                 (None, Some(Next::Version(_)) | None) => break,
             };
 
-            // Members of early releases have no route for confidential spaces, so a plain read
-            // asks for one only if there is a sign of it.
+            // A plain read is spared the request for a space unless there is a sign of one.
             if may_be_sealed.unwrap_or(self.public().is_some())
                 && let Some(seen) = self.of_stored(&stored_key, 1).await?
                 && key.starts_with(&seen.space.prefix)
@@ -233,7 +232,3 @@ fn is_sealed(difference: &Difference) -> Option<bool> {
     Some(Header::read(value).is_ok() || digest_in(value).is_some())
 }
 
-fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
-    let pairs = one.iter().zip(other);
-    pairs.take_while(|(one, other)| one == other).count()
-}

@@ -42,7 +42,6 @@ struct Prepared {
     salted: Vec<Salted>,
 }
 
-#[doc(hidden)]
 impl Keyring {
     /// Returns the bytes to sign for `storage`.
     pub(crate) async fn prepare_as(
@@ -51,8 +50,14 @@ impl Keyring {
         seed: &[u8],
     ) -> Result<Bytes, ConfidentialError> {
         let prepared = self.prepare_like(storage, seed, None).await?;
-        self.client().shared.check_length(&prepared.operation)?;
-        Ok(prepared.operation)
+        let Prepared { operation, .. } = prepared;
+
+        let shared = &self.client().shared;
+        shared.check_length(&operation)?;
+        shared
+            .require_protection(&operation, Instant::now())
+            .await?;
+        Ok(operation)
     }
 
     /// Signs operations from [`Keyring::prepare`] as one group, and waits until they are durable.

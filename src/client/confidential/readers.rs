@@ -20,16 +20,10 @@ use rand::SeedableRng;
 use rand::rngs::ChaCha12Rng;
 
 use super::opener::Seen;
-use super::signatures::{List, Readers, ReadingKeys};
+use super::signatures::{List, Readers, ReadingKeys, key_statement};
 use super::{ConfidentialError, Keyring};
 use crate::ClientError;
 use crate::keystore::random_bytes;
-
-/// The state of the client's own reading key.
-pub(super) struct Announced {
-    is_new: bool,
-    pub(super) is_signed: bool,
-}
 
 /// A change to the readers of a confidential space. The default changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,26 +74,17 @@ impl Keyring {
     ///
     /// Fails if the client's key is neither a member's identity key nor a named client.
     pub async fn announce(&self) -> Result<bool, ConfidentialError> {
-        Ok(self.announce_once().await?.is_new)
-    }
-
-    pub(super) async fn announce_once(&self) -> Result<Announced, ConfidentialError> {
         let Some(shown) = self.announced().await? else {
-            let is_signed = self.announce_generation(0).await?;
-            return Ok(Announced {
-                is_new: true,
-                is_signed,
-            });
+            self.announce_generation(0).await?;
+            return Ok(true);
         };
 
         // The key is derived again, because we must never sign what the members show.
         let key = self.own_reading_key(shown.generation());
-        let is_signed =
-            self.is_own_key_signed(&key).await? || self.announce_signed(key).await?.is_some();
-        Ok(Announced {
-            is_new: false,
-            is_signed,
-        })
+        if !self.is_own_key_signed(&key).await? {
+            self.announce_key(key).await?;
+        }
+        Ok(false)
     }
 
     /// Announces a new reading key, and returns its generation. It protects a space only from that
@@ -123,7 +108,6 @@ impl Keyring {
         let (confidential, list) = self
             .first_epoch(&space.prefix, &space.rules, readers, names)
             .await?;
-        let is_signed = confidential.signature.is_some();
 
         space.confidential = Some(confidential);
         let submitted = self
@@ -133,8 +117,7 @@ impl Keyring {
         if is_applied(&submitted) {
             self.0
                 .pins
-                .trust(&list, is_signed, Some(self.client().public()))?;
-            self.notify_earlier_releases(&list).await?;
+                .trust(&list, true, Some(self.client().public()))?;
             self.read_own(&list.prefix, list.id.0).await?;
         }
         Ok(submitted)
@@ -176,12 +159,7 @@ impl Keyring {
         confidential.grants = grants(&keys, &self.reading_keys(&list, &readers).await?, rng);
         confidential.readers = readers.clone();
         list.readers = readers;
-        confidential.signature = self.sign_list(&list).await?;
-        if keys.is_erasable() && confidential.signature.is_none() {
-            let reason = "a space can be both confidential and forgettable only from format 4";
-            return Err(ConfidentialError::invalid(reason));
-        }
-
+        confidential.signature = Some(self.signature(&list.statement()));
         Ok((confidential, list))
     }
 
@@ -246,15 +224,13 @@ impl Keyring {
         let list = before.after(&step);
         pins.check_approved(&list, |key| *key == own || meant.contains_key(key))?;
 
-        step.signature = self.sign_list(&list).await?;
-        let is_signed = step.signature.is_some();
+        step.signature = Some(self.sign_list(&list).await?);
         let submitted = self
             .execute(&Operation::ChangeReaders(list.prefix.clone(), step))
             .await?;
 
         if is_applied(&submitted) {
-            pins.update(&list, is_signed, own)?;
-            self.notify_earlier_releases(&list).await?;
+            pins.update(&list, true, own)?;
         } else if submitted
             .result
             .as_ref()
@@ -381,20 +357,19 @@ impl Keyring {
         ReadingSecret::derive(self.client().shared.secret.seed(), generation).public()
     }
 
-    /// Returns whether the key could be signed.
-    async fn announce_generation(&self, generation: u32) -> Result<bool, ConfidentialError> {
+    async fn announce_key(&self, key: ReadingKey) -> Result<Submitted, ConfidentialError> {
+        let signature = self.signature(&key_statement(&self.client().public(), &key));
+        self.execute(&Operation::AnnounceSignedKey(key, signature))
+            .await
+    }
+
+    async fn announce_generation(&self, generation: u32) -> Result<(), ConfidentialError> {
         let key = self.own_reading_key(generation);
-        let (submitted, is_signed) = match self.announce_signed(key).await? {
-            Some(submitted) => (submitted, true),
-            None => (
-                self.execute(&Operation::AnnounceReadingKey(key)).await?,
-                false,
-            ),
-        };
+        let submitted = self.announce_key(key).await?;
 
         // Another process with the same key may have announced it a moment earlier.
         if is_applied(&submitted) || self.announced().await? == Some(key) {
-            return Ok(is_signed);
+            return Ok(());
         }
 
         let why = submitted

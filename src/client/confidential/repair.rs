@@ -19,7 +19,6 @@ impl Keyring {
     /// Removes readers and starts an epoch. A successor gets its predecessor's name, and exactly as
     /// much of the past. The keyring's own key may be both removed and a successor, which renames
     /// it as a reader.
-    #[doc(hidden)]
     pub async fn replace_readers(
         &self,
         prefix: &[u8],
@@ -57,7 +56,6 @@ impl Keyring {
     /// Expects `key` in place of the earlier key of the reader `who` in the space at `prefix`, both
     /// before and after the owner has made that change. The user must have confirmed the key
     /// outside the ledger. Returns whether the keyring remembers the space.
-    #[doc(hidden)]
     pub fn accept_key(
         &self,
         prefix: &[u8],
@@ -68,7 +66,6 @@ impl Keyring {
     }
 
     /// Grants the epochs from `oldest` on to `key`, if it is still a reader of `space`.
-    #[doc(hidden)]
     pub async fn grant_since(
         &self,
         space: &ConfidentialSpace,

@@ -12,16 +12,15 @@ use super::signatures::List;
 use super::{ConfidentialError, Keyring};
 
 /// The secrets for one space, and the list of readers to which they lead.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct PreparedReaders {
+    /// What the approval carries for the space.
     pub secrets: ReaderSecrets,
     list: List,
 }
 
 impl Keyring {
     /// Makes the secrets that give a space the readers in `declared`.
-    #[doc(hidden)]
     pub async fn prepare_readers(
         &self,
         declared: &SpaceTerms,
@@ -56,14 +55,13 @@ impl Keyring {
         let is_meant = |key: &_| *key == own || added.contains_key(key);
         self.0.pins.check_approved(&list, is_meant)?;
 
-        step.signature = self.sign_list(&list).await?;
+        step.signature = Some(self.sign_list(&list).await?);
         let secrets = ReaderSecrets::Change(step);
         Ok(PreparedReaders { secrets, list })
     }
 
     /// Remembers the readers of an approval that the ledger has recorded, so that the client later
     /// encrypts for no others.
-    #[doc(hidden)]
     pub fn expect_readers(&self, prepared: &PreparedReaders) -> Result<(), ConfidentialError> {
         let pins = &self.0.pins;
         if matches!(prepared.secrets, ReaderSecrets::New(_)) {

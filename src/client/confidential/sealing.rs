@@ -17,6 +17,7 @@ use consortium_application::records::{
 };
 use consortium_confidential::{EpochKeys, Sealed};
 use consortium_crypto::{PublicKey, sha256};
+use tokio::time::Instant;
 
 use super::erasable::Deliveries;
 use super::forms::{self, Form};
@@ -190,6 +191,10 @@ impl Keyring {
         let client = self.client().without_lookups();
         // Sealing finds and checks the spaces of confidential keys.
         let forgettable = if forms::is_private_write(&operation) {
+            let shared = &client.shared;
+            shared
+                .require_protection(&operation, Instant::now())
+                .await?;
             Vec::new()
         } else {
             client.expire_spaces();
@@ -299,12 +304,7 @@ impl Keyring {
             return Ok((sealed, deliveries));
         }
         if !write.forgettable.is_empty() {
-            let sealed = self.seal_with(write, &of_id, earlier, Deliveries::default());
-            match sealed.await {
-                // Release 0.4 has derived the nonce of such a write from the whole operation.
-                Err(ConfidentialError::Client(ClientError::Conflict)) if earlier.is_some() => {}
-                sealed => return sealed,
-            }
+            return self.seal_with(write, &of_id, earlier, deliveries).await;
         }
 
         let of_operation = [of_id, sha256(&[operation]).0].concat();
@@ -402,18 +402,6 @@ impl Keyring {
         let nonce = random_bytes::<32>()?;
         let mut dropped = Deliveries::default();
         self.seal_like(operation, &nonce, None, &mut dropped).await
-    }
-
-    /// Like [`Keyring::seal`], for a transaction.
-    pub async fn seal_transaction(
-        &self,
-        all: Transaction,
-    ) -> Result<Transaction, ConfidentialError> {
-        let nonce = random_bytes::<32>()?;
-        let mut deliveries = Deliveries::default();
-        let sealed = self.seal_all(all, &nonce, None, &mut deliveries).await?;
-        deliveries.require_none()?;
-        Ok(sealed)
     }
 
     /// Returns the sealer for the current epoch of the space that contains `key`.
@@ -529,13 +517,10 @@ impl Keyring {
         match forms::split(operation) {
             // An acceptance repeats what the proposer has sealed.
             Some((Form::Accept(..), _)) | None => Ok(Bytes::copy_from_slice(operation)),
-            Some((form, all)) => match self.seal_all(all, nonce, earlier, deliveries).await {
-                Err(ConfidentialError::NoSpace { key }) => {
-                    let near_miss = self.client().near_miss(&key).await;
-                    Err(near_miss.map_or(ConfidentialError::NoSpace { key }, Into::into))
-                }
-                sealed => forms::join(form, sealed?),
-            },
+            Some((form, all)) => {
+                let sealed = self.seal_all(all, nonce, earlier, deliveries).await?;
+                forms::join(form, sealed)
+            }
         }
     }
 
@@ -629,7 +614,6 @@ impl Keyring {
     }
 
     /// Fails if the client remembers another space for one of the keys of `opened`.
-    #[doc(hidden)]
     pub async fn check_spaces(&self, opened: &Transaction) -> Result<(), ConfidentialError> {
         for (key, _) in &opened.conditions {
             self.check_space_of(key).await?;

@@ -1,7 +1,7 @@
 //! Signs and checks reading keys and lists of readers, so that a proof alone is not enough for
 //! either of them. A quorum of members can certify any state, but cannot sign for a reader.
 //!
-//! Formats before 4 have no signatures, and earlier clients make none. An unsigned list or key is
+//! A list or a key from before format 4 has no signature. It is
 //! compared with what this client remembers, and is accepted only with a warning.
 //!
 //! Invariants:
@@ -17,10 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_api::Submitted;
 use consortium_application::records::{
-    ConfidentialSpace, FieldSpace, Operation, Query, READERS_MAX, ReaderChange, StoredSignature,
-    Who,
+    ConfidentialSpace, FieldSpace, Query, READERS_MAX, ReaderChange, StoredSignature, Who,
 };
 use consortium_blocks::Feature;
 use consortium_confidential::{ReadingKey, ReadingSecret};
@@ -111,13 +109,12 @@ pub fn fingerprint(space: &ConfidentialSpace) -> Digest {
 }
 
 /// Returns the first reading key of `holder` with its signature, without contacting a member.
-#[doc(hidden)]
 pub fn first_announcement(holder: &SecretKey) -> (ReadingKey, Signature) {
     let key = ReadingSecret::derive(holder.seed(), 0).public();
     (key, holder.sign(&key_statement(&holder.public(), &key)))
 }
 
-fn key_statement(holder: &PublicKey, key: &ReadingKey) -> SignBytes {
+pub(super) fn key_statement(holder: &PublicKey, key: &ReadingKey) -> SignBytes {
     SignBytes::of_readers(&holder.0)
         .u8(0)
         .bytes(&key.to_bytes())
@@ -138,56 +135,14 @@ impl Keyring {
         })
     }
 
-    fn signature(&self, statement: &SignBytes) -> Signature {
+    pub(super) fn signature(&self, statement: &SignBytes) -> Signature {
         self.client().shared.secret.sign(statement)
     }
 
-    /// Returns our signature of `list`, unless the ledger's format has no signatures yet. To find
-    /// that out, it first announces and signs our reading key if necessary.
-    pub(super) async fn sign_list(
-        &self,
-        list: &List,
-    ) -> Result<Option<Signature>, ConfidentialError> {
-        let is_key_signed = self.announce_once().await?.is_signed;
-        if is_key_signed || self.0.pins.is_signed(list) {
-            return Ok(Some(self.signature(&list.statement())));
-        }
-
-        self.warn_of_unsigned(list);
-        Ok(None)
-    }
-
-    /// Follows a signed change of an audience's space with an unsigned one that changes nothing.
-    /// The `apply` of an earlier release cannot decode the former, and would miss the audience.
-    pub(super) async fn notify_earlier_releases(
-        &self,
-        list: &List,
-    ) -> Result<(), ConfidentialError> {
-        let is_audience = list.prefix.split(|byte| *byte == b'/').nth(2) == Some(&b"_tables"[..]);
-        if is_audience && !self.is_strict() && self.0.pins.is_signed(list) {
-            let nothing = ReaderChange::new(list.revision);
-            self.execute(&Operation::ChangeReaders(list.prefix.clone(), nothing))
-                .await?;
-        }
-        Ok(())
-    }
-
-    /// Announces our `key` with its signature. Returns `None` if the ledger's format has no
-    /// signatures yet.
-    pub(super) async fn announce_signed(
-        &self,
-        key: ReadingKey,
-    ) -> Result<Option<Submitted>, ConfidentialError> {
-        let signature = self.signature(&key_statement(&self.client().public(), &key));
-        let operation = Operation::AnnounceSignedKey(key, signature);
-        match self.execute(&operation).await {
-            Err(ConfidentialError::Client(ClientError::Refused { problem }))
-                if problem.code == "invalid" && !self.is_strict() =>
-            {
-                Ok(None)
-            }
-            submitted => submitted.map(Some),
-        }
+    /// Returns our signature of `list`, after announcing and signing our reading key if necessary.
+    pub(super) async fn sign_list(&self, list: &List) -> Result<Signature, ConfidentialError> {
+        self.announce().await?;
+        Ok(self.signature(&list.statement()))
     }
 
     #[crate::compiled_once]
@@ -195,15 +150,8 @@ impl Keyring {
         &self,
         subjects: Vec<Digest>,
     ) -> Result<Vec<StoredSignature>, ConfidentialError> {
-        match self.0.opener.first(Query::Signatures(subjects)).await {
-            // Members of an earlier release have no signatures.
-            Err(ConfidentialError::Client(ClientError::Refused { problem }))
-                if problem.code == "unknown_path" && !self.is_strict() =>
-            {
-                Ok(Vec::new())
-            }
-            page => Ok(page?.answer.signatures),
-        }
+        let page = self.0.opener.first(Query::Signatures(subjects)).await?;
+        Ok(page.answer.signatures)
     }
 
     pub(super) async fn signer_of(
@@ -269,14 +217,13 @@ impl Keyring {
 
     fn warn_of_unsigned(&self, list: &List) {
         self.client().shared.warn(&format!(
-            "the readers of {} are not signed, so this client relies on the members for them. From \
-             format 4, the owner can sign them with `consortium space change --new-epoch`",
+            "the readers of {} are not signed, so this client relies on the members for them. The \
+             owner can sign them with `consortium space change --new-epoch`",
             list.prefix.escape_ascii()
         ));
     }
 
     /// Like [`Keyring::trust`], but returns what it has accepted.
-    #[doc(hidden)]
     pub async fn trusted(&self, prefix: &[u8]) -> Result<ConfidentialSpace, ConfidentialError> {
         let seen = self.current(prefix).await?;
         let list = List::of(&seen.space);
@@ -418,7 +365,7 @@ impl Keyring {
         if !key.signed {
             self.client().shared.warn(&format!(
                 "{who} has not signed its reading key {}, so this client relies on the members \
-                 for it. From format 4, {who} can sign it with `consortium reading-key announce`",
+                 for it. {who} can sign it with `consortium reading-key announce`",
                 key.key
             ));
         }

@@ -6,7 +6,7 @@
 //! into many small sets, each of which pays for its own requests and blocks.
 //!
 //! A batch is only a short cut. Each call that it does not answer makes its own request afterwards,
-//! so retries, errors and members of earlier releases are handled in one place. One invalid call
+//! so retries and errors are handled in one place. One invalid call
 //! can make its batch fail, but batching pauses only if the members do not serve its route.
 //!
 //! Invariants:
@@ -23,7 +23,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::member_api::{OLD_RELEASE_FOR, RATE_LIMITED};
+use super::member_api::RATE_LIMITED;
 use crate::{AskError, lock};
 
 /// The most calls in one batch, which is also the most that members accept.
@@ -31,6 +31,8 @@ pub(crate) const BATCH_MAX: usize = consortium_api::BATCH_MAX;
 /// How long a batch waits for further calls, for each of the client's callers. A longer time
 /// saves further requests, but lowers a desk's rate because its processors are then idle.
 const GATHER_PER_CALLER: Duration = Duration::from_micros(60);
+/// How long batching pauses if the members do not serve its route. Their settings may then differ.
+const PAUSE: Duration = Duration::from_secs(60);
 
 /// Counts as present until it is dropped.
 pub(crate) type Presence = watch::Receiver<()>;
@@ -63,11 +65,10 @@ pub(crate) struct Answers<A> {
 
 pub(crate) type SendBatch<Q, A> = Box<dyn FnOnce(Vec<Q>) -> BoxFuture<'static, Answers<A>> + Send>;
 
-/// Returns whether any other batch would get `error` too. That is so if the member has an earlier
-/// release, or if a proxy or the limits of the client's token do not let batches through.
+/// Returns whether any other batch would get `error` too. That is so if a proxy or the limits
+/// of the client's token do not let batches through.
 pub(crate) fn is_about_route(error: &AskError) -> bool {
     matches!(error, AskError::Malformed(_))
-        || error.has_code("unknown_path")
         || error.has_code(RATE_LIMITED)
         || error.is_access_denied()
         || error.is_proof_withheld()
@@ -143,10 +144,7 @@ impl<Q: Send + 'static, A: Send + 'static> Batcher<Q, A> {
     ) -> oneshot::Receiver<Reply<A>> {
         let (reply, receiver) = oneshot::channel();
         let mut state = lock(&self.state);
-        if state
-            .failed_at
-            .is_some_and(|at| at.elapsed() < OLD_RELEASE_FOR)
-        {
+        if state.failed_at.is_some_and(|at| at.elapsed() < PAUSE) {
             return receiver;
         }
 
@@ -266,14 +264,13 @@ mod tests {
         assert_eq!(ask_all(&batcher, &[1, NO_ROUTE]).await, [1, 1]);
         assert_eq!(ask_all(&batcher, &[0, 2]).await, [1, 1]);
 
-        tokio::time::advance(OLD_RELEASE_FOR).await;
+        tokio::time::advance(PAUSE).await;
         assert_eq!(ask_all(&batcher, &[0, 2]).await, [2, 2]);
     }
 
     #[test]
     fn an_error_that_one_call_can_cause_is_not_about_the_route() {
         for (status, code, expected) in [
-            (404, "unknown_path", true),
             (429, RATE_LIMITED, true),
             (410, "closed", false),
             (422, "invalid", false),

@@ -29,15 +29,15 @@ impl Challenge {
 #[derive(Debug)]
 pub(crate) struct Attested<T> {
     pub(crate) answer: T,
-    /// `None` if the member was not challenged, or runs a release that cannot attest.
-    pub(crate) attestations: Option<Vec<String>>,
+    pub(crate) attestations: Vec<String>,
     /// For an absent key, the ordered tree's pages in hex, which have not been verified either.
     pub(crate) record_map: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct AddedFields {
-    attestations: Option<Vec<String>>,
+    #[serde(default)]
+    attestations: Vec<String>,
     record_map: Option<String>,
 }
 
@@ -45,7 +45,7 @@ impl<T> Attested<T> {
     pub(crate) fn without_attestations(answer: T) -> Self {
         Self {
             answer,
-            attestations: None,
+            attestations: Vec::new(),
             record_map: None,
         }
     }
@@ -71,9 +71,7 @@ impl<T: DeserializeOwned> Attested<T> {
             mut attestations,
             record_map,
         } = serde_json::from_slice(body).map_err(malformed)?;
-        if let Some(attestations) = &mut attestations {
-            attestations.truncate(SEATS_MAX);
-        }
+        attestations.truncate(SEATS_MAX);
 
         Ok(Self {
             answer,

@@ -57,19 +57,16 @@ impl AskError {
     }
 
     /// Returns whether enough members withheld a proof because the token may not read every key.
-    #[doc(hidden)]
     pub fn is_proof_withheld(&self) -> bool {
         self.has_code(PROOF_WITHHELD)
     }
 
     /// Returns whether enough members refused a query or its proof because of the token's scopes.
-    #[doc(hidden)]
     pub fn is_beyond_scopes(&self) -> bool {
         self.is_proof_withheld() || self.has_code(FORBIDDEN) || self.has_code(MOSTLY_FORBIDDEN)
     }
 
     /// Returns the error of a request that all members failed, given one error for each member.
-    #[doc(hidden)]
     pub fn of_all(errors: impl IntoIterator<Item = Self>) -> Self {
         let mut denials = Denials::default();
         let mut count = 0;

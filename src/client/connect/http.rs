@@ -28,8 +28,8 @@ use crate::{AskError, Credentials, Roots};
 
 /// The timeout for connecting. It is short because another member can be tried instead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an idle connection may be reused. This is shorter than the idle timeout of every server
-/// release, so that the client never reuses a connection while the server is closing it.
+/// How long an idle connection may be reused. This is shorter than the idle timeout of the server,
+/// so that the client never reuses a connection while the server is closing it.
 const IDLE: Duration = Duration::from_secs(4);
 
 /// The maximum number of redirects that one request follows.

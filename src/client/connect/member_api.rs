@@ -3,18 +3,17 @@
 //! The routes are described in `src/api/openapi.json`. Every response except an event stream is
 //! limited in size and time. Nothing here verifies a proof. A request is repeated only if a rate
 //! limit asks for that, or if its token was rejected and the token's file has changed.
-//! With one of the ledger's keys, it is also repeated if its session has become outdated. A request
-//! for an attestation or a short proof is repeated without that if the member rejects it.
+//! With one of the ledger's keys, it is also repeated if its session has become outdated.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::statements::Directory;
 use consortium_api::{
-    Checkpoints, Clocks, DetailedBlock, EventFilter, EventProof, Faults, Membership, OverlayStatus,
-    PROOFS_KEYS_MAX, Problem, ProvedAnswers, RECEIPTS_MAX, Refused, Settled, Signers, Snapshot,
-    Standing, StateProofs, Status, Transaction, UserEventOrder, UserEvents, Value, Views, Wait,
+    Answers, Block, Checkpoints, Clocks, DetailedBlock, EventFilter, EventProof, Faults,
+    Membership, OverlayStatus, Problem, ProvedAnswers, RECEIPTS_MAX, Refused, Settled, Signers,
+    Snapshot, Standing, Status, Transaction, UserEventOrder, UserEvents, Value, Views, Wait,
 };
 use consortium_blocks::{Chance, time};
 use consortium_committee::{Height, ViewId};
@@ -35,7 +34,7 @@ use super::discovery::Slot;
 use super::group_size::GroupSize;
 use super::http::{ConnectionPool, broken};
 use crate::error::malformed;
-use crate::{AskError, ClientError, Credentials, EventStream, Roots, lock};
+use crate::{AskError, ClientError, Credentials, EventStream, Roots};
 
 /// The maximum size of a response. It is large enough for one JSON page of the largest possible
 /// block.
@@ -54,27 +53,19 @@ const RATE_PAUSE_MIN: Duration = Duration::from_millis(10);
 const RATE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a rate limit may delay the opening of an event stream.
 const STREAM_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a member that has rejected `views=false` or `current=true` is asked without it. It may
-/// then have been upgraded.
-pub(super) const OLD_RELEASE_FOR: Duration = Duration::from_secs(60);
 
-/// The status fields that are not in [`Status`]. Members of earlier releases omit them.
+/// The fields of `GET /v1/status` that are not in [`Status`].
 #[derive(Clone, Debug, Default, serde::Deserialize)]
-#[doc(hidden)]
-pub struct Surroundings {
-    pub clocks: Option<Clocks>,
-    pub chance: Option<Chance>,
-    #[serde(default)]
-    pub warnings: Vec<String>,
-}
-
-/// Extends [`Surroundings`], which cannot grow because programs may build or match it.
-#[derive(Clone, Debug, Default, serde::Deserialize)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct StatusDetails {
-    #[serde(flatten)]
-    pub surroundings: Surroundings,
+    /// How far the member's clock is from those of its peers.
+    pub clocks: Option<Clocks>,
+    /// The error probability, if the ledger's finality is probabilistic.
+    pub chance: Option<Chance>,
+    /// The problems that the member's operator should fix.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// The time of the oldest block that the member has.
     pub first_block_time: Option<String>,
 }
 
@@ -90,10 +81,6 @@ pub struct Api {
     pub(crate) slot: Option<Arc<Slot>>,
     /// Whether to ask for proofs without the view chain.
     wants_short_proofs: bool,
-    /// When the member last rejected such a request, as earlier releases do.
-    rejected_short_at: Arc<Mutex<Option<Instant>>>,
-    /// When the member last rejected a challenge, as release 0.4.0 and earlier ones do.
-    rejected_challenge_at: Arc<Mutex<Option<Instant>>>,
     pub(crate) group_size: GroupSize,
 }
 
@@ -140,8 +127,6 @@ impl Api {
             pool,
             slot,
             wants_short_proofs: false,
-            rejected_short_at: Arc::default(),
-            rejected_challenge_at: Arc::default(),
             group_size: GroupSize::default(),
         }
     }
@@ -190,30 +175,13 @@ impl Api {
         }
     }
 
-    /// Returns the clock skew from `GET /v1/status`, if the member reports it.
-    pub async fn clocks(&self, limit: Duration) -> Result<Option<Clocks>, AskError> {
-        Ok(self.surroundings(limit).await?.clocks)
-    }
-
-    /// Returns the problems that the member's operator should fix, from `GET /v1/status`.
-    pub async fn warnings(&self, limit: Duration) -> Result<Vec<String>, AskError> {
-        Ok(self.surroundings(limit).await?.warnings)
-    }
-
     /// Returns the error probability that the member reports, if the ledger's finality is
     /// probabilistic.
     pub async fn chance(&self, limit: Duration) -> Result<Option<Chance>, AskError> {
-        Ok(self.surroundings(limit).await?.chance)
+        Ok(self.status_details(limit).await?.chance)
     }
 
     /// Returns the fields of `GET /v1/status` that are not in [`Status`].
-    #[doc(hidden)]
-    pub async fn surroundings(&self, limit: Duration) -> Result<Surroundings, AskError> {
-        self.get("/v1/status", limit).await
-    }
-
-    /// Like [`Self::surroundings`], with the fields that do not fit into that type.
-    #[doc(hidden)]
     pub async fn status_details(&self, limit: Duration) -> Result<StatusDetails, AskError> {
         self.get("/v1/status", limit).await
     }
@@ -226,21 +194,14 @@ impl Api {
     }
 
     /// Returns the open ballots with names, times and descriptions, and the audit trail if
-    /// `history` is set (`GET /v1/ballots`). From a member of an earlier release, it returns as
-    /// much as [`Api::membership`] tells.
+    /// `history` is set (`GET /v1/ballots`).
     pub async fn ballots(
         &self,
         history: bool,
         limit: Duration,
     ) -> Result<consortium_api::Ballots, AskError> {
         let path = format!("/v1/ballots?history={history}");
-        match self.get(&path, limit).await {
-            Err(AskError::Problem(problem)) if problem.status == 404 => {
-                let membership = self.membership(history, limit).await?;
-                Ok(consortium_api::Ballots::of(&membership))
-            }
-            response => response,
-        }
+        self.get(&path, limit).await
     }
 
     /// Returns the public keys of the named members and clients (`GET /v1/signers`).
@@ -248,27 +209,22 @@ impl Api {
         self.get("/v1/signers", limit).await
     }
 
-    /// Returns the names of `keys`. A member of an earlier release lists all other keys too.
+    /// Returns the names of `keys`.
     pub(crate) async fn signers_among(
         &self,
         keys: &[PublicKey],
         limit: Duration,
     ) -> Result<Signers, AskError> {
         let keys = Vec::from_iter(keys.iter().map(PublicKey::to_string)).join(",");
-        match self.get(&format!("/v1/signers?keys={keys}"), limit).await {
-            Err(AskError::Problem(problem)) if problem.status == 400 => self.signers(limit).await,
-            listed => listed,
-        }
+        self.get(&format!("/v1/signers?keys={keys}"), limit).await
     }
 
     /// Returns the members' API addresses and the clients' scopes (`GET /v1/access`).
-    #[doc(hidden)]
     pub async fn access(&self, limit: Duration) -> Result<Directory, AskError> {
         self.get("/v1/access", limit).await
     }
 
     /// Sends a signed grant of scopes (`POST /v1/access`).
-    #[doc(hidden)]
     pub async fn add_grant(&self, grant: String, limit: Duration) -> Result<(), AskError> {
         self.upload(Method::POST, "/v1/access", grant.into(), limit)
             .await
@@ -321,7 +277,7 @@ impl Api {
     }
 
     /// Returns a block with one page of its transactions, starting at the position `first`
-    /// (`GET /v1/blocks/{height}`). Members of earlier releases omit the signers' names.
+    /// (`GET /v1/blocks/{height}`).
     pub async fn detailed_block(
         &self,
         height: u64,
@@ -332,6 +288,11 @@ impl Api {
         let mut block: DetailedBlock = self.get(&path, limit).await?;
         block.time = time::write(block.header.timestamp_us);
         Ok(block)
+    }
+
+    /// Like [`Api::detailed_block`], but without the time and the signers' names.
+    pub async fn block(&self, height: u64, first: u32, limit: Duration) -> Result<Block, AskError> {
+        Ok(self.detailed_block(height, first, limit).await?.into())
     }
 
     /// Looks up a transaction by its client and sequence, with its offline proof if `with_proof` is
@@ -357,12 +318,6 @@ impl Api {
     ) -> Result<Value, AskError> {
         let path = value_path(key, is_certified);
         self.get_proved(&path, is_certified, limit).await
-    }
-
-    /// Requests proofs for `keys` (`GET /v1/proofs`). Proxies limit the length of a URL, so the
-    /// request includes only as many keys from the start of the list as fit.
-    pub async fn proofs(&self, keys: &[Bytes], limit: Duration) -> Result<StateProofs, AskError> {
-        self.get_proved(&proofs_path(keys), true, limit).await
     }
 
     /// Requests a proof for the events with the given ascending sequence numbers
@@ -421,24 +376,12 @@ impl Api {
         if let Some(party) = filter.party.as_ref().map(ToString::to_string) {
             path += &format!("&party={}", utf8_percent_encode(&party, NON_ALPHANUMERIC));
         }
-
-        let open = async |format: &str| {
-            let path = format!("{path}{format}");
-            self.send(&Method::GET, &path, Bytes::new(), STREAM_PATIENCE)
-                .await
-        };
-        let format = if filter.has_hex_operations {
-            "&format=hex"
-        } else {
-            ""
-        };
-        let mut reply = open(format).await?;
-        // Members of earlier releases do not know that format.
-        if filter.has_hex_operations && matches!(reply, Reply::Failure(400, _)) {
-            reply = open("").await?;
+        if filter.has_hex_operations {
+            path += "&format=hex";
         }
 
-        let response = match reply {
+        let reply = self.send(&Method::GET, &path, Bytes::new(), STREAM_PATIENCE);
+        let response = match reply.await? {
             Reply::Success(response) => response,
             Reply::Failure(status, body) => return Err(problem(status, &body)),
         };
@@ -491,6 +434,16 @@ impl Api {
         crate::connect::submit_response::parse(&body).map_err(malformed)
     }
 
+    /// Like [`Api::submit_proved`], but without the proof.
+    pub async fn submit(
+        &self,
+        group: Bytes,
+        wait: Wait,
+        limit: Duration,
+    ) -> Result<Answers, AskError> {
+        Ok(self.submit_proved(group, wait, limit).await?.into())
+    }
+
     /// Returns what the member knows about its peers through gossip (`GET /v1/overlay`).
     pub async fn overlay(&self, limit: Duration) -> Result<OverlayStatus, AskError> {
         self.get("/v1/overlay", limit).await
@@ -515,7 +468,6 @@ impl Api {
     }
 
     /// Sends the report of a job to its own member.
-    #[doc(hidden)]
     pub async fn report_job(
         &self,
         signed: &consortium_api::SignedJobReport,
@@ -553,60 +505,27 @@ impl Api {
         with_proof: bool,
         limit: Duration,
     ) -> Result<T, AskError> {
-        let (status, body) = self.fetch_proved(path, with_proof, limit).await?;
+        let mut path = path.to_owned();
+        if with_proof && self.wants_short_proofs {
+            path += "&views=false";
+        }
+        let (status, body) = self.fetch(&path, limit).await?;
         parse_proved(status, &body)
     }
 
-    /// Requests the proof at `path` together with attestations, if the member can give them.
+    /// Requests the proof at `path` together with attestations.
     pub(crate) async fn get_attested<T: DeserializeOwned>(
         &self,
         path: &str,
         challenge: Challenge,
         limit: Duration,
     ) -> Result<Attested<T>, AskError> {
-        let start = Instant::now();
-        let is_old = has_rejected(&self.rejected_challenge_at);
-        if !is_old {
-            let mut challenged = format!("{path}{}", challenge.parameters());
-            if self.wants_short_proofs {
-                challenged += "&views=false";
-            }
-            let (status, body) = self.fetch(&challenged, limit).await?;
-            if status != 400 {
-                return Attested::parse(status, &body);
-            }
+        let mut path = format!("{path}{}", challenge.parameters());
+        if self.wants_short_proofs {
+            path += "&views=false";
         }
-
-        let left = limit.saturating_sub(start.elapsed());
-        let answer = self.get_proved(path, true, left).await?;
-        if !is_old {
-            *lock(&self.rejected_challenge_at) = Some(start);
-        }
-        Ok(Attested::without_attestations(answer))
-    }
-
-    async fn fetch_proved(
-        &self,
-        path: &str,
-        with_proof: bool,
-        limit: Duration,
-    ) -> Result<(u16, Vec<u8>), AskError> {
-        if !with_proof || !self.wants_short_proofs || has_rejected(&self.rejected_short_at) {
-            return self.fetch(path, limit).await;
-        }
-
-        let start = Instant::now();
-        let (status, body) = self.fetch(&format!("{path}&views=false"), limit).await?;
-        if status != 400 {
-            return Ok((status, body));
-        }
-
-        let left = limit.saturating_sub(start.elapsed());
-        let (status, body) = self.fetch(path, left).await?;
-        if matches!(status, 200 | 404) {
-            *lock(&self.rejected_short_at) = Some(start);
-        }
-        Ok((status, body))
+        let (status, body) = self.fetch(&path, limit).await?;
+        Attested::parse(status, &body)
     }
 
     async fn fetch(&self, path: &str, limit: Duration) -> Result<(u16, Vec<u8>), AskError> {
@@ -738,30 +657,10 @@ impl Api {
     }
 }
 
-/// Returns whether a member has rejected a parameter so recently that it is not sent again.
-fn has_rejected(rejected_at: &Mutex<Option<Instant>>) -> bool {
-    lock(rejected_at).is_some_and(|at| at.elapsed() < OLD_RELEASE_FOR)
-}
-
 /// Returns the path and query of [`Api::value`].
 pub(crate) fn value_path(key: &[u8], is_certified: bool) -> String {
     let key = hex::encode(key);
     format!("/v1/kv/{key}?encoding=hex&certified={is_certified}")
-}
-
-/// Returns the path and query of [`Api::proofs`].
-pub(crate) fn proofs_path(keys: &[Bytes]) -> String {
-    let mut path = String::from("/v1/proofs?keys=");
-    for (index, key) in keys.iter().take(PROOFS_KEYS_MAX).enumerate() {
-        if index > 0 && path.len() + 2 * key.len() > PATH_BYTES_MAX {
-            break;
-        }
-        if index > 0 {
-            path.push(',');
-        }
-        path.push_str(&const_hex::encode(key));
-    }
-    path
 }
 
 /// A response, with its status and body unless the status is 200.

@@ -85,7 +85,6 @@ impl Members {
     }
 
     /// Returns the APIs of the current members. It returns the same allocation until they change.
-    #[doc(hidden)]
     pub fn current_apis(&self) -> Arc<[Api]> {
         self.current().apis
     }
@@ -125,7 +124,6 @@ impl Members {
 
     /// Like [`Members::ask_all`], but asks the current members, and returns as soon as all but f of
     /// them have answered.
-    #[doc(hidden)]
     pub async fn ask_most<T, F>(
         &self,
         question: impl Fn(Api, Duration) -> F,

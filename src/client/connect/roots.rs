@@ -70,7 +70,6 @@ impl Roots {
     /// Trusts exactly the first certificate in the file of a member on this machine, whatever its
     /// names and dates. The file is read again if the member presents another certificate, because
     /// a renewal must not stop a command that runs for months.
-    #[doc(hidden)]
     pub fn pinned(path: &Path) -> Result<Self, ClientError> {
         Ok(Self {
             pinned: Some(Pinned {
@@ -84,7 +83,6 @@ impl Roots {
 
     /// Like [`Roots::pinned`], but also trusts the certificates whose SHA-256 digests are listed in
     /// the file `served`. Neither file has to exist yet.
-    #[doc(hidden)]
     pub fn pinned_or_served(path: &Path, served: &Path) -> Self {
         Self {
             pinned: Some(Pinned {

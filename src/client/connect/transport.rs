@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{
-    Answers, ProvedAnswers, Records, StateProofs, Status, Transaction, Value, Views, Wait,
-};
+use consortium_api::{Answers, ProvedAnswers, Records, Status, Transaction, Value, Views, Wait};
 use consortium_committee::{MemberId, ViewId};
 use consortium_crypto::PublicKey;
 use consortium_membership::Liveness;
@@ -81,19 +79,6 @@ pub trait Transport: Send + Sync + 'static {
         unsupported("reading values")
     }
 
-    /// Requests proofs of several keys in one state. The response may cover only a prefix of
-    /// `keys`.
-    ///
-    /// The default implementation returns an error, and the client then reads each key separately.
-    fn proofs<'a>(
-        &'a self,
-        _member: usize,
-        _keys: &'a [Bytes],
-        _limit: Duration,
-    ) -> Asked<'a, StateProofs> {
-        unsupported("reading several keys")
-    }
-
     /// Sends a query of the `records` application, given as the path of a `GET` request.
     ///
     /// The default implementation returns an error. Override it to support
@@ -119,9 +104,9 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the HTTP API through which the client reads the newest state of one member, so that
     /// it gets the member's attestation that the state is current.
     ///
-    /// The default returns `None`. Such reads then use [`Transport::value`], [`Transport::proofs`]
+    /// The default returns `None`. Such reads then use [`Transport::value`]
     /// and [`Transport::records`], and are always [marked](crate::CertifiedValue::stale_for) as
-    /// those from members of an earlier release are.
+    /// possibly out of date.
     fn attesting_api(&self, _member: usize) -> Option<&Api> {
         None
     }
@@ -221,15 +206,6 @@ impl Transport for HttpTransport {
         limit: Duration,
     ) -> Asked<'a, Value> {
         Box::pin(self.0[member].value(key, is_certified, limit))
-    }
-
-    fn proofs<'a>(
-        &'a self,
-        member: usize,
-        keys: &'a [Bytes],
-        limit: Duration,
-    ) -> Asked<'a, StateProofs> {
-        Box::pin(self.0[member].proofs(keys, limit))
     }
 
     fn records<'a>(&'a self, member: usize, path: &'a str, limit: Duration) -> Asked<'a, Records> {

@@ -23,7 +23,6 @@ pub struct Acceptance {
     guards: Vec<(Bytes, u64)>,
 }
 
-#[doc(hidden)]
 impl Entries {
     /// Returns the acceptance of `agreement`, whose decrypted transaction is `opened`, and makes
     /// sure that the members have its forgettable values. Fails if the client remembers another
@@ -53,16 +52,6 @@ impl Entries {
             secured.map_err(Error::of_confidential)?;
         }
         Ok(acceptance)
-    }
-
-    /// Like [`Entries::check_acceptance`], but drops the acceptance. One that the caller builds
-    /// itself has no guards, so it can pass a limit on a private total together with another write.
-    pub async fn prepare_acceptance(
-        &self,
-        agreement: &Agreement,
-        opened: &Transaction,
-    ) -> Result<(), Error> {
-        self.check_acceptance(agreement, opened).await.map(drop)
     }
 }
 

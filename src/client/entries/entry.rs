@@ -140,7 +140,6 @@ pub struct Breach {
 
 impl Breach {
     /// The beginning of the message if the breach [`is_unchecked`](Self::is_unchecked).
-    #[doc(hidden)]
     pub const NOT_CHECKED: &str = "not checked: ";
 
     /// Describes a breach by the version with this number.

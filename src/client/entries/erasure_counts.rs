@@ -1,5 +1,5 @@
 //! Reads how often a record has been erased, and states that in a write that is meant to follow
-//! those erasures. In edition 2, the ledger rejects any other write that could restore the record.
+//! those erasures. The ledger rejects any other write that could restore the record.
 
 use bytes::Bytes;
 use consortium_application::records::unstable::{erasure_count_key, stated_erasures};

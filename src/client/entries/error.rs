@@ -114,7 +114,6 @@ pub enum Error {
         /// What is wrong.
         message: String,
         /// Whether the record may be valid, because a rule needs a value that is out of reach.
-        #[doc(hidden)]
         is_unchecked: bool,
     },
     /// A computed field has been given another value than the rulebook's, so nothing was sent. The
@@ -208,7 +207,6 @@ impl Error {
     }
 
     /// Returns whether the source claims that it lacks a closed key. Nothing has proved that yet.
-    #[doc(hidden)]
     pub fn claims_closed(&self) -> bool {
         matches!(self, Self::NoBook)
             || matches!(self, Self::Read(error) if error.has_code(CLOSED_CODE))

@@ -39,7 +39,6 @@ struct Split {
 impl Entries {
     /// Returns `update` with a conditional put in place of each secret record, for a proposal or a
     /// dry run. If no set is left, use its transaction. A retry with the same `id` gets the same.
-    #[doc(hidden)]
     pub async fn without_secret_sets(
         &self,
         update: Update,
@@ -57,7 +56,6 @@ impl Entries {
     }
 
     /// Returns whether a write with this `id` is known to have been signed.
-    #[doc(hidden)]
     pub async fn is_retry(&self, id: &str) -> Result<bool, Error> {
         Ok(self.earlier_round(Some(id)).await?.is_some())
     }
@@ -65,14 +63,12 @@ impl Entries {
     /// Saves the values of the `documents` that were uploaded for the write with `id`, so that a
     /// retry can build the same write. They have secrets, so pass none once the write has ended.
     #[cfg(feature = "confidential")]
-    #[doc(hidden)]
     pub fn keep_attachments(&self, id: &str, documents: &[String]) -> Result<(), Error> {
         Ok(self.writer()?.keyring()?.keep_attachments(id, documents)?)
     }
 
     /// Returns what [`Entries::keep_attachments`] has saved.
     #[cfg(feature = "confidential")]
-    #[doc(hidden)]
     pub fn kept_attachments(&self, id: &str) -> Result<Vec<String>, Error> {
         Ok(self.writer()?.keyring()?.kept_attachments(id)?)
     }

@@ -156,7 +156,6 @@ impl Follower {
     }
 
     /// Returns what [`Feed::step`] does, with what [`Follower::next`] would make of it.
-    #[doc(hidden)]
     pub async fn advance(&mut self) -> Result<Option<(feed::Change, Option<Change>)>, Error> {
         self.peek().await?;
         let step = &self.backlog.steps[0];
@@ -169,7 +168,6 @@ impl Follower {
 
     /// Like [`Feed::step`]. After [`Follower::reveal`], a put has its value instead of a salted
     /// digest, or becomes an erasure if that value is forgotten, or else is unreadable.
-    #[doc(hidden)]
     pub async fn step(&mut self) -> Result<Option<feed::Change>, Error> {
         Ok(self.step_with_record().await?.map(|(change, _)| change))
     }
@@ -210,7 +208,6 @@ impl Follower {
     }
 
     /// Returns the most recent error of the stream, like [`Feed::trouble`].
-    #[doc(hidden)]
     pub fn trouble(&self) -> Option<&AskError> {
         self.backlog.feed.trouble()
     }

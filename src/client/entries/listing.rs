@@ -68,7 +68,6 @@ impl fmt::Debug for Listing {
 impl Entries {
     /// Runs any query with plain keys, for a caller that shows whole pages. Unlike the other reads,
     /// it needs no genesis file, does not look for a book, and fails if it starts at a closed key.
-    #[doc(hidden)]
     pub async fn query(&self, query: Query, options: QueryOptions) -> Result<Listing, Error> {
         let request = self.request(query, options).await?;
         let page = request.first_page().await?;
@@ -342,31 +341,26 @@ impl Listing {
     }
 
     /// Returns the current page, with the plain keys and values as far as they are known.
-    #[doc(hidden)]
     pub fn page(&self) -> &Page {
         &self.page
     }
 
     /// Returns the entries of the current page, including both sides of each difference.
-    #[doc(hidden)]
     pub fn page_entries(&self) -> &[Entry] {
         &self.entries
     }
 
     /// Returns the closed prefix for which the current, empty page stands.
-    #[doc(hidden)]
     pub fn skipped(&self) -> Option<&Closing> {
         self.skipped.as_ref()
     }
 
     /// Returns whether the keys come in their order, which decrypted hidden names do not.
-    #[doc(hidden)]
     pub fn is_sorted(&self) -> bool {
         self.request.widened_range().is_none()
     }
 
     /// Moves to the next page of at most `limit` items, and returns whether there was one.
-    #[doc(hidden)]
     pub async fn next_page(&mut self, limit: u16) -> Result<bool, Error> {
         self.page.query = self.page.query.clone().limited(limit);
         let origin = self.request.entries.reader.origin();

@@ -70,13 +70,10 @@ pub use self::entry::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
 pub use self::error::{ComputedValue, Error};
 pub use self::follow::{Change, Follower};
 pub use self::listing::Listing;
-#[doc(hidden)]
 pub use self::listing::QueryOptions;
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 pub use self::opened_change::OpenedChange;
 pub use self::read::EntryProof;
-#[doc(hidden)]
 pub use self::reader::StoredForm;
 use self::reader::{Fetching, Reader};
 #[cfg(feature = "confidential")]
@@ -84,18 +81,14 @@ pub use self::record_proof::RecordProof;
 #[cfg(feature = "confidential")]
 use self::records::Depth;
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 pub use self::records::ErasableParts;
 #[cfg(feature = "confidential")]
 pub(crate) use self::records::{followed, preview, queued, read_ahead};
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 pub use self::resumable::Placement;
 use self::source::Origin;
-#[doc(hidden)]
 pub use self::source::{SaltedValue, Source};
 pub use self::write::{PendingWrite, Written};
-#[doc(hidden)]
 pub use self::writer::Checked;
 use self::writer::Writer;
 use crate::{Client, Keystore, Members, TrustRoot};
@@ -170,7 +163,6 @@ impl Entries {
     }
 
     /// Returns the entries in an archive or in one of its closed books.
-    #[doc(hidden)]
     pub fn of_source(source: Arc<dyn Source>) -> Self {
         Self::new(Origin::Archive(source), None)
     }
@@ -237,7 +229,6 @@ impl Entries {
     /// Returns a clone that leaves records with private fields as the ledger stores them. Unlike
     /// opening them, that needs no rulebook, which a closed book lacks.
     #[cfg(feature = "confidential")]
-    #[doc(hidden)]
     #[must_use]
     pub fn with_stored_records(&self) -> Self {
         Self {
@@ -248,25 +239,21 @@ impl Entries {
 
     /// Returns whether these entries come from [`Entries::with_stored_records`].
     #[cfg(feature = "confidential")]
-    #[doc(hidden)]
     pub fn has_stored_records(&self) -> bool {
         self.depth == Depth::Stored
     }
 
     /// Makes later reads from the members wait for a state of at least the verified `height`.
-    #[doc(hidden)]
     pub fn include(&self, height: Height) {
         self.reader.origin().include(height);
     }
 
     /// Makes later reads from the members wait briefly for a state with `count` transactions.
-    #[doc(hidden)]
     pub fn include_executed(&self, count: u64) {
         self.reader.origin().include_executed(count);
     }
 
     /// Makes the next read of each confidential space look up its readers and grants again.
-    #[doc(hidden)]
     pub fn expire_spaces(&self) {
         self.reader.opener.expire();
     }

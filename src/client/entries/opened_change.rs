@@ -2,9 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::followed::open_changed_record;
-use super::{Breach, Content, Entries, Entry, Error, Follower, HiddenField};
-use crate::feed::{Change, Kind};
+use super::{Breach, Content, Entry, Error, Follower, HiddenField};
+use crate::feed::Change;
 
 /// A change whose value is the whole record, as far as the reader may see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +45,7 @@ impl OpenedChange {
     }
 }
 
-/// Like [`Follower::step`] followed by [`Entries::open_change`], but many records share their
+/// Like [`Follower::step`] with the private fields of the record. Many records share their
 /// requests. It is safe to cancel.
 ///
 /// # Errors
@@ -58,22 +57,4 @@ pub async fn step_opened(follower: &mut Follower) -> Result<Option<OpenedChange>
     };
     let record = record.unwrap_or_else(|| Entry::new(Default::default(), Content::Absent));
     Ok(Some(OpenedChange::new(change, record)))
-}
-
-#[doc(hidden)]
-impl Entries {
-    /// Opens the record in `change`, if it has one. Pass all changes of a feed in their order,
-    /// because a reload can make further fields readable.
-    pub async fn open_change(&self, change: Change) -> Result<OpenedChange, Error> {
-        self.include(change.height);
-        if change.kind == Kind::Reload {
-            self.expire_spaces();
-        }
-
-        let content = change.value.clone().map_or(Content::Absent, Content::Value);
-        let mut entry = Entry::new(change.stored_key.clone(), content);
-        entry.set_write(&change);
-        open_changed_record(self, &change, &mut entry).await?;
-        Ok(OpenedChange::new(change, entry))
-    }
 }

@@ -12,7 +12,6 @@ use crate::confidential::{ConfidentialError, is_private, private_keys};
 use crate::feed::before_tag;
 use crate::{AgreementEvent, AgreementStep};
 
-#[doc(hidden)]
 impl Entries {
     /// Returns the part of `prefix` with which the members may filter events. If it is shorter,
     /// pass the whole prefix to [`Entries::open_event`].

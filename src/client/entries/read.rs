@@ -169,7 +169,6 @@ impl Entries {
     }
 
     /// Like [`Entries::prove`], but the file has no private field of a record.
-    #[doc(hidden)]
     pub async fn prove_without_parts(&self, key: &[u8]) -> Result<EntryProof, Error> {
         self.prove_entry(key, false).await
     }
@@ -209,7 +208,6 @@ impl Entries {
 
     /// Returns the complete file that proves one version of a confidential value, by default the
     /// newest.
-    #[doc(hidden)]
     pub async fn disclose(
         &self,
         key: &[u8],
@@ -226,7 +224,6 @@ impl Entries {
     }
 
     /// Returns the prefix of the confidential space of `key`, which may have been removed.
-    #[doc(hidden)]
     pub async fn confidential_prefix(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         Ok(match self.reader.place(key).await? {
             Place::Space(seen) => Some(seen.space.prefix.clone()),
@@ -236,7 +233,6 @@ impl Entries {
 
     /// Returns the key under which the ledger stores `key`, or `None` if it is under `_private/`
     /// but has neither a space nor an entry. Such a key may be a hidden name, so do not send it.
-    #[doc(hidden)]
     pub async fn stored_key(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.reader.place(key).await? {
             Place::Plain => Ok(Some(Bytes::copy_from_slice(key))),
@@ -250,7 +246,6 @@ impl Entries {
 
     /// Returns the plain key and the content of a `value` that the caller has read itself, from the
     /// state or the event at `height`. Decrypting it needs the key of the `client` that signed it.
-    #[doc(hidden)]
     pub async fn open(
         &self,
         stored_key: &Bytes,

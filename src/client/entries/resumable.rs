@@ -24,7 +24,6 @@ pub struct Placement {
     pub can_lose_value: bool,
 }
 
-#[doc(hidden)]
 impl Entries {
     /// Returns how a value for `key` would be stored. Fails for a key under `_private/` that is in
     /// no space, because it may be a hidden name with a mistyped prefix, which must not be sent.

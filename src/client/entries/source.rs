@@ -26,9 +26,6 @@ use crate::{
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(10);
 
-const NO_HISTORIES: &str = "the members that responded run an earlier release, which cannot read \
-    the history of a prefix. Upgrade one of them, or read an archive";
-
 /// An archive or one of its closed books. The methods may block, and verify what they return.
 pub trait Source: Send + Sync {
     /// Returns what the source is verified against.
@@ -120,14 +117,7 @@ impl Live {
 
         let start = Instant::now();
         loop {
-            let page = match self.pages.recent(read).await {
-                Err(AskError::Problem(problem))
-                    if problem.status == 404 && matches!(query, Query::Histories { .. }) =>
-                {
-                    return Err(Error::unsupported(NO_HISTORIES));
-                }
-                page => page?,
-            };
+            let page = self.pages.recent(read).await?;
             if page.sequence >= executed || start.elapsed() >= CERTIFIED_WITHIN {
                 return Ok(page);
             }
@@ -333,21 +323,21 @@ impl Origin {
         height: Height,
     ) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
         Box::pin(async move {
-            let mut prefixes = Vec::new();
-            if let Self::Members(live) = self {
+            let prefix = if let Self::Members(live) = self {
                 // This also works for a token that gets no proof of the spaces.
-                let spaces = live
-                    .members()?
-                    .forgettable_spaces(key.clone(), height, self.trust());
-                prefixes.extend(spaces.await?.into_iter().map(|space| space.prefix));
+                let members = live.members()?;
+                members
+                    .forgettable_prefix(key, height, self.trust())
+                    .await?
             } else {
                 let page = self.page(Query::Spaces(Range::of(key.clone()))).await?;
                 let spaces = page.answer.spaces.into_iter();
                 let forgettable = spaces.filter(|space| space.rules.is_forgettable);
-                prefixes.extend(forgettable.map(|space| space.prefix));
-            }
-            if let Some(prefix) = prefixes.into_iter().find(|prefix| key.starts_with(prefix)) {
-                return Ok(Some(prefix));
+                let mut prefixes = forgettable.map(|space| space.prefix);
+                prefixes.find(|prefix| key.starts_with(prefix))
+            };
+            if prefix.is_some() {
+                return Ok(prefix);
             }
 
             // Closed entries outlast their space.

@@ -115,8 +115,8 @@ impl Entries {
 
     /// Sets fields of records, atomically with the update's ordinary conditions and changes.
     ///
-    /// The members do this for the records that they can read, which requires format 5. The client
-    /// reads each confidential or forgettable record, writes it on the condition that it has not
+    /// The members do this for the records that they can read. The client reads
+    /// each confidential or forgettable record, writes it on the condition that it has not
     /// changed, and starts again if it has. An update can have 100 such records.
     pub fn update(&self, update: impl Into<Update>) -> PendingWrite {
         self.pending(Ok(Action::Update(update.into())))
@@ -162,7 +162,6 @@ impl Entries {
     }
 
     /// Returns the checked operation that forgets `key`, and [`Written::is_key_unchecked`].
-    #[doc(hidden)]
     pub async fn check_forget(&self, key: &Bytes) -> Result<(Checked, bool), Error> {
         let writer = self.writer()?;
         let stored_key = writer.key_to_forget(key).await?;

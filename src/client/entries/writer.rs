@@ -2,13 +2,11 @@
 //! encrypted.
 //!
 //! A signed operation stays in its block even if the ledger rejects it. The choice therefore never
-//! rests on one member's word. A key under `_private/` is encrypted unless a probe proves that the
-//! ledger does not reserve that prefix, and the guard finds the forgettable spaces of all others.
+//! rests on one member's word. A key under `_private/` is always encrypted, and the guard finds the
+//! forgettable spaces of all others.
 //!
 //! Invariants:
 //! - Only an operation that has passed the guard can be submitted. Enforced by `Checked`.
-//! - Operations that are submitted concurrently and need no request keep their order. Enforced by
-//!   `unreserved`, whose lock is fair.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +18,8 @@ use consortium_application::records::Who;
 use consortium_committee::Height;
 #[cfg(feature = "confidential")]
 use consortium_rulebook::Mismatch;
-use tokio::sync::Mutex;
+#[cfg(feature = "confidential")]
+use tokio::time::Instant;
 
 use super::source::Origin;
 use super::{Entries, Error};
@@ -138,8 +137,6 @@ pub(super) struct Writer {
     pub(super) record_locks: super::records::RecordLocks,
     #[cfg(feature = "confidential")]
     pub(super) planned_spaces: super::records::PlannedSpaces,
-    /// Whether the ledger is known to reserve `_private/`, or `None` before the first lookup.
-    is_reserved: Mutex<Option<bool>>,
 }
 
 impl Writer {
@@ -155,7 +152,6 @@ impl Writer {
             planned_spaces: Default::default(),
             #[cfg(feature = "confidential")]
             keyring: Default::default(),
-            is_reserved: Mutex::default(),
         }
     }
 
@@ -180,13 +176,8 @@ impl Writer {
         let operation = checked.operation.clone();
         let spaces = &checked.spaces;
 
-        if let Some(key) = checked.private_keys.last()
-            && self.has_spaces()
-        {
-            return match self.unreserved(&operation, key).await? {
-                Some(client) => Ok(client.submit_salting(spaces, id, operation, wait).await?),
-                None => Box::pin(self.submit_sealed(operation, id, wait)).await,
-            };
+        if !checked.private_keys.is_empty() && self.has_spaces() {
+            return Box::pin(self.submit_sealed(operation, id, wait)).await;
         }
 
         #[cfg(feature = "confidential")]
@@ -197,30 +188,6 @@ impl Writer {
             .client
             .submit_salting(spaces, id, operation, wait)
             .await?)
-    }
-
-    /// Returns a client that may send `operation` as it is, if the ledger is proved not to reserve
-    /// `_private/`. `key` is one of the operation's keys there.
-    async fn unreserved(&self, operation: &[u8], key: &[u8]) -> Result<Option<Client>, Error> {
-        if !self.client.may_be_unreserved(operation) {
-            return Ok(None);
-        }
-
-        let mut is_reserved = self.is_reserved.lock().await;
-        if is_reserved.is_none() {
-            // If the key has a confidential space, the members would only refuse the probe.
-            *is_reserved = Some(Box::pin(self.has_confidential_space(key)).await);
-        }
-        if *is_reserved == Some(true) {
-            return Ok(None);
-        }
-        drop(is_reserved);
-
-        let client = self.client.unreserved(operation).await?;
-        if client.is_none() {
-            *self.is_reserved.lock().await = Some(true);
-        }
-        Ok(client)
     }
 }
 
@@ -245,13 +212,6 @@ impl Writer {
         let keyring = self.keyring()?;
         let name = self.own_name.get_or_try_init(|| keyring.own_name()).await;
         name.cloned().map_err(Error::of_confidential)
-    }
-
-    async fn has_confidential_space(&self, key: &[u8]) -> bool {
-        match self.keyring() {
-            Ok(keyring) => matches!(keyring.space(key).await, Ok(Some(_))),
-            Err(_) => false,
-        }
     }
 
     async fn submit_sealed(
@@ -279,10 +239,6 @@ impl Writer {
 
 #[cfg(not(feature = "confidential"))]
 impl Writer {
-    async fn has_confidential_space(&self, _: &[u8]) -> bool {
-        false
-    }
-
     async fn submit_sealed(
         &self,
         _: Bytes,
@@ -303,7 +259,6 @@ impl Writer {
 
 /// The steps of a write whose caller signs, sends and uploads at different times.
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 impl Keyring {
     /// Checks `operation` against the cached spaces, and returns the bytes to sign for it.
     pub async fn prepare(&self, operation: Bytes, seed: &[u8]) -> Result<Bytes, ConfidentialError> {
@@ -313,7 +268,7 @@ impl Keyring {
 
     /// Uploads the forgettable values of `operation`, whose prepared form has `executed` at
     /// `height`. Fails with [`ClientError::Conflict`] if that was made with another seed or key.
-    pub async fn upload_prepared(
+    pub(crate) async fn upload_prepared(
         &self,
         operation: Bytes,
         seed: &[u8],
@@ -325,12 +280,15 @@ impl Keyring {
     }
 }
 
-/// Chooses the storage of a write that is signed later. No probe would still hold by then, so a key
-/// under `_private/` is always encrypted.
+/// Chooses the storage of a write that is signed later.
 #[cfg(feature = "confidential")]
 async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, ClientError> {
     // If all keys are encrypted, the guard has nothing to find, and sealing checks their spaces.
     if !private_keys(&operation).is_empty() && is_private_write(&operation) {
+        let shared = &client.shared;
+        shared
+            .require_protection(&operation, Instant::now())
+            .await?;
         return Ok(Storage {
             operation,
             forgettable: Vec::new(),
@@ -346,7 +304,6 @@ async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, Client
     })
 }
 
-#[doc(hidden)]
 impl Entries {
     /// Checks any encoded `operation` against spaces that are at most a second old, or newer than
     /// the last call of [`Client::expire_spaces`].
@@ -355,8 +312,6 @@ impl Entries {
         let operation = Box::pin(self.with_erasure_counts(operation)).await?;
         let checked = Checked::of(client, operation).await?;
         #[cfg(feature = "confidential")]
-        Box::pin(self.refuse_misplaced_records(&checked.operation)).await?;
-        #[cfg(feature = "confidential")]
         let checked = {
             let mistyped = Box::pin(self.mistyped_record(&checked)).await;
             Checked {
@@ -364,10 +319,6 @@ impl Entries {
                 ..checked
             }
         };
-
-        client
-            .salted_prefixes()
-            .admit(&checked.operation, &checked.spaces)?;
         Ok(checked)
     }
 
@@ -461,7 +412,6 @@ impl Entries {
 }
 
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 impl Entries {
     /// Returns `operation` with its confidential keys and values encrypted. Pass the result only to
     /// [`Client::dry_run`], which checks it and salts its other values.

@@ -51,7 +51,6 @@ pub struct Change {
     pub position: Position,
     /// The order within the transaction, from 1 and whatever the prefix. If a reload is read again
     /// with a greater height, its rank is greater too.
-    #[doc(hidden)]
     pub rank: u64,
     /// Whether `value` has been decrypted, and so is the plain value whatever it looks like.
     pub(crate) is_decrypted: bool,
@@ -163,7 +162,6 @@ impl Change {
     }
 
     /// Returns the line that `tail --changes -o json` prints.
-    #[doc(hidden)]
     pub fn to_json(&self) -> Value {
         let (key, key_encoding) = Encoding::write(&self.key);
         let (stored_key, stored_key_encoding) = Encoding::write(&self.stored_key);

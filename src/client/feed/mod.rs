@@ -161,7 +161,6 @@ impl Feed {
 
     /// Leaves out the reload after a vote if the feed has seen the proposal, and that cannot change
     /// a value under the prefix.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_unrelated_votes(mut self) -> Self {
         self.unrelated_ballots = Some(UnrelatedBallots::default());
@@ -407,11 +406,8 @@ async fn removals(
 ) -> Result<(bool, Height), AskError> {
     let limit = members.limit;
     let ask = |api: Api| async move {
-        match since(floor, || api.usage(limit), |usage: &Usage| usage.height).await {
-            // Releases without this route have no removals either.
-            Err(error) if error.has_code("unknown_path") => Ok((false, floor)),
-            usage => usage.map(|usage| (usage.removals > 0, usage.height)),
-        }
+        let usage = since(floor, || api.usage(limit), |usage: &Usage| usage.height).await?;
+        Ok((usage.removals > 0, usage.height))
     };
 
     let agreed = members.agreed(rules.faults(), ask, |one, other| one.0 == other.0);

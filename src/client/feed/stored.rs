@@ -15,7 +15,6 @@ use crate::{AskError, Members, TrustRoot};
 impl Change {
     /// Returns all changes of a verified event, with keys and values as its operation has them.
     /// Grants cause a reload only if they are for `reader`.
-    #[doc(hidden)]
     pub fn all_of(
         detailed: &DetailedEvent,
         reader: Option<PublicKey>,
@@ -39,7 +38,6 @@ impl Change {
 
 impl Members {
     /// Returns whether a removal is in progress at a height from `floor` on, and that height.
-    #[doc(hidden)]
     pub async fn is_removing(
         &self,
         floor: Height,

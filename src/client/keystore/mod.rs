@@ -132,14 +132,12 @@ impl Keystore {
     }
 
     /// Returns the file of the key called `name`.
-    #[doc(hidden)]
     pub fn key_path(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.key"))
     }
 
     /// Returns the names of the existing keys in alphabetical order, or none if the directory
     /// cannot be read.
-    #[doc(hidden)]
     pub fn names(&self) -> Vec<String> {
         let files = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let files = files.filter_map(|file| file.file_name().into_string().ok());
@@ -242,7 +240,6 @@ impl Keystore {
 
     /// Returns the private directory for files of one `kind` about `chain`, which it creates.
     #[cfg(feature = "confidential")]
-    #[doc(hidden)]
     pub fn directory(&self, kind: &str, chain: &Digest) -> Result<PathBuf, ClientError> {
         let directory = self.folder.join(kind).join(chain.to_string());
         make_private(&self.folder)?;

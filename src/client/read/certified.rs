@@ -63,7 +63,6 @@ impl Answer for CertifiedValue {
 
 impl CertifiedValue {
     /// Verifies `proof` with the closure `check`, and returns the proved value of `key`.
-    #[doc(hidden)]
     pub fn of(
         proof: Option<Proof>,
         key: &[u8],

@@ -39,7 +39,6 @@ impl ClientError {
 }
 
 /// Returns the query for the closing in which `query` starts.
-#[doc(hidden)]
 pub fn closing_query(query: &Query) -> Option<Query> {
     let key = first_key(query)?;
     let key = key.slice(..key.len().min(KEY_BYTES_MAX));
@@ -48,7 +47,6 @@ pub fn closing_query(query: &Query) -> Option<Query> {
 
 /// Returns the closing in which `query` starts, if the members have begun to drop it. `closings`
 /// is the result of [`closing_query`].
-#[doc(hidden)]
 pub fn dropped_at<'a>(query: &Query, closings: &'a Page) -> Option<&'a Closing> {
     let key = first_key(query)?;
     let closing = closings.answer.closings.first()?;
@@ -141,7 +139,7 @@ impl CertifiedValue {
     }
 
     /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
-    /// ledger of an earlier format, the map's proof is kept, because older verifiers expect it.
+    /// ledger that was founded without closings, the map's proof is kept, because it suffices.
     pub(crate) fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
         let value = page
             .answer
@@ -174,7 +172,6 @@ impl CertifiedValue {
 
 impl TrustRoot {
     /// Verifies the certificate of an anchor, and returns its state root.
-    #[doc(hidden)]
     pub fn anchor_root(&self, anchor: &StateProof) -> Result<Digest, ClientError> {
         self.certified_root(anchor)
     }
@@ -182,7 +179,6 @@ impl TrustRoot {
 
 impl Page {
     /// Returns this page of a range of keys, changed so that the next one starts after `closing`.
-    #[doc(hidden)]
     pub fn skipping(&self, closing: &Closing) -> Option<Self> {
         let mut page = self.clone();
         page.answer.next = closing.end().map(Next::Key);
@@ -226,7 +222,6 @@ impl Members {
     /// Returns the response that f + 1 members give for the closed `key`, which has no proof.
     /// Returns `None` if too few serve the key, or if the client's credentials are not limited to a
     /// prefix. `known` is the greatest height that the client has seen.
-    #[doc(hidden)]
     pub async fn agreed_closed_value(
         &self,
         key: &[u8],
@@ -282,7 +277,6 @@ impl Members {
     }
 
     /// Requests the anchor of the closed `prefix`, and returns the first one that `check` accepts.
-    #[doc(hidden)]
     pub async fn anchor<T>(
         &self,
         prefix: &[u8],
@@ -306,7 +300,6 @@ impl Members {
     }
 
     /// Requests a batch of the pages of `prefix`, and returns the first one that `check` accepts.
-    #[doc(hidden)]
     pub async fn closed_pages<T>(
         &self,
         prefix: &[u8],
@@ -337,7 +330,6 @@ impl Members {
     }
 
     /// Downloads the salt and the forgettable value of `key` that have the salted digest `digest`.
-    #[doc(hidden)]
     pub async fn salted(&self, key: &[u8], digest: Digest) -> Result<([u8; 32], Bytes), AskError> {
         let name = hex::encode(key);
         let path = &format!("/v1/forgettable?key={name}&encoding=hex&digest={digest}");

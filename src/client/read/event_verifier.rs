@@ -1,31 +1,20 @@
 //! Fetches the evidence to verify the events that a member streams. Until then, an event is only
 //! that member's *claim*.
 //!
-//! The evidence is, in order of preference:
-//!
-//! 1. one proof for the whole batch from `GET /v1/receipts`, from any member;
-//! 2. the same block from f + 1 members;
-//! 3. the offline proof of each transaction, which members serve until the transaction expires.
-//!
-//! The last two kinds of evidence are also available from members that run earlier releases. There
-//! is no unverified mode, so a member gains nothing by pretending to run an earlier release. Fields
-//! that a proof does not cover (see `event_check`) are compared with other members, and accepted if
-//! none of them disagrees.
+//! The evidence is one proof for a whole batch from `GET /v1/receipts`, from any member. There is
+//! no unverified mode. Fields that a proof does not cover (see `event_check`) are compared with
+//! other members, and accepted if none of them disagrees.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consortium_api::{Chosen, DetailedBlock, DetailedEvent, EventFilter, Problem};
-use consortium_blocks::Header;
-use consortium_blocks::proof::Proof;
-use consortium_blocks::receipts::Receipt;
 use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
 
 use super::freshness::first_proof;
-use super::prover::{Prover, Request};
+use super::prover::Prover;
 use super::witnesses::{Tally, Vote, contains, events_of, poll};
 use crate::connect::denial::{PROOF_WITHHELD, is_denial};
 use crate::connect::hedge::Hedge;
@@ -34,7 +23,7 @@ use crate::error::malformed;
 use crate::lock;
 use crate::verify::event_check::{CheckedEvent, EventChecker, Fact};
 use crate::verify::known_views::Goal;
-use crate::{Api, AskError, ClientError, Members, Shown, TrustRoot};
+use crate::{Api, AskError, ClientError, Members, TrustRoot};
 
 /// The timeout of one request for evidence. A member waits up to 5 s for a certificate.
 const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
@@ -47,9 +36,6 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 const NAME_LIFETIME_US: u64 = 60_000_000;
 /// The maximum number of cached signer names. At this limit, the cache is cleared.
 const NAMES_MAX: usize = 4096;
-
-/// The error code of a member that does not have a route, because it runs an earlier release.
-const UNKNOWN_PATH: &str = "unknown_path";
 
 /// Why the events that a member streamed could not be verified.
 #[derive(Clone, Debug)]
@@ -93,10 +79,6 @@ struct Memory {
     names: BTreeMap<PublicKey, Name>,
     /// The ledger is known to have at least this many events.
     events_count: u64,
-    /// Verified headers, starting at the block of the next event. A transaction's proof may carry
-    /// the certificate of a later block, and these headers link the transaction's block to that
-    /// one. The map covers at most a transaction's lifetime in blocks.
-    headers: BTreeMap<u64, Header>,
 }
 
 struct Name {
@@ -162,26 +144,12 @@ impl EventVerifier {
         accepts_hex: bool,
     ) -> Result<Vec<CheckedEvent>, Rejected> {
         let sequences: Vec<u64> = claims.iter().map(|claim| claim.event.sequence).collect();
-        let facts = match self.batch_proof(&sequences).await {
-            Ok(facts) => facts,
-            Err(refusal) => {
-                if let Some(agreed) = self.agreement(claims, accepts_hex).await? {
-                    return Ok(agreed);
-                }
-
-                let fact = self.offline_proof(member, claims[0]).await;
-                let rejected = |error| match refusal {
-                    // The client knows only one member, so the invalid proof came from the member
-                    // that streamed the events.
-                    AskError::Malformed(reason) if self.apis.len() == 1 => Rejected::False(reason),
-                    AskError::Malformed(_)
-                    | AskError::Broken(_)
-                    | AskError::Silent
-                    | AskError::Problem(_) => unsupported(claims[0], refusal, error),
-                };
-                vec![fact.map_err(rejected)?]
-            }
-        };
+        let mut proved = self.batch_proof(&sequences).await;
+        // A narrow token is denied the whole proof because of one event, which may be a later one.
+        if sequences.len() > 1 && proved.as_ref().is_err_and(AskError::is_proof_withheld) {
+            proved = self.batch_proof(&sequences[..1]).await;
+        }
+        let facts = proved.map_err(|error| self.without_proof(sequences[0], error))?;
 
         let mut checked = Vec::new();
         for (claim, fact) in claims.iter().zip(facts) {
@@ -220,111 +188,16 @@ impl EventVerifier {
         first_proof(&self.hedge, EVIDENCE_LIMIT, self.faults(), prove).await
     }
 
-    /// Verifies the leading events in `claims` that belong to one block, by fetching that block
-    /// from f + 1 members. Returns `None` if the client knows too few members or too few respond.
-    async fn agreement(
-        &self,
-        claims: &[&DetailedEvent],
-        accepts_hex: bool,
-    ) -> Result<Option<Vec<CheckedEvent>>, Rejected> {
-        let listed = self.apis.len();
-        let needed = self.faults() + 1;
-        if listed < needed {
-            return Ok(None);
-        }
-
-        let height = claims[0].event.height;
-        let claims = claims
-            .iter()
-            .take_while(|claim| claim.event.height == height);
-        let claims: &Vec<_> = &claims
-            .map(|claim| self.checker.as_in_block(claim, accepts_hex))
-            .collect();
-
-        // The members must also agree on the header, so collect the header that each one returns.
-        let headers = &Mutex::new(Vec::new());
-        let vote = |member: usize| async move {
-            let block = self.apis[member].whole_block(height.0, EVIDENCE_LIMIT);
-            Vote::on(block.await, |block| {
-                let agrees = block.header.chain == *self.rules.chain() && contains(&block, claims);
-                if agrees {
-                    lock(headers).push(block.header);
-                }
-                agrees
-            })
-        };
-        let tally = poll((0..listed).collect(), needed, CONFIRM_LIMIT, vote).await;
-        if tally.contradict >= needed {
-            return Err(contradicted(height.0));
-        }
-
-        let headers = lock(headers);
-        let is_common =
-            |one: &&Header| headers.iter().filter(|other| other == one).count() >= needed;
-        let agreed = |header: &Header| {
-            let complete = |claim: &Cow<DetailedEvent>| self.checker.agreed(claim, header.clone());
-            claims.iter().map(complete).collect()
-        };
-        Ok(headers.iter().find(is_common).map(agreed))
-    }
-
-    async fn offline_proof(&self, member: usize, claim: &DetailedEvent) -> Result<Fact, AskError> {
-        let name = (claim.event.client, claim.event.client_sequence);
-        let proof = self
-            .prover
-            .transaction(member, name, EVIDENCE_LIMIT)
-            .await?;
-        let proof = proof.ok_or_else(|| malformed("the response contains no proof"))?;
-
-        let shown = self.rules.check_proof(&proof).map_err(malformed)?;
-        let other_kind = || malformed("the proof is not a transaction proof");
-        let Proof::Transaction(proof) = proof else {
-            return Err(other_kind());
-        };
-        let Shown::Transaction(proved) = shown else {
-            return Err(other_kind());
-        };
-
-        let receipt = Receipt::from_bytes(&proof.receipt).map_err(malformed)?;
-        let parent_height = receipt.height.saturating_sub(1);
-        {
-            let mut memory = lock(&self.memory);
-            memory.headers = memory.headers.split_off(&parent_height);
-            memory.headers.insert(proof.header.height.0, proof.header);
-        }
-
-        let header = self.header(member, receipt.height).await?;
-        let parent = self.header(member, parent_height).await.ok();
-        Ok(Fact {
-            operation: proved.transaction.operation,
-            first_sequence: parent.map(|parent| parent.receipts.size),
-            receipt,
-            header,
-        })
-    }
-
-    /// Returns the header at `height`. It is verified by following the parent hashes back from the
-    /// nearest verified header.
-    async fn header(&self, member: usize, height: u64) -> Result<Header, AskError> {
-        let above = lock(&self.memory).nearest_header(height);
-        let mut header = above.ok_or_else(|| {
-            malformed("no certified block header is known at or above the event's height")
-        })?;
-        while header.height.0 > height {
-            let path = format!("/v1/blocks/{}?limit=0", header.height.0 - 1);
-            let parent: DetailedBlock = self.apis[member].get(&path, EVIDENCE_LIMIT).await?;
-            if parent.header.digest() != header.previous {
-                return Err(malformed(
-                    "a block header is not in the hash chain of the certified \
-                    header",
-                ));
+    /// Returns the error for the event `sequence`, for which no member has given a valid proof.
+    fn without_proof(&self, sequence: u64, error: AskError) -> Rejected {
+        match error {
+            AskError::Problem(problem) if is_denial(&problem) || problem.code == PROOF_WITHHELD => {
+                denied(sequence, problem)
             }
-
-            header = parent.header;
-            let mut memory = lock(&self.memory);
-            memory.headers.insert(header.height.0, header.clone());
+            // The invalid proof can only have come from the member that streamed the event.
+            AskError::Malformed(reason) if self.apis.len() == 1 => Rejected::False(reason),
+            error => Rejected::Unsupported(format!("no member proves event {sequence}: {error}")),
         }
-        Ok(header)
     }
 
     /// Asks other members to confirm the fields of `events` that no proof covers. All the events
@@ -424,13 +297,8 @@ impl EventVerifier {
             return Ok(());
         };
 
-        // A member that runs an earlier release may be unable to prove that the event exists,
-        // because it serves no batch proofs and possibly no state proofs. We believe such a member
-        // unless another member lacks the event. The same goes for an event that the token may not
-        // read.
-        let cannot_prove = refusal.has_code(UNKNOWN_PATH) || refusal.is_proof_withheld();
-        let is_undisputed = cannot_prove && tally.lag == 0;
-        if is_undisputed || self.certified_events_count(member).await > Some(last) {
+        // The token may not read the event, so we believe the member unless another one lacks it.
+        if refusal.is_proof_withheld() && tally.lag == 0 {
             return Ok(());
         }
 
@@ -441,18 +309,6 @@ impl EventVerifier {
         }
         let reason = format!("a member skipped to event {last}, but no member proves it exists");
         Err(Rejected::Unsupported(reason))
-    }
-
-    /// Asks `member` to prove its newest certified state, and returns the number of events that had
-    /// executed by then.
-    async fn certified_events_count(&self, member: usize) -> Option<u64> {
-        let request = Request::plain(member, CONFIRM_LIMIT);
-        let proof = self.prover.value(request, b"any").await.ok()?.answer?;
-        self.rules.check_proof(&proof).ok()?;
-        match proof {
-            Proof::State(proof) => Some(proof.header.receipts.size),
-            Proof::Transaction(_) => None,
-        }
     }
 
     /// Verifies the events in a block from `member`, and compares the unproved fields with other
@@ -503,7 +359,9 @@ impl EventVerifier {
     /// only if more than f members contradict it, because one of those must be correct.
     fn disputed(&self, height: u64, tally: Tally) -> Rejected {
         if tally.contradict > self.faults() {
-            return contradicted(height);
+            let reason =
+                format!("other members contradict what one member says about block {height}");
+            return Rejected::False(reason);
         }
         Rejected::Unsupported(format!("the members disagree about block {height}"))
     }
@@ -526,15 +384,7 @@ impl EventVerifier {
     }
 }
 
-impl Memory {
-    fn nearest_header(&self, height: u64) -> Option<Header> {
-        let above = self.headers.range(height..).next();
-        above.map(|(_, header)| header.clone())
-    }
-}
-
 /// A block that has been checked against proofs and other members, without finding a contradiction.
-#[doc(hidden)]
 pub struct CheckedBlock {
     pub block: DetailedBlock,
     /// Whether the block's header and all its transactions were confirmed, either by proofs or by
@@ -545,7 +395,6 @@ pub struct CheckedBlock {
 impl Members {
     /// Returns the block at `height`, after verifying its transactions in the same way as streamed
     /// events. `rules` must come from a genesis file.
-    #[doc(hidden)]
     pub async fn verified_block(
         &self,
         height: u64,
@@ -585,31 +434,7 @@ fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter
     Chosen::Passed { last }
 }
 
-/// Returns the error for an event that neither a batch proof nor an offline proof could verify.
-fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rejected {
-    let sequence = claim.event.sequence;
-    match (batch, offline) {
-        (_, AskError::Malformed(reason)) => Rejected::False(format!("event {sequence}: {reason}")),
-        (AskError::Problem(problem), _)
-            if is_denial(&problem) || problem.code == PROOF_WITHHELD =>
-        {
-            denied(sequence, problem)
-        }
-        (batch, offline) if batch.has_code(UNKNOWN_PATH) => Rejected::Unsupported(format!(
-            "event {sequence} cannot be verified ({offline}): the member runs an earlier release, \
-             which proves only recent events, so list more members or upgrade it"
-        )),
-        (batch, _) => Rejected::Unsupported(format!("no member proves event {sequence}: {batch}")),
-    }
-}
-
 fn denied(sequence: u64, problem: Problem) -> Rejected {
     let message = format!("event {sequence} cannot be verified: {problem}");
     Rejected::Denied(Problem { message, ..problem })
-}
-
-fn contradicted(height: u64) -> Rejected {
-    Rejected::False(format!(
-        "other members contradict what one member says about block {height}"
-    ))
 }

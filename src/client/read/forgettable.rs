@@ -15,18 +15,6 @@ use consortium_committee::{Height, Sizes};
 use crate::error::malformed;
 use crate::{Api, AskError, Members, TrustRoot};
 
-/// The result of reading a key in a forgettable space, which is a prefix with erasable values.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Forgettable {
-    /// The value, which matches the salted digest on the ledger.
-    Value(Bytes),
-    /// The ledger still has the salted digest, but the value was erased at its owner's request.
-    Forgotten,
-    /// The key does not exist.
-    Absent,
-}
-
 type SaltAndValue = ([u8; 32], Bytes);
 type Downloaded = Result<SaltAndValue, AskError>;
 
@@ -57,7 +45,6 @@ impl Members {
     }
 
     /// Like [`Members::forgettable`], but also returns the salt, with which others can check it.
-    #[doc(hidden)]
     pub async fn forgettable_with_salt(
         &self,
         key: &[u8],

@@ -7,7 +7,6 @@ pub(crate) mod certified;
 pub(crate) mod closed;
 pub(crate) mod event_verifier;
 pub(crate) mod forgettable;
-#[doc(hidden)]
 pub mod freshness;
 pub(crate) mod prover;
 pub(crate) mod records;

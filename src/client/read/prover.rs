@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use consortium_api::StateProofs;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Header, Step};
@@ -18,7 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::connect::challenge::{Attested, Challenge};
-use crate::connect::member_api::{proofs_path, value_path};
+use crate::connect::member_api::value_path;
 use crate::connect::views::reach;
 use crate::error::malformed;
 use crate::verify::attestations::claims_end_of_view;
@@ -116,16 +115,6 @@ impl Prover {
         self.filled(member, found.proof, start, limit).await
     }
 
-    /// Requests the proofs of several keys.
-    pub(crate) async fn proofs(
-        &self,
-        request: Request,
-        keys: &[Bytes],
-    ) -> Result<Attested<StateProofs>, AskError> {
-        let plain = || self.transport.proofs(request.member, keys, request.limit);
-        self.state_proofs(request, &proofs_path(keys), plain).await
-    }
-
     /// Requests the proofs at `path`, or calls `plain` if the request cannot have a challenge.
     pub(super) async fn state_proofs<'a>(
         &self,
@@ -140,7 +129,7 @@ impl Prover {
         let sent = std::mem::take(&mut proofs.answer.views);
         let header = &proofs.answer.header;
         let steps = self.steps(member, header, sent, start, limit).await?;
-        self.learn_next_view(request, header, proofs.attestations.as_deref(), start)
+        self.learn_next_view(request, header, &proofs.attestations, start)
             .await;
         proofs.answer.views = steps;
         Ok(proofs)
@@ -172,13 +161,8 @@ impl Prover {
         let filled = self.filled(request.member, found.answer, start, request.limit);
         found.answer = filled.await?;
         if let Some(proof) = &found.answer {
-            self.learn_next_view(
-                request,
-                proof.header(),
-                found.attestations.as_deref(),
-                start,
-            )
-            .await;
+            self.learn_next_view(request, proof.header(), &found.attestations, start)
+                .await;
         }
         Ok(found)
     }
@@ -189,11 +173,10 @@ impl Prover {
         &self,
         request: Request,
         header: &Header,
-        attestations: Option<&[String]>,
+        attestations: &[String],
         start: Instant,
     ) {
         let next = header.view.next();
-        let attestations = attestations.unwrap_or_default();
         if self.rules.is_behind(next) && claims_end_of_view(attestations, header) {
             let goal = Goal::View(next);
             let reached = reach(&self.rules, &*self.transport, request.member, goal);
@@ -218,7 +201,7 @@ impl Prover {
     }
 
     /// Returns the verified steps for a proof with `header`. `sent` are the steps that came with
-    /// the proof, as they do from a member of an earlier release.
+    /// the proof, as they do through a transport that cannot ask for short ones.
     #[crate::compiled_once]
     async fn steps(
         &self,
@@ -285,7 +268,6 @@ impl Members {
 
     /// Requests the proof of a transaction, and returns the first one that is valid and for which
     /// `is_wanted` is true.
-    #[doc(hidden)]
     pub async fn transaction_proof(
         &self,
         name: (PublicKey, u64),

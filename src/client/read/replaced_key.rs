@@ -37,7 +37,6 @@ pub(super) struct KeyWatch {
 
 impl AskError {
     /// Returns whether a follower cannot continue, because its key has lost its name.
-    #[doc(hidden)]
     pub fn is_key_replaced(&self) -> bool {
         self.has_code(KEY_REPLACED)
     }

@@ -24,13 +24,16 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(20);
 
 /// The contents of a [`Page`], without a proof.
-#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct PageContents {
+    /// The height of the state that was read.
     pub height: Height,
+    /// The time of that state, in microseconds since 1970.
     pub time_us: u64,
+    /// The number of transactions that had executed by then.
     pub sequence: u64,
+    /// The entries or agreements.
     pub answer: Answer,
 }
 
@@ -48,7 +51,6 @@ impl From<Page> for PageContents {
 impl Members {
     /// Returns the entries or agreements that enough members give for `query`, with the oldest of
     /// their states. `known` is the greatest height that the client has seen.
-    #[doc(hidden)]
     pub async fn agreed_page(
         &self,
         query: &Query,
@@ -148,7 +150,6 @@ impl Members {
 
     /// Returns the oldest response if enough members report that `key` is absent, and `None` if
     /// they report that it exists. `known` is the greatest height that the client has seen.
-    #[doc(hidden)]
     pub async fn agreed_absence(
         &self,
         key: &[u8],

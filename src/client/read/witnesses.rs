@@ -1,8 +1,7 @@
 //! Asks other members to confirm what no proof covers.
 //!
-//! Members of every release serve blocks as JSON, which includes every field of the block's events.
-//! The client compares the same block from f + 1 members to confirm the names of signers. It
-//! confirms whole events in the same way if no member can supply a proof.
+//! Members serve blocks as JSON, which includes every field of the block's events. The client
+//! compares the same block from f + 1 members to confirm the names of signers.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -105,7 +104,6 @@ pub(crate) async fn poll<F: Future<Output = Vote>>(
 
 impl Api {
     /// Fetches all pages of the block at `height`. `limit` applies to each page.
-    #[doc(hidden)]
     pub async fn whole_block(
         &self,
         height: u64,

@@ -127,7 +127,7 @@ async fn one_certificate_and_one_path_prove_a_whole_group() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_gives_no_path_is_asked_for_a_proof_and_nothing_is_sent_again() {
-    let world = World::new([Acts::Old; 4]);
+    let world = World::new([Acts::GivesNoPath; 4]);
     let result = world
         .client(Options::default())
         .submit(OPERATION, Wait::Durable)
@@ -139,7 +139,7 @@ async fn a_member_that_gives_no_path_is_asked_for_a_proof_and_nothing_is_sent_ag
 #[tokio::test(start_paused = true)]
 async fn a_large_group_without_a_path_is_believed_once_f_and_one_members_say_the_same() {
     for (listed, copies) in [(4, 2), (1, 1)] {
-        let mut world = World::new([Acts::Old; 4]);
+        let mut world = World::new([Acts::GivesNoPath; 4]);
         Arc::get_mut(&mut world).expect("alone").listed = listed;
         let client = world.client(Options::default());
         let all = (0..40).map(|_| client.submit(OPERATION, Wait::Durable));
@@ -177,7 +177,7 @@ async fn what_another_group_executed_before_is_proved_with_that_group() {
     }
 }
 
-/// A transport that knows nothing of proofs, as programs wrote it before there were any.
+/// A transport that knows nothing of proofs.
 struct Plain(Arc<World>);
 
 impl Transport for Plain {
@@ -201,7 +201,7 @@ impl Transport for Plain {
 
 #[tokio::test(start_paused = true)]
 async fn where_nobody_can_prove_it_f_and_one_members_have_to_say_it() {
-    for (acts, members) in [(Acts::Old, 2), (Acts::Lies(LIES[0].1), 3)] {
+    for (acts, members) in [(Acts::GivesNoPath, 2), (Acts::Lies(LIES[0].1), 3)] {
         let world = first_acts(acts, |_| {});
         let rules = TrustRoot::of(&world.genesis).expect("a view");
         let secret = SecretKey::from_seed([9; 32]);
@@ -214,29 +214,6 @@ async fn where_nobody_can_prove_it_f_and_one_members_have_to_say_it() {
             .expect("they agree");
         assert_eq!(result.result, Some(Outcome::new(0, b"")));
         assert_eq!(world.sent().len(), members);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_word_of_one_member_does_not_release_a_plain_value_under_private() {
-    for (founders, is_sent) in [(4, true), (1, false)] {
-        let world = World::rotated([Acts::Old; 4], 0, |world| {
-            world.genesis.version = 2;
-            world.genesis.parameters.application = "records".into();
-            world.genesis.founders.truncate(founders);
-            (world.views, world.listed) = (Builder::new(&world.genesis), founders);
-        });
-        let rules = TrustRoot::of(&world.genesis).expect("a view");
-        let secret = SecretKey::from_seed([9; 32]);
-        let plain = Arc::new(Plain(Arc::clone(&world)));
-        let parameters = &world.genesis.parameters;
-        let client = Client::new(plain, rules, parameters, secret, Options::default());
-        // The members do answer, so only the probe can hold the value back.
-        client.put(b"public", b"").await.expect("a result");
-        let result = client.put(b"_private/note", b"secret").await;
-        let has_secret = |bytes: &[u8]| memchr::memmem::find(bytes, b"secret").is_some();
-        assert_eq!(world.sent().iter().any(|it| has_secret(&it.1)), is_sent);
-        assert_eq!(result.is_ok(), is_sent, "{result:?}");
     }
 }
 

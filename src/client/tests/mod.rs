@@ -57,8 +57,8 @@ enum Acts {
     Forges,
     /// Says something else than what is so.
     Lies(fn(&mut ProvedAnswers)),
-    /// Gives no path, as members of earlier versions do.
-    Old,
+    /// Gives no path, as through a custom transport.
+    GivesNoPath,
     /// Answers nothing, not even how it is.
     Hangs,
 }
@@ -372,7 +372,7 @@ impl Transport for World {
                     }
                 }
                 Acts::Lies(lie) => lie(&mut answers),
-                Acts::Old => {
+                Acts::GivesNoPath => {
                     answers.proof = None;
                     for settled in &mut answers.transactions {
                         if let Settled::Done(submitted) = settled {
@@ -406,7 +406,7 @@ impl Transport for World {
         let (_, sequence) = name;
         let acts = self.acts.lock().expect("no test panics here")[member];
         let found = match acts {
-            Acts::After(_) | Acts::Old => self.transaction_of(member, sequence),
+            Acts::After(_) | Acts::GivesNoPath => self.transaction_of(member, sequence),
             Acts::Hangs => return Box::pin(std::future::pending()),
             Acts::Denies => None,
             Acts::Silent | Acts::Refuses(..) | Acts::Gone | Acts::Forges | Acts::Lies(_) => None,
@@ -954,7 +954,7 @@ fn messages_of_a_stream_are_events_comments_or_the_end() {
         panic!("{read:?}");
     };
     assert_eq!((read.event.sequence, read.event.client_sequence), (3, 5));
-    assert_eq!((read.time, read.signer), (None, None), "an earlier release");
+    assert_eq!((read.time, read.signer), (None, None));
     let end = b"event: error\ndata: {\"status\":503,\"code\":\"closing\",\"message\":\"m\",\
         \"help\":\"h\"}\n\n";
     assert!(matches!(read_message(end), Err(AskError::Problem(problem)) if problem.status == 503));

@@ -21,8 +21,6 @@ const LIMIT: Duration = Duration::from_secs(1_200);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Conduct {
     Correct,
-    /// Rejects `views=false` and `current=true`, as earlier releases do.
-    Old,
     /// Proves the block that ended its last view, with the attestations of a quorum of the next.
     HasJustRotated,
     /// Ignores `views=false`.
@@ -60,7 +58,6 @@ impl Script {
             (Some(_), Conduct::Repeats) => serde_json::json!(self.page(1)),
             (Some(from), _) => serde_json::json!(self.page(from.parse().unwrap())),
             (None, _) if path == "/readyz" => serde_json::json!({}),
-            (None, Conduct::Old) if is_short || path.contains("&current=") => return problem(400),
             (None, Conduct::HasJustRotated) => self.attested_end_of_view(path),
             (None, conduct) => {
                 serde_json::json!(self.value(!is_short || conduct == Conduct::Verbose))
@@ -279,19 +276,14 @@ async fn a_read_of_the_block_that_ended_a_view_is_current() {
 
 #[tokio::test]
 async fn members_that_send_all_steps_still_serve_reads() {
-    for (conduct, challenges) in [(Conduct::Old, 1), (Conduct::Verbose, 2)] {
-        let (member, rules) = (Member::start(3, conduct).await, trust());
-        for _ in 0..2 {
-            let proof = member.read(&rules).await.unwrap().proof;
-            check_proof(&proof, &full_genesis()).unwrap();
-            member.advance(1);
-        }
-        // An earlier release is asked for each parameter once, and the challenge comes first.
-        let fallbacks = member.requests("certified=true&views=false");
-        assert_eq!(fallbacks.len(), usize::from(conduct == Conduct::Old));
-        assert_eq!(member.requests("&current=true").len(), challenges);
-        assert_eq!(member.requests("/v1/views"), [""; 0]);
+    let member = Member::start(3, Conduct::Verbose).await;
+    let rules = trust();
+    for _ in 0..2 {
+        let proof = member.read(&rules).await.unwrap().proof;
+        check_proof(&proof, &full_genesis()).unwrap();
+        member.advance(1);
     }
+    assert_eq!(member.requests("/v1/views"), [""; 0]);
 }
 
 #[tokio::test]

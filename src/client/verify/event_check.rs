@@ -28,7 +28,6 @@ use crate::{ClientError, TrustRoot};
 
 /// What a certified header proves about one event.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Fact {
     pub(crate) receipt: Receipt,
     pub(crate) operation: Bytes,
@@ -66,7 +65,7 @@ impl EventChecker {
     pub fn new(rules: TrustRoot) -> Self {
         assert!(
             rules.is_checked(),
-            "verifying events requires `Rules` that were created from a genesis file"
+            "verifying events requires a `TrustRoot` that was created from a genesis file"
         );
 
         let application = rules.genesis().and_then(|genesis| {
@@ -213,7 +212,7 @@ impl EventChecker {
         };
         Ok(CheckedEvent {
             is_complete: is_operation_proved && fact.first_sequence.is_some(),
-            ..self.describe(event, claim, Some(&fact.operation), fact.header)
+            ..self.describe(event, claim, &fact.operation, fact.header)
         })
     }
 
@@ -240,22 +239,14 @@ impl EventChecker {
         claim
     }
 
-    /// Accepts an event without a proof, because f + 1 members agree on it. Its time and subject
-    /// are derived from `header` and from the operation.
-    pub(crate) fn agreed(&self, claim: &DetailedEvent, header: Header) -> CheckedEvent {
-        let operation = self.operation_bytes(&claim.event.operation);
-        self.describe(claim.event.clone(), claim, operation.as_deref(), header)
-    }
-
     fn describe(
         &self,
         event: Event,
         claim: &DetailedEvent,
-        operation: Option<&[u8]>,
+        operation: &[u8],
         header: Header,
     ) -> CheckedEvent {
         let application = self.application.as_deref();
-        let operation = operation.unwrap_or_default();
         let keys = application
             .map(|application| operation_keys(operation, |bytes| ordered_keys(application, bytes)));
         let signer = claim.signer.clone();

@@ -6,7 +6,6 @@
 
 pub(crate) mod attestations;
 pub(crate) mod checked;
-#[doc(hidden)]
 pub mod event_check;
 pub(crate) mod file_kind;
 pub(crate) mod known_views;

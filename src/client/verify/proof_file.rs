@@ -138,13 +138,11 @@ impl ProofFile {
     }
 
     /// Returns the number of signatures in the committee changes.
-    #[doc(hidden)]
     pub fn signatures(&self) -> u64 {
         self.signatures
     }
 
     /// Returns the last name under which the genesis file or a committee change lists `identity`.
-    #[doc(hidden)]
     pub fn name_of(&self, identity: &PublicKey) -> Option<&str> {
         self.names.get(identity).map(String::as_str)
     }
@@ -209,7 +207,6 @@ fn check_text(
 
 /// Returns whether `proof` shows only that a key is not in the Merkle map. That is also true of a
 /// closed key.
-#[doc(hidden)]
 pub fn is_map_absence(proof: &Proof, shown: &Shown, genesis: &Genesis) -> bool {
     matches!(proof, Proof::State(state) if !state.key.is_empty())
         && matches!(shown, Shown::State { value: None, .. })

@@ -10,16 +10,14 @@ pub enum StaleReason {
     /// Fewer members than a quorum have confirmed the read, because the others are down, cut off
     /// or behind.
     TooFewMembers,
-    /// Enough members have answered, but some run a release that cannot confirm reads.
-    OlderMembers,
     /// The client cannot ask enough members itself. The one that answered reports contact with a
-    /// quorum, but has not collected enough confirmations, for example from an earlier release.
+    /// quorum, but has not collected enough confirmations.
     TooFewAddresses,
 }
 
 impl StaleReason {
-    /// Returns whether the ledger may be healthy all the same, as during an upgrade. A program that
-    /// otherwise waits for a current read should then go on, because it could wait for ever.
+    /// Returns whether the ledger may be healthy all the same. A program that otherwise
+    /// waits for a current read should then go on, because it could wait for ever.
     pub fn is_tolerable(self) -> bool {
         self != Self::TooFewMembers
     }
@@ -29,11 +27,7 @@ impl fmt::Display for StaleReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::TooFewMembers => "too few members responded to confirm it",
-            Self::OlderMembers => "some members run an older release, which cannot confirm it",
-            Self::TooFewAddresses => {
-                "the listed members could not get it confirmed by the others, which may run an \
-                 older release"
-            }
+            Self::TooFewAddresses => "the listed members could not get it confirmed by the others",
         })
     }
 }

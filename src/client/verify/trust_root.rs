@@ -203,7 +203,6 @@ impl TrustRoot {
     }
 
     /// Returns the genesis file, if there is one.
-    #[doc(hidden)]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.genesis.as_deref()
     }
@@ -217,7 +216,6 @@ impl TrustRoot {
     /// Replaces the verified history of committees if the given history ends with a newer
     /// committee. The given history must have been built by extending a result of
     /// [`TrustRoot::proved`].
-    #[doc(hidden)]
     pub fn learn(&self, walked: ViewChain) {
         if let Some(mut views) = self.views() {
             views.learn(walked);

@@ -22,7 +22,7 @@ use super::preparation::forget_answers;
 use super::result_quorum::{ResultQuorum, TransactionResult};
 use super::route::{Submission, route};
 use super::session::{Job, Session};
-use super::{bundles, dry_runs, forgettable, former_keys, guard, ids, reservation};
+use super::{bundles, dry_runs, forgettable, former_keys, guard, ids};
 use crate::connect::DEFAULT_LIMIT;
 use crate::connect::batcher::{Batcher, Crowd};
 use crate::read::shared_queries::SharedQueries;
@@ -94,7 +94,6 @@ pub(crate) struct Shared {
     pub(super) expiry_step_blocks: u64,
     /// The block rate estimate, or `None` if the caller chose a fixed expiry.
     pace: Option<Mutex<BlockPace>>,
-    pub(super) last_probe: reservation::LastProbe,
     pub(super) guard: guard::Guard,
     pub(super) former_keys: former_keys::Cache,
 }
@@ -106,8 +105,6 @@ pub(crate) struct Shared {
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(super) queue: mpsc::Sender<Job>,
-    /// Whether `_private/` has just been proved to be an ordinary prefix.
-    pub(super) is_unreserved: bool,
     pub(super) policy: guard::Policy,
 }
 
@@ -135,6 +132,7 @@ impl Client {
         let writes = Crowd::default();
         let shared = Arc::new(Shared {
             link: Mutex::new(Link::new(transport, &rules, &secret.public())),
+            guard: guard::Guard::new(&rules, parameters),
             rules,
             secret,
             uploads: Semaphore::new(forgettable::UPLOADS_MAX),
@@ -152,8 +150,6 @@ impl Client {
             has_blocks: watch::Sender::new(false),
             expiry_step_blocks: ids::expiry_step_blocks(ahead_max),
             pace,
-            last_probe: Default::default(),
-            guard: Default::default(),
             former_keys: Default::default(),
         });
 
@@ -162,7 +158,6 @@ impl Client {
         Self {
             shared,
             queue,
-            is_unreserved: false,
             policy: Default::default(),
         }
     }
@@ -212,14 +207,13 @@ impl Client {
 
     /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
     /// operations execute in queue order unless one of them times out.
-    #[doc(hidden)]
     pub async fn enqueue(
         &self,
         operation: Bytes,
         wait: Wait,
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
         self.shared.check_length(&operation)?;
-        let check = self.begin_check(&operation).await?;
+        let check = self.begin_check(&operation)?;
 
         let (reply, receiver) = oneshot::channel();
         let job = Job {
@@ -237,10 +231,10 @@ impl Client {
 
     /// Submits `operation` with the idempotency key `id`.
     ///
-    /// A repeated call executes nothing new, and returns the first result. From format 4 this holds
-    /// for 24 hours, even if the key has been replaced in the meantime. A later call fails if it
-    /// uses the same key and `keystore`, where the signed transaction is saved, but may otherwise
-    /// execute again. `docs/use/clients.md` has the details, and the guarantee of earlier formats.
+    /// A repeated call executes nothing new, and returns the first result. This holds for 24 hours,
+    /// even if the key has been replaced in the meantime. A later call fails if it uses the same
+    /// key and `keystore`, where the signed transaction is saved, but may otherwise execute again.
+    /// `docs/use/clients.md` has the details.
     ///
     /// Concurrent calls share their requests, and a client and its clones send at most 64 calls at
     /// once. Further calls wait, and do not time out while the members answer the earlier ones.

@@ -41,7 +41,7 @@ impl Client {
     /// [`ClientError::Refused`] if the operation is invalid or of another kind, or if the client's
     /// token may not read a key on which the result depends. Otherwise fails like [`Client::get`].
     pub async fn dry_run(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
-        self.refuse_unsealed_by_key(operation)?;
+        self.refuse_unsealed(operation)?;
         self.expire_spaces();
         let operation = self.with_stand_ins(operation).await?;
         self.dry_run_unchecked(&operation).await
@@ -78,7 +78,7 @@ impl Client {
     }
 }
 
-/// The failed key is not part of the verdict, because members of earlier releases omit it.
+/// The failed key is not part of the verdict, because it is only advice.
 fn is_same_verdict(one: &Result<DryRun, Problem>, other: &Result<DryRun, Problem>) -> bool {
     match (one, other) {
         (Ok(one), Ok(other)) => one.result == other.result,

@@ -203,7 +203,6 @@ impl Client {
     }
 
     /// Returns whether the ledger remembers a write with `id`, even if its block is gone. Unstable.
-    #[doc(hidden)]
     pub async fn is_id_used(&self, id: &str) -> Result<bool, ClientError> {
         let read = consortium_application::kv::Operation::Get { key: b"probe" };
         let harmless = read.to_bytes().map_err(crate::error::invalid)?;

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted, Wait};
-use consortium_application::kv;
 use consortium_application::records::{Operation, digest_in, without_epoch};
 use consortium_committee::Height;
 use consortium_util::Backoff;
@@ -23,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::first_attempt::Execution;
-use super::salting::{Salted, Salting};
+use super::salting::Salted;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::{invalid, timed_out};
 use crate::read::forgettable::{History, path};
@@ -38,47 +37,6 @@ const UPLOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration
 const GRACE: Duration = Duration::from_millis(200);
 
 impl Client {
-    /// Writes `value` under `key` in a forgettable space, so that it can be erased later. It first
-    /// commits a salted digest of the value, and then uploads the value itself.
-    ///
-    /// If the result code is 0, f + 1 members have stored the value durably. If the client knows
-    /// fewer members, all of them have stored it.
-    ///
-    /// If the process stops between the two steps, the ledger has a digest without a value. Call
-    /// this method again to repair that. In a write-once space the second write is rejected, but
-    /// the value is still uploaded.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::submit`], and also with:
-    /// - [`ClientError::Refused`], before anything is signed, if the key is not in a forgettable
-    ///   space.
-    /// - [`ClientError::TimedOut`] if too few members stored the value.
-    pub async fn put_forgettable(
-        &self,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Submitted, ClientError> {
-        self.put_salted(None, key, value).await
-    }
-
-    /// Like [`Client::put_forgettable`], but with an idempotency key as in
-    /// [`Client::submit_named`]. A repeated call executes nothing new, and uploads the same value
-    /// again.
-    ///
-    /// # Errors
-    ///
-    /// Fails like either of those methods.
-    pub async fn put_forgettable_named(
-        &self,
-        keystore: &Keystore,
-        id: &str,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Submitted, ClientError> {
-        self.put_salted(Some((keystore, id)), key, value).await
-    }
-
     /// Tells the members to erase all past and current values of `key`, and waits until that
     /// transaction is durable. The result code is 0 only if this client owns the space.
     ///
@@ -89,31 +47,6 @@ impl Client {
         let operation = Operation::Forget(Bytes::copy_from_slice(key)).to_bytes();
         let operation = operation.map_err(invalid)?;
         self.write(operation).await
-    }
-
-    async fn put_salted(
-        &self,
-        named: Option<(&Keystore, &str)>,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Submitted, ClientError> {
-        let put = |value| kv::Operation::Put { key, value }.to_bytes();
-        let plain = put(value).map_err(invalid)?;
-        let client = self.for_plain_values(&plain).await?;
-
-        let write = async {
-            self.expire_spaces();
-            // The empty value counts as plain even if `value` has the form of a salted digest.
-            let spaces = self.inspect(&put(&[]).map_err(invalid)?.into()).await?;
-            if spaces.is_empty() {
-                return Err(invalid(NO_SPACE));
-            }
-
-            let mut salting = Salting::new(&client, &spaces, named.map(|(_, id)| id));
-            salting.salts_digests = true;
-            salting.submit(named, &plain).await
-        };
-        self.preparing(named.is_some(), Box::pin(write)).await
     }
 
     /// Submits `operation`, waits until it is durable, and then uploads its erasable values.
@@ -224,7 +157,6 @@ impl Client {
     /// Downloads the value behind `held`, which an operation has written at `height`, and uploads
     /// it to enough members. This completes a write whose salt is lost. Returns false if the ledger
     /// needs the value, but no member has it.
-    #[doc(hidden)]
     pub async fn secure_value(
         &self,
         key: &Bytes,
@@ -285,8 +217,6 @@ impl Client {
         history.map_err(|error| self.failed(error))
     }
 }
-
-pub(crate) const NO_SPACE: &str = "the key is not in a forgettable space";
 
 /// Retries the upload to one member until it succeeds, the member denies access, `limit` has
 /// passed, or enough other members have the value.

@@ -7,8 +7,7 @@
 //!
 //! The list has no proof. A member that added a key of its own could have a write skipped, and one
 //! that left a key out could have it executed twice. The client therefore asks until 2f + 1 members
-//! agree, and believes what f + 1 say. A member of an earlier release counts as listing no key,
-//! but such members do not end the poll while f + 1 others could still list one.
+//! agree, and believes what f + 1 say. A member with an invalid response lists no key.
 //!
 //! If the first attempt cannot be proved, as after pruning or a restore, the client asks about its
 //! own operation with a probe (see `first_attempt`) that has the former key's sequence number.
@@ -211,7 +210,7 @@ impl Shared {
         };
 
         let is_proved = |lookup: &Lookup| matches!(lookup, Lookup::Proved(_));
-        let mut poll = self.poll(&link, start, ask, is_proved, |_| false).await?;
+        let mut poll = self.poll(&link, start, ask, is_proved).await?;
         let support = poll.support(|lookup| *lookup == Lookup::Unproved);
         match poll.answers.pop() {
             Some(Lookup::Proved(attempt)) => Ok(Some(*attempt)),
@@ -251,27 +250,21 @@ impl Shared {
         let ask = |member: usize, limit| async move {
             // A custom transport has no HTTP addresses.
             let Some(api) = apis.get(member) else {
-                return Ok(Some(FormerKeys::default()));
+                return Ok(FormerKeys::default());
             };
 
             match api.get::<FormerKeys>(path, limit).await {
                 Ok(mut listed) => {
                     listed.keys.truncate(FormerKeys::KEYS_MAX);
-                    Ok(Some(listed))
+                    Ok(listed)
                 }
                 Err(error) if error.is_rejection() || matches!(error, AskError::Malformed(_)) => {
-                    Ok(None)
+                    Ok(FormerKeys::default())
                 }
                 Err(error) => Err(error),
             }
         };
-        let is_unaware = |answer: &Option<FormerKeys>| answer.is_none();
-        let poll = self.poll(&link, start, ask, |_| false, is_unaware).await?;
-        let answers = poll.answers.into_iter().map(Option::unwrap_or_default);
-        let poll = Poll {
-            answers: answers.collect(),
-            needed: poll.needed,
-        };
+        let poll = self.poll(&link, start, ask, |_| false).await?;
 
         let claimed = poll.answers.iter().flat_map(|answer| &answer.keys);
         let claimed: BTreeSet<FormerKey> = claimed.copied().collect();
@@ -299,15 +292,12 @@ impl Shared {
 
     /// Asks all members, until 2f + 1 of them agree or an answer `is_proved`, which is then the
     /// last one. A member that denies access has no answer. Fails only if no member responds.
-    ///
-    /// An answer `is_unaware` if its member does not know the question.
     async fn poll<T: PartialEq, F>(
         &self,
         link: &Link,
         start: Instant,
         question: impl Fn(usize, Duration) -> F,
         is_proved: impl Fn(&T) -> bool,
-        is_unaware: impl Fn(&T) -> bool,
     ) -> Result<Poll<T>, ClientError>
     where
         F: Future<Output = Result<T, AskError>>,
@@ -331,8 +321,7 @@ impl Shared {
                 };
 
                 let agreeing = answers.iter().filter(|answer| *answer == newest).count();
-                let others_may_know = is_unaware(newest) && agreeing + needed <= listed;
-                if is_proved(newest) || (agreeing > 2 * faults && !others_may_know) {
+                if is_proved(newest) || agreeing > 2 * faults {
                     Next::Done
                 } else if agreeing + denials + faults >= listed {
                     Next::AskAll(Patience::Brief)

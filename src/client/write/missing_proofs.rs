@@ -1,7 +1,7 @@
 //! Fetches a separate proof for each transaction whose result came back without one.
 //!
 //! A response normally has one proof for all submitted transactions, but the proof may leave some
-//! out, and members of earlier releases send none. Looking up a transaction submits nothing, so it
+//! out, and a custom transport may drop it. Looking up a transaction submits nothing, so it
 //! is safe to repeat.
 
 use std::collections::BTreeMap;

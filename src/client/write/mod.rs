@@ -28,7 +28,6 @@ pub(crate) mod prove;
 #[cfg(feature = "confidential")]
 pub(crate) mod repeatable;
 pub(crate) mod resend_timer;
-pub(crate) mod reservation;
 pub(crate) mod result_quorum;
 pub(crate) mod revocation;
 pub(crate) mod route;

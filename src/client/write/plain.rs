@@ -13,9 +13,8 @@ impl Client {
     /// # Errors
     ///
     /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
-    /// is signed, if the key is in a forgettable space. Use [`Client::put_forgettable`] there.
-    /// From format 3, the same applies under `_private/`, which needs
-    /// [`confidential`](crate::confidential).
+    /// is signed, if the key is in a forgettable or confidential space. Use [`Client::entries`]
+    /// there.
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<Submitted, ClientError> {
         let operation = Operation::Put { key, value }.to_bytes();
         self.write(operation.map_err(invalid)?).await
@@ -51,8 +50,8 @@ impl Client {
 
     /// Submits `operation` after a check that uses no cached spaces.
     pub(crate) async fn write(&self, operation: Vec<u8>) -> Result<Submitted, ClientError> {
-        let client = self.for_plain_values(&operation).await?;
-        client.expire_spaces();
-        client.submit(operation.into(), Wait::Durable).await
+        self.refuse_private_values(&operation)?;
+        self.expire_spaces();
+        self.submit(operation.into(), Wait::Durable).await
     }
 }

@@ -81,7 +81,6 @@ impl Preparation {
 impl Client {
     /// Runs `write`, which checks and submits one operation, and meanwhile asks the members for
     /// what signing it will need.
-    #[doc(hidden)]
     pub async fn preparing<T>(&self, has_id: bool, write: impl Future<Output = T> + Unpin) -> T {
         if is_preparing() {
             return write.await;

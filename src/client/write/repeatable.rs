@@ -7,15 +7,15 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_committee::Height;
 
-use crate::{Client, ClientError, ForgettableSpace, needs_salt};
+use super::salting::needs_salt;
+use crate::{Client, ClientError, ForgettableSpace};
 
 /// Takes the place of an id in the salts. A change would orphan the writes of interrupted imports.
 const SALT_ID: &str = "import";
 
 impl Client {
     /// Like [`Client::submit_salting`] without an id, but with salts that can be computed again.
-    #[doc(hidden)]
-    pub async fn submit_repeatably(
+    pub(crate) async fn submit_repeatably(
         &self,
         spaces: &[ForgettableSpace],
         operation: Bytes,
@@ -28,7 +28,6 @@ impl Client {
     }
 
     /// Returns the salted digest that [`Client::submit_repeatably`] writes for `value`.
-    #[doc(hidden)]
     pub fn repeatable_digest(
         &self,
         space: &ForgettableSpace,
@@ -39,8 +38,7 @@ impl Client {
     }
 
     /// Uploads a value whose digest [`Client::submit_repeatably`] has written at `height`.
-    #[doc(hidden)]
-    pub async fn upload_again(
+    pub(crate) async fn upload_again(
         &self,
         space: &ForgettableSpace,
         key: &[u8],

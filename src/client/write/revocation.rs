@@ -7,7 +7,6 @@ use crate::{Api, Client};
 impl Client {
     /// Returns whether most of the members that respond report that this client's key has lost its
     /// name. There is no proof of that, so use it only for advice.
-    #[doc(hidden)]
     pub async fn seems_revoked(&self) -> bool {
         let Ok(members) = self.members() else {
             return false;

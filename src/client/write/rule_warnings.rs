@@ -46,7 +46,6 @@ impl Shared {
 impl Members {
     /// Returns the warnings about `set` in the space at `prefix`. For a space that does not exist
     /// yet, `hides_names` says whether it will hide the names of its keys.
-    #[doc(hidden)]
     pub async fn rule_warnings(
         &self,
         set: &RuleSet,

@@ -302,7 +302,6 @@ mod tests {
         let spaces = [ForgettableSpace {
             prefix: "people/".into(),
             is_once: false,
-            has_size_classes: true,
         }];
         let digest = stand_in(b"people/1", &[1; 32], b"Ann");
         let put = |key: &str, value: &[u8]| {

@@ -22,13 +22,11 @@ use crate::{Client, ClientError, Keystore};
 
 /// What a writer needs to know about a space whose values can be erased.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ForgettableSpace {
+    /// The prefix of its keys.
     pub prefix: Bytes,
     /// Whether a key may be written only once.
     pub(crate) is_once: bool,
-    /// Whether a write should declare the size class of its values.
-    pub(crate) has_size_classes: bool,
 }
 
 /// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
@@ -48,8 +46,6 @@ pub(super) struct Salting<'a> {
     id: Option<&'a str>,
     /// The chain for which salts are derived. A retry may need those of a predecessor ledger.
     chain: Digest,
-    /// Whether a value is salted even if it has the form of a salted digest.
-    pub(super) salts_digests: bool,
     values: Vec<Salted>,
     /// Whether the caller has salted a value itself, so that its size is unknown.
     has_unknown_size: bool,
@@ -61,8 +57,7 @@ impl Client {
     /// Submits `operation`, with the idempotency id in `named`, if any. `spaces` lists the key
     /// prefixes whose values must stay erasable. Such values are replaced with salted digests, and
     /// are uploaded separately once the operation is durable.
-    #[doc(hidden)]
-    pub async fn submit_salting(
+    pub(crate) async fn submit_salting(
         &self,
         spaces: &[ForgettableSpace],
         named: Option<(&Keystore, &str)>,
@@ -179,7 +174,6 @@ impl<'a> Salting<'a> {
             spaces,
             id,
             chain: *client.shared.rules.chain(),
-            salts_digests: false,
             values: Vec::new(),
             has_unknown_size: false,
             has_read_state: false,
@@ -208,8 +202,8 @@ impl<'a> Salting<'a> {
         }
     }
 
-    /// Returns the forms in which `operation` would have been signed on `chain`. It has no size
-    /// class before format 4, or if an older client has signed it.
+    /// Returns the forms in which `operation` would have been signed on `chain`. An attempt
+    /// from before format 4 has no size class.
     pub(super) async fn forms_on(
         &self,
         chain: Digest,
@@ -217,7 +211,6 @@ impl<'a> Salting<'a> {
     ) -> Result<Vec<Bytes>, ClientError> {
         let mut salting = Self {
             chain,
-            salts_digests: self.salts_digests,
             ..Self::new(self.client, self.spaces, self.id)
         };
 
@@ -228,8 +221,7 @@ impl<'a> Salting<'a> {
 
     /// Returns the `salted` operation with the size class of its values, if it can have one.
     fn sized(&self, salted: &[u8]) -> Option<Vec<u8>> {
-        let has_classes = self.spaces.iter().any(|space| space.has_size_classes);
-        if !has_classes || self.has_unknown_size {
+        if self.has_unknown_size {
             return None;
         }
 
@@ -363,7 +355,7 @@ impl<'a> Salting<'a> {
     /// Returns the forgettable space (a key prefix with erasable values) that contains `key`.
     /// Returns `None` if there is none, or if `value` is already a salted digest.
     fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a ForgettableSpace> {
-        if digest_in(value).is_some() && !self.salts_digests {
+        if digest_in(value).is_some() {
             return None;
         }
         space_of(self.spaces, key)
@@ -372,8 +364,7 @@ impl<'a> Salting<'a> {
 
 /// Returns whether `operation` contains a plain value that must be replaced with a salted digest.
 /// This applies to keys under the prefixes in `spaces`, whose values must stay erasable.
-#[doc(hidden)]
-pub fn needs_salt(spaces: &[ForgettableSpace], operation: &[u8]) -> bool {
+pub(crate) fn needs_salt(spaces: &[ForgettableSpace], operation: &[u8]) -> bool {
     let is_in_one = |key: &Bytes| space_of(spaces, key).is_some();
     !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
 }

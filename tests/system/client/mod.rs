@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{Dev, Place, signal};
-use bytes::Bytes;
 use consortium::api::Wait;
 use consortium::application::kv::{KEY_BYTES_MAX, Operation};
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, ClientError, Doors, Options, Rules};
+use consortium::client::{Api, Client, ClientError, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use serde_json::Value;
 
@@ -44,12 +43,12 @@ impl Ledger {
         }
     }
 
-    fn client(&self, rules: Rules) -> Client {
+    fn client(&self, rules: TrustRoot) -> Client {
         let options = Options {
             limit: Duration::from_secs(10),
             ..Options::default()
         };
-        let doors = Arc::new(Doors(self.doors.clone()));
+        let doors = Arc::new(HttpTransport(self.doors.clone()));
         let secret = SecretKey::from_seed([7; 32]);
         Client::new(doors, rules, &self.genesis.parameters, secret, options)
     }
@@ -60,7 +59,7 @@ async fn what_a_client_wrote_it_reads_back_with_a_proof() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);
     let ledger = Ledger::of(&place);
-    let client = ledger.client(Rules::of(&ledger.genesis).expect("it makes a view"));
+    let client = ledger.client(TrustRoot::of(&ledger.genesis).expect("it makes a view"));
 
     for (number, member) in Dev::members(&place).into_iter().take(2).enumerate() {
         let key = format!("order/{number}");
@@ -89,20 +88,9 @@ async fn what_a_client_wrote_it_reads_back_with_a_proof() {
 
     let absent = client.get(b"order/2").await.expect("that is proved too");
     assert_eq!(absent.value, None);
-    // More than one request carries, by their number and by their length.
-    let absent = (0..600).map(|number| Bytes::from(format!("{number:0number$}")));
-    let keys: Vec<Bytes> = absent.chain(["order/1".into()]).collect();
-    let held = client.get_many(&keys).await.expect("all are proved");
-    let values: Vec<_> = held.iter().map(|held| held.value.as_deref()).collect();
-    assert_eq!(values, [&[None; 600][..], &[Some(&b"paid"[..])]].concat());
-    fs::write(place.path("many.proof"), held[600].proof.to_json()).expect("written");
-    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
-    place.done(&[&verify[..], &["many.proof"]].concat());
-    let long = client.get_many(&["a".into(), Bytes::new()]).await;
-    assert!(matches!(long, Err(ClientError::Refused { .. })), "{long:?}");
     let long = client.get(&[b'a'; KEY_BYTES_MAX + 1]).await;
     assert!(matches!(long, Err(ClientError::Refused { .. })), "{long:?}");
-    let blind = ledger.client(Rules::unchecked(ledger.genesis.chain(), 4));
+    let blind = ledger.client(TrustRoot::unchecked(ledger.genesis.chain(), 4));
     let unproved = blind.get(b"order/0").await;
     assert!(
         matches!(unproved, Err(ClientError::Unproved { .. })),

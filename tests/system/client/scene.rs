@@ -24,8 +24,6 @@ pub(crate) struct Scene<'a> {
     pub(crate) signer: String,
     /// The client's `CONSORTIUM_HOME`, relative to `place`.
     pub(crate) home: String,
-    /// An option of the next client. The command line takes a flag with each call instead.
-    pub(crate) allows_near_misses: bool,
     driver: &'a mut dyn Driver,
 }
 
@@ -42,7 +40,6 @@ impl<'a> Scene<'a> {
             name,
             signer: "driver".to_owned(),
             home: "home".to_owned(),
-            allows_near_misses: false,
             driver,
         };
         scene.connect_to_all();
@@ -118,7 +115,6 @@ impl<'a> Scene<'a> {
             "seconds": seconds,
             "home": self.place.path(&self.home),
             "signer": self.signer,
-            "allow_near_miss": self.allows_near_misses,
             "public": public,
         }))
     }

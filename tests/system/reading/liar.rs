@@ -1,4 +1,4 @@
-//! An HTTP proxy that makes a real member dishonest, or makes it look like an earlier release.
+//! An HTTP proxy that makes a real member dishonest.
 
 use std::sync::{Arc, Mutex};
 

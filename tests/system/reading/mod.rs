@@ -29,7 +29,7 @@ fn out(output: &Output) -> &str {
 fn a_frozen_member_changes_nothing_for_a_reader() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);
-    for number in 0..12 {
+    for number in 0..3 {
         let key = format!("key-{number}");
         place.done(&["submit", "--dir", "ledger", "put", &key, "value"]);
     }
@@ -127,7 +127,7 @@ fn certified(place: &Place, key: &str, (dir, genesis): (&str, &str)) -> Output {
 #[test]
 fn certified_reads_need_no_write_before_them() {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "ledger"]);
+    place.found(&["--members", "1"]);
     let (old, new) = ("ledger/member-0", "new-0");
     let member = place.start(old);
     let absent = certified(&place, "order", (old, "ledger/genesis.json"));

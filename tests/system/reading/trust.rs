@@ -1,4 +1,4 @@
-//! What the command line prints if a listed member lies, is stale, or is of an earlier release.
+//! What the command line prints if a listed member lies or is stale.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,6 @@ use serde_json::json;
 use super::liar::Liar;
 use super::*;
 use crate::client::liar::without_challenge;
-
-/// What a member of an earlier release lacks, and what it lacks for expired transactions.
-const OLD: &[&str] = &["/v1/receipts"];
-const OLD_AND_EXPIRED: &[&str] = &["/v1/receipts", "/v1/transactions"];
 
 fn urls(place: &Place) -> Vec<String> {
     let text = fs::read_to_string(place.path("ledger/cluster.json")).expect("it exists");
@@ -43,7 +39,6 @@ fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
     place.done(&["submit", "--dir", "ledger", "put", "invoice", "due"]);
     let liar = Liar::new(&urls(&place)[0]);
     let tail = ["tail", "--from", "0", "-o", "json"];
-    liar.hide(OLD);
     let event: Value = serde_json::from_str(out(&ask(&place, &liar.url, &tail))).expect("JSON");
     assert_eq!(event["operation"]["put"]["value"], "due");
     let block = ["block", &event["height"].to_string()];
@@ -79,7 +74,7 @@ fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
         }
     });
     for (hidden, reason) in [
-        (&[][..], "an older release"),
+        (&[][..], "could not get it confirmed"),
         (&["/readyz"], "lost contact"),
     ] {
         liar.hide(hidden);
@@ -131,38 +126,33 @@ fn no_member_can_change_an_event() {
     let (whole, part) = (honest(&tail), honest(&filtered));
     assert_eq!((whole.lines().count(), part.lines().count()), (3, 2));
 
-    for hidden in [&[][..], OLD] {
-        liar.hide(hidden);
-        for (field, forged) in [
-            ("/operation/put/value", json!("paid")),
-            ("/result/code", json!(1)),
-            ("/client", json!("11".repeat(32))),
-            ("/height", json!(77)),
-            ("/index", json!(1)),
-            ("/time", json!("2001-01-01T00:00:00.000000Z")),
-            ("/signer", json!("mallory")),
-        ] {
-            liar.rewrite(move |path, event| {
-                if path.starts_with("/v1/events") && event["sequence"] == 2 {
-                    *event.pointer_mut(field).expect("a field") = forged.clone();
-                }
-            });
-            for (words, want) in [(&tail[..], &whole), (&filtered[..], &part)] {
-                let output = ask(&place, &all, words);
-                assert_eq!(out(&output), want, "{field}: {}", err(&output));
+    for (field, forged) in [
+        ("/operation/put/value", json!("paid")),
+        ("/result/code", json!(1)),
+        ("/client", json!("11".repeat(32))),
+        ("/height", json!(77)),
+        ("/index", json!(1)),
+        ("/time", json!("2001-01-01T00:00:00.000000Z")),
+        ("/signer", json!("mallory")),
+    ] {
+        liar.rewrite(move |path, event| {
+            if path.starts_with("/v1/events") && event["sequence"] == 2 {
+                *event.pointer_mut(field).expect("a field") = forged.clone();
             }
-            // Only other members can contradict a name. For a forged client there is no offline
-            // proof at all, which the follower would wait for until its timeout.
-            if field != "/signer" && (field != "/client" || hidden.is_empty()) {
-                let output = ask(&place, &liar.url, &tail);
-                let before: Vec<&str> = whole.lines().take(2).collect();
-                assert_eq!(out(&output).lines().collect::<Vec<_>>(), before, "{field}");
-                assert_eq!(code(&output), 4, "{field}: {}", err(&output));
-            }
+        });
+        for (words, want) in [(&tail[..], &whole), (&filtered[..], &part)] {
+            let output = ask(&place, &all, words);
+            assert_eq!(out(&output), want, "{field}: {}", err(&output));
+        }
+        // Only other members can contradict a name.
+        if field != "/signer" {
+            let output = ask(&place, &liar.url, &tail);
+            let before: Vec<&str> = whole.lines().take(2).collect();
+            assert_eq!(out(&output).lines().collect::<Vec<_>>(), before, "{field}");
+            assert_eq!(code(&output), 4, "{field}: {}", err(&output));
         }
     }
 
-    liar.hide(&["/v1/transactions"]);
     for field in [
         "/receipts/0",
         "/groups/0",
@@ -178,7 +168,6 @@ fn no_member_can_change_an_event() {
         assert_eq!((code(&output), out(&output)), (4, ""), "{field}");
     }
 
-    liar.hide(&[]);
     let first: Value = serde_json::from_str(whole.lines().next().expect("a line")).expect("JSON");
     let block = ["block", &first["height"].to_string()];
     liar.rewrite(|_, block| {
@@ -188,36 +177,6 @@ fn no_member_can_change_an_event() {
     });
     assert_eq!(code(&ask(&place, &liar.url, &block)), 4);
     assert!(out(&ask(&place, &all, &block)).contains("due"));
-}
-
-#[test]
-fn events_of_members_without_batch_proofs_are_verified_too() {
-    let place = Place::new();
-    let _dev = Dev::with_members(&place, 4, &[]);
-    for key in ["a", "b", "c"] {
-        put(&place, key, "due");
-    }
-    let tail = ["tail", "--from", "0", "-o", "json"];
-    let urls = urls(&place);
-    let want = place.done(&[&tail[..], &["--api", &urls[0]]].concat());
-    let old: Vec<Liar> = urls.iter().map(|url| Liar::new(url)).collect();
-    let all: Vec<&str> = old.iter().map(|member| &member.url[..]).collect();
-
-    old[0].hide(OLD);
-    assert_eq!(out(&ask(&place, all[0], &tail)), want, "by offline proofs");
-    old.iter().for_each(|member| member.hide(OLD_AND_EXPIRED));
-    old[0].rewrite(|_, json| {
-        let forged = json.to_string().replace("due", "paid");
-        *json = serde_json::from_str(&forged).expect("JSON");
-    });
-    assert_eq!(
-        out(&ask(&place, &all.join(","), &tail)),
-        want,
-        "by agreement"
-    );
-    let alone = ask(&place, all[0], &[&tail[..], &["--timeout", "1"]].concat());
-    assert_eq!(out(&alone), "", "there is no unverified mode");
-    assert_ne!(code(&alone), 0);
 }
 
 #[test]
@@ -239,13 +198,10 @@ fn batch_proofs_cover_earlier_views_and_checkpoints() {
     let status = &place.json(&["status", "--dir", "ledger"])["members"][0];
     assert_ne!(status["view"], 0, "{status}");
     let url = &urls(&place)[0];
-    let member = Liar::new(url);
-    // Without these routes, only batch proofs can verify an event.
-    member.hide(&["/v1/transactions", "/v1/blocks"]);
     let held = place.json(&["checkpoint", "list", "--dir", "ledger"]);
     let first = held["members"][0]["first_sequence"].to_string();
     let tail = ["tail", "--from", &first, "-o", "json"];
-    let output = ask(&place, &member.url, &tail);
+    let output = ask(&place, url, &tail);
     let want = place.done(&[&tail[..], &["--api", url]].concat());
     assert!(want.contains("last"), "{want}");
     assert_eq!(out(&output), want, "{}", err(&output));

@@ -91,7 +91,6 @@ impl CredentialsFile {
     }
 
     /// Returns the members' addresses, including any passwords in them.
-    #[doc(hidden)]
     pub fn urls(&self) -> Vec<String> {
         self.members.iter().map(|entry| entry.url.clone()).collect()
     }

@@ -83,7 +83,6 @@ impl Credentials {
 
     /// Like [`Credentials::with_token_file`], for the token of a member's operator. That token has
     /// every scope, and its file may be created only later.
-    #[doc(hidden)]
     pub fn with_operator_token_file(self, path: &Path) -> Result<Self, ClientError> {
         let header = if path.exists() {
             Some(read_operator_token(path)?)
@@ -136,13 +135,11 @@ impl Credentials {
     }
 
     /// Returns whether a token was given.
-    #[doc(hidden)]
     pub fn has_token(&self) -> bool {
         self.token.is_some()
     }
 
     /// Takes from `defaults` the parts that these credentials lack.
-    #[doc(hidden)]
     #[must_use]
     pub fn or(self, defaults: &Self) -> Self {
         Self {

@@ -10,8 +10,8 @@ mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consortium_api::Problem;
 use consortium_api::statements::{Greeting, KeyToken, Statement};
-use consortium_api::{BOOTSTRAPPING, Problem};
 use consortium_blocks::Genesis;
 use consortium_crypto::{PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
@@ -127,7 +127,6 @@ impl Discovery {
 
     /// Returns the identity of the server at `url`, after it has accepted the key. The caller must
     /// check whose identity that is.
-    #[doc(hidden)]
     pub async fn probe(&self, url: &str) -> Result<PublicKey, AskError> {
         let chain = self.genesis.chain();
         let session = Session::open(url, &chain, &self.key, self.roots.as_ref()).await?;
@@ -136,7 +135,6 @@ impl Discovery {
     }
 
     /// Returns a token that the member at `url` accepts for `seconds`, and that member's greeting.
-    #[doc(hidden)]
     pub async fn token(&self, url: &str, seconds: u64) -> Result<(String, Greeting), ClientError> {
         let (surveyor, survey) = self.survey(&[url]).await?;
         let session = survey.greeted.get(&surveyor.listed[0]);
@@ -198,9 +196,8 @@ fn checked(url: &str) -> Result<String, ClientError> {
     Err(ClientError::Malformed { place, reason })
 }
 
-/// Only a release without greetings responds to a request for one that it is bootstrapping.
 fn is_temporary(error: &AskError) -> bool {
-    matches!(error, AskError::Problem(problem) if problem.passes() && problem.code != BOOTSTRAPPING)
+    matches!(error, AskError::Problem(problem) if problem.passes())
 }
 
 /// Returns whether no server has greeted, and at least one has said that it does not accept keys.

@@ -21,7 +21,6 @@ use crate::entries::{Entries, Error, Hidden, HiddenField};
 impl Entries {
     /// Returns the private fields in the terms of `agreement` that the reader cannot see, each with
     /// the key of its record.
-    #[doc(hidden)]
     pub async fn hidden_in(
         &self,
         agreement: &Agreement,
@@ -31,7 +30,6 @@ impl Entries {
     }
 
     /// Like [`Entries::hidden_in`], for the transaction that `signer` has `sealed`.
-    #[doc(hidden)]
     pub async fn hidden_in_terms(
         &self,
         sealed: &Transaction,
@@ -70,30 +68,13 @@ impl Entries {
     }
 
     /// Fails with [`Error::Record`] if the terms of `agreement` would restore an erased value.
-    #[doc(hidden)]
     pub async fn refuse_erased_terms(&self, agreement: &Agreement) -> Result<(), Error> {
-        let opening = Opening::new(&Self {
-            fetching: Fetching::All,
-            ..self.clone()
-        });
-        let terms = agreement.ordinary_terms();
-        let records = opening.proposed(terms, &agreement.proposer.client).await?;
-        Box::pin(opening.refuse_erased(terms, &records)).await
+        self.refuse_erased(agreement.ordinary_terms()).await
     }
 
     /// Fails if the terms of `agreement` break a private rule, would restore an erased value, or
     /// have a part for the reader's company that does not open. `opened` has them in plain text.
-    #[doc(hidden)]
-    pub async fn check_proposed_records(
-        &self,
-        agreement: &Agreement,
-        opened: &Transaction,
-    ) -> Result<(), Error> {
-        self.acceptance_guards(agreement, opened).await.map(drop)
-    }
-
-    /// Like [`Entries::check_proposed_records`], but returns the keys and versions on which the
-    /// result depends.
+    /// Returns the keys and versions on which the result depends.
     #[crate::compiled_once]
     pub(crate) async fn acceptance_guards(
         &self,
@@ -106,7 +87,7 @@ impl Entries {
         });
         let terms = agreement.ordinary_terms();
         let records = opening.proposed(terms, &agreement.proposer.client).await?;
-        Box::pin(opening.refuse_erased(terms, &records)).await?;
+        self.refuse_erased(terms).await?;
 
         let sets = agreement
             .update
@@ -173,7 +154,7 @@ impl Entries {
         let operation = Operation::Update(update).to_bytes();
         let operation = Bytes::from(operation.expect("a part of decoded terms must encode"));
 
-        let client = self.writer()?.client.allowing_near_misses();
+        let client = &self.writer()?.client;
         let inspected = client.inspect_fully(&operation).await?;
         if inspected.with_private_fields.is_empty() {
             return Ok(());

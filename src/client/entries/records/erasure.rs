@@ -9,10 +9,9 @@ use consortium_application::records::{
     FieldSpace, LIMIT_MAX, Query, Range, Transaction, record_of_part, references_in,
 };
 use consortium_crypto::sha256;
-use consortium_rulebook::{Edition, Group, Mismatch, Space};
-use futures_util::FutureExt;
+use consortium_rulebook::{Group, Mismatch, Space};
 
-use super::open::{Opening, Record, block_of, read_boxed, stored_value};
+use super::open::{Opening, block_of, read_boxed, stored_value};
 use super::rulebooks::FUTURE;
 use crate::confidential::{PRIVATE, is_private};
 use crate::entries::source::Origin;
@@ -42,7 +41,6 @@ pub struct ErasableParts {
 impl Entries {
     /// Returns a clone that reads closed keys from the books of `archive`, for example to erase
     /// them. All other keys still come from the members.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_books(&self, archive: Arc<dyn Source>) -> Self {
         Self {
@@ -71,7 +69,6 @@ impl Entries {
 
     /// Returns the parts that `forget` has to erase, or `None` if it has to erase `key` itself.
     /// Fails with [`Error::NothingToErase`] if it can do neither.
-    #[doc(hidden)]
     pub async fn parts_to_forget(&self, key: &Bytes) -> Result<Option<ErasableParts>, Error> {
         if is_private(key) || !self.reader.has_spaces() || self.reader.secret.is_none() {
             return Ok(None);
@@ -101,7 +98,6 @@ impl Entries {
 
     /// Returns the fields that are erased in any retained version of the record at `key`, even if
     /// the reader could never read them.
-    #[doc(hidden)]
     pub async fn erased_fields(&self, key: &Bytes) -> Result<BTreeSet<String>, Error> {
         let opening = Opening::finding_erasures(self);
         let versions = Box::pin(opening.stored_versions(key, None, usize::MAX)).await?;
@@ -364,39 +360,25 @@ impl Entries {
         }
         Ok(written)
     }
-}
 
-impl Opening {
-    /// Fails if the sealed `terms` of an agreement could restore an erased value. `records` are the
-    /// records with private fields in them. In edition 2, this only tells a party in advance what
-    /// the ledger would answer.
+    /// Fails if the sealed `terms` of an agreement could restore an erased value. This only tells a
+    /// party in advance what the ledger would answer.
     #[crate::compiled_once]
-    pub(super) async fn refuse_erased(
-        &self,
-        terms: &Transaction,
-        records: &BTreeMap<Bytes, Record>,
-    ) -> Result<(), Error> {
+    pub(super) async fn refuse_erased(&self, terms: &Transaction) -> Result<(), Error> {
         let changed = terms.changes.iter().map(|(key, _)| key);
         let erasable = changed.filter(|key| has_erasable_value(terms, key));
         let keys = BTreeSet::from_iter(
             erasable.map(|key| key.slice_ref(record_of_part(key).unwrap_or(key))),
         );
-        if keys.is_empty() {
-            return Ok(());
-        }
-
-        let book = match self.ledger.rulebook().await {
-            Err(Error::Read(error)) if error.is_beyond_scopes() => None,
-            book => book?,
-        };
-        if book.is_none_or(|book| book.edition() == Edition::First) {
-            return self.refuse_restorations(terms, records).boxed().await;
-        }
 
         let stated = stated_erasures(terms);
         for key in keys {
             let known = stated.get(&erasure_count_key(&key)).copied().unwrap_or(0);
-            if self.ledger.erasure_count(&key).await? != known {
+            let count = match self.erasure_count(&key).await {
+                Err(Error::Read(error)) if error.is_beyond_scopes() => continue,
+                count => count?,
+            };
+            if count != known {
                 let message = "it has been erased since these terms were proposed, so reject them";
                 return Err(Error::record(&key, Mismatch::new(None, message.into())));
             }
@@ -420,7 +402,7 @@ pub(super) async fn groups_of_all_rulebooks(
 }
 
 /// Returns whether the sealed `terms` give a forgettable value to the stored `key`.
-pub(super) fn has_erasable_value(terms: &Transaction, key: &Bytes) -> bool {
+fn has_erasable_value(terms: &Transaction, key: &Bytes) -> bool {
     terms.changes.iter().any(|(changed, value)| {
         let is_digest = |value: &Bytes| StoredForm::of(key, value) == StoredForm::Digest;
         changed == key && value.as_ref().is_some_and(is_digest)
@@ -428,7 +410,7 @@ pub(super) fn has_erasable_value(terms: &Transaction, key: &Bytes) -> bool {
 }
 
 /// Returns whether the sealed `terms` have an erasable part of the record at `key`.
-pub(super) fn has_erasable_part(terms: &Transaction, key: &Bytes) -> bool {
+fn has_erasable_part(terms: &Transaction, key: &Bytes) -> bool {
     terms.changes.iter().any(|(changed, _)| {
         record_of_part(changed) == Some(&key[..])
             && FieldSpace::of(changed).is_some_and(|(space, _)| space.is_erasable)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::{Condition, Who};
-use consortium_rulebook::{Edition, Group};
+use consortium_rulebook::Group;
 use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -36,7 +36,7 @@ pub(super) struct Facts<'a> {
 pub(super) struct Past {
     /// The groups in the newest rulebook that the writer's company has approved.
     pub(super) approved_groups: Arc<[Group]>,
-    /// The fields that are erasable or have ever been, if the ledger counts erasures.
+    /// The fields that are erasable or have ever been.
     pub(super) erasable_fields: BTreeSet<String>,
 }
 
@@ -51,13 +51,10 @@ impl Opening {
         let company = writer.member().unwrap_or_default();
         let mut pasts = BTreeMap::new();
         for prefix in terms.marked {
-            let mut past = Past {
+            let past = Past {
                 approved_groups: self.ledger.approved_groups(prefix, company).await?,
-                erasable_fields: BTreeSet::new(),
+                erasable_fields: self.ledger.ever_erasable(prefix).await?,
             };
-            if terms.book.edition() >= Edition::Second {
-                past.erasable_fields = self.ledger.ever_erasable(prefix).await?;
-            }
             pasts.insert(prefix.clone(), past);
         }
 
@@ -115,10 +112,6 @@ impl Opening {
         current.unread_former_fields = Box::pin(unread).await?;
         let superseded = self.superseded(&key, &current.record, current.block);
         current.superseded = Box::pin(superseded).await?;
-
-        if facts.terms.book.edition() == Edition::First && !request.cosigners.is_empty() {
-            Box::pin(self.find_erased_groups(&key, &mut current)).await?;
-        }
         Ok((key, current))
     }
 

@@ -12,7 +12,6 @@ mod checkers;
 mod derived;
 mod erasure;
 mod facts;
-mod first_edition;
 pub(crate) mod followed;
 mod moved;
 pub(super) mod object;

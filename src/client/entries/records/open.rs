@@ -62,17 +62,9 @@ pub(super) struct Record {
     pub(super) field_parts: BTreeMap<String, PartReference>,
     /// The groups whose part is known to be erased, whatever their fields are called now.
     pub(super) erased_groups: BTreeSet<String>,
-    /// The fields that had their values in those parts.
-    pub(super) erased_fields: BTreeSet<String>,
 }
 
 impl Record {
-    /// Returns whether the field `name` of `group` is erased. A rulebook may have renamed the field
-    /// since then, or moved it here from another group.
-    pub(super) fn is_erased_in(&self, group: &Group, name: &str) -> bool {
-        self.erased_groups.contains(&group.name) || self.erased_fields.contains(name)
-    }
-
     pub(super) fn seen(&self) -> Seen {
         Seen::Value {
             json: self.fields.to_json(),
@@ -116,9 +108,6 @@ impl Record {
                 }
                 Err(reason) => {
                     self.hidden.insert(name.clone(), *reason);
-                    if *reason == Hidden::Forgotten {
-                        self.erased_fields.insert(name.clone());
-                    }
                 }
             }
         }
@@ -488,14 +477,12 @@ impl Opening {
 impl Entries {
     /// Replaces a public record that the caller has read itself with the whole record. The entry
     /// must have the height, the time and the signers of its write.
-    #[doc(hidden)]
     pub async fn open_record(&self, entry: &mut Entry) -> Result<(), Error> {
         self.open_records(std::slice::from_mut(entry), true).await
     }
 
     /// Like [`Entries::open_record`] for each of `entries`, which are a history unless
     /// `are_newest`.
-    #[doc(hidden)]
     pub fn open_records<'a>(
         &'a self,
         entries: &'a mut [Entry],

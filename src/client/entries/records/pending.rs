@@ -34,7 +34,7 @@ pub(super) struct Current {
     pub(super) superseded: Vec<Superseded>,
     /// The block in which the record was written.
     pub(super) block: Block,
-    /// The count of its erasures, which only edition 2 keeps.
+    /// The count of its erasures.
     pub(super) erasures: u64,
 }
 

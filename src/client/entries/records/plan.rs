@@ -17,11 +17,10 @@ use consortium_application::records::{
     Condition, FieldSet, FieldSpace, Proposal, Transaction, Update, Who,
 };
 use consortium_crypto::sha256;
-use consortium_rulebook::{Edition, Mismatch, Space};
+use consortium_rulebook::{Mismatch, Space};
 
 use super::derived::takes_next_number;
 use super::facts::Facts;
-use super::first_edition::refills::refuse_proposed_refill;
 use super::object::Object;
 use super::open::Record;
 use super::pending::{Current, Effect};
@@ -206,10 +205,6 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn edition(&self) -> Edition {
-        self.facts.terms.book.edition()
-    }
-
     /// Divides the record `new`, which the request makes of `current` with the `stated` fields.
     fn split(
         &self,
@@ -239,7 +234,6 @@ impl Planner<'_> {
             records_count: own.map_or(1, |own| own.records_count),
             is_pinned: self.pinned.contains(key),
             cosigners: &request.cosigners,
-            rewrites_erased: self.stated.contains_key(&erasure_count_key(key)),
         };
         let refuse = |mismatch| Error::record(key, mismatch);
         let split = write.split().map_err(refuse)?;
@@ -253,14 +247,6 @@ impl Planner<'_> {
         current
             .check_unread_former_fields(space, stated, &split.record)
             .map_err(refuse)?;
-        if self.edition() == Edition::First {
-            if request.requires(key, current.version) {
-                write.refuse_refill()?;
-            }
-            if write.is_proposed() {
-                refuse_proposed_refill(space, key, &current.record, &split.record)?;
-            }
-        }
         Ok(split)
     }
 
@@ -272,9 +258,7 @@ impl Planner<'_> {
         }
 
         // A proposal can be rejected after any dry run, so it names its readers beforehand.
-        let may_surprise = split.has_unnamed_reader
-            && self.edition() >= Edition::Second
-            && self.request.cosigners.is_empty();
+        let may_surprise = split.has_unnamed_reader && self.request.cosigners.is_empty();
         Ok(!newcomers.is_empty() || split.adds_reader || may_surprise)
     }
 
@@ -287,10 +271,7 @@ impl Planner<'_> {
         split: &Split,
     ) -> Result<Option<(Bytes, Condition)>, Error> {
         let count_key = erasure_count_key(key);
-        if self.edition() == Edition::First
-            || split.parts.is_empty()
-            || self.stated.contains_key(&count_key)
-        {
+        if split.parts.is_empty() || self.stated.contains_key(&count_key) {
             return Ok(None);
         }
         if let Some(earlier) = &self.stated_earlier {
@@ -298,7 +279,7 @@ impl Planner<'_> {
             return Ok(count.map(|count| (count_key, Condition::Version(count))));
         }
 
-        // An erasure from before edition 2 has left no count.
+        // An erasure from before the ledger counted them shows only in the record.
         if current.erasures == 0 && current.record.erased_groups.is_empty() {
             return Ok(None);
         }

@@ -14,7 +14,7 @@ use consortium_application::records::{
     Agreement, Condition, Query, Transaction, Undeclared, record_of_part,
 };
 use consortium_committee::Height;
-use consortium_rulebook::{Edition, Mismatch, Rulebook};
+use consortium_rulebook::{Mismatch, Rulebook};
 use futures_util::FutureExt;
 
 use super::object::Object;
@@ -29,10 +29,10 @@ use crate::entries::{Entries, Error};
 /// Why a queued write cannot be signed.
 #[derive(Debug, thiserror::Error)]
 pub enum QueuedError {
-    /// The rulebook has edition 2, and does not declare one of the write's keys or fields.
+    /// The rulebook does not declare one of the write's keys or fields.
     #[error("a key was refused because {0}")]
     Undeclared(Undeclared),
-    /// The rulebook has edition 2, and the write could undo an erasure.
+    /// The write could undo an erasure.
     #[error("a record has been erased, and this request could restore it")]
     Erased,
     /// A secret value does not fit its fields. Its key is left out, because that may be secret too.
@@ -101,14 +101,14 @@ impl QueuedWrite<'_> {
     pub async fn prepare(&self) -> Result<Bytes, QueuedError> {
         match Box::pin(self.encode()).await {
             Ok(prepared) => Ok(prepared),
-            Err(error) => Err(self.in_terms_of_edition(error).boxed().await),
+            Err(error) => Err(self.classify(error).boxed().await),
         }
     }
 
     async fn encode(&self) -> Result<Bytes, QueuedError> {
         let Self { entries, seed, .. } = self;
         let mut plain = self.with_known_erasures().boxed().await?;
-        if !is_private_write(&self.operation) && entries.needs_split(&plain).await? {
+        if !is_private_write(&self.operation) {
             plain = Box::pin(entries.split_for_outbox(plain, seed, None)).await?;
         }
         let prepared = self.keyring.prepare(plain.clone(), seed).await;
@@ -145,28 +145,25 @@ impl QueuedWrite<'_> {
         Ok(operation)
     }
 
-    /// Gives a refusal the name that edition 2 has for it. Programs for edition 1 expect the other.
-    async fn in_terms_of_edition(&self, error: QueuedError) -> QueuedError {
+    /// Gives a refusal the name that the members have for it.
+    async fn classify(&self, error: QueuedError) -> QueuedError {
+        if matches!(error, QueuedError::Other(Error::Erased { .. })) {
+            return QueuedError::Erased;
+        }
+
         let is_about_content = matches!(
             error,
             QueuedError::Mistyped(_)
                 | QueuedError::Other(
-                    Error::Record { .. }
-                        | Error::Erased { .. }
-                        | Error::Confidential(ConfidentialError::NoSpace { .. })
+                    Error::Record { .. } | Error::Confidential(ConfidentialError::NoSpace { .. })
                 )
         );
         if !is_about_content {
             return error;
         }
-        let book = match self.entries.rulebook().await {
-            Ok(Some(book)) if book.edition() >= Edition::Second => book,
-            Ok(_) | Err(_) => return error,
+        let Ok(Some(book)) = self.entries.rulebook().await else {
+            return error;
         };
-
-        if matches!(error, QueuedError::Other(Error::Erased { .. })) {
-            return QueuedError::Erased;
-        }
         undeclared_in(&book, &self.operation).map_or(error, QueuedError::Undeclared)
     }
 
@@ -206,8 +203,6 @@ pub async fn check_queued_acceptance(
 ) -> Result<Acceptance, QueuedError> {
     let checked = Box::pin(entries.check_acceptance(agreement, opened)).await;
     if matches!(checked, Err(Error::Record { .. }))
-        && let Ok(Some(book)) = entries.rulebook().await
-        && book.edition() >= Edition::Second
         && let Err(Error::Record { .. }) = Box::pin(entries.refuse_erased_terms(agreement)).await
     {
         return Err(QueuedError::Erased);

@@ -144,7 +144,6 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like [`Entries::list`].
-    #[doc(hidden)]
     pub async fn rulebook(&self) -> Result<Option<Arc<Rulebook>>, Error> {
         Ok(self.rulebook_before(FUTURE).await?.map(|(_, book)| book))
     }
@@ -155,7 +154,6 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like [`Entries::list`].
-    #[doc(hidden)]
     pub async fn rulebook_at(
         &self,
         time_us: u64,
@@ -263,7 +261,6 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like [`Entries::list`].
-    #[doc(hidden)]
     pub async fn fields_ever_private(&self) -> Result<BTreeSet<(Bytes, String)>, Error> {
         // Asking for the groups of any key loads those of all spaces.
         groups_of_all_rulebooks(self, b"").await?;
@@ -283,7 +280,6 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like [`Entries::list`].
-    #[doc(hidden)]
     pub async fn prefixes_ever_erasable(&self) -> Result<BTreeSet<Bytes>, Error> {
         groups_of_all_rulebooks(self, b"").await?;
 

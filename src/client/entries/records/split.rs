@@ -14,7 +14,7 @@ use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_application::records::{FieldSet, FieldSpace, PARTS_FIELD, PartReference, Who};
 use consortium_crypto::{Digest, sha256};
-use consortium_rulebook::{Edition, Field, Group, Mismatch, Rulebook, Space};
+use consortium_rulebook::{Field, Group, Mismatch, Rulebook, Space};
 
 use super::moved::Superseded;
 use super::object::Object;
@@ -50,8 +50,6 @@ pub(super) struct Write<'a> {
     pub(super) is_pinned: bool,
     /// The parties that will sign the write too, if it is proposed.
     pub(super) cosigners: &'a BTreeSet<Who>,
-    /// Whether the caller means to write the record although it has been erased.
-    pub(super) rewrites_erased: bool,
 }
 
 /// A record as the ledger will store it.
@@ -404,7 +402,7 @@ impl Write<'_> {
         self.check_party(group)
     }
 
-    pub(super) fn is_proposed(&self) -> bool {
+    fn is_proposed(&self) -> bool {
         !self.cosigners.is_empty()
     }
 
@@ -417,10 +415,6 @@ impl Write<'_> {
             old.has(name) || self.field(name).is_some_and(|field| field.is_optional)
         };
         let has_parties = exists && group.reader_fields.iter().all(is_known);
-        if !has_parties && self.book.edition() == Edition::First {
-            return Ok(());
-        }
-
         let record = if has_parties { old } else { &self.new };
         let parties = record.parties(group);
         let is_party = parties.contains(self.writer);
@@ -442,8 +436,7 @@ impl Write<'_> {
         }
 
         // A party's own write is tried first instead, but any proposal can still be rejected.
-        let is_first_edition = self.book.edition() == Edition::First;
-        if is_party && (!self.is_proposed() || is_first_edition) {
+        if is_party && !self.is_proposed() {
             return Ok(());
         }
         if let Some(company) = self.unnamed_readers(group).first() {
@@ -585,14 +578,9 @@ impl Write<'_> {
             Mismatch::new(None, message.into())
         })?;
         let digest = sha256(&[&self.seed.0, group.name.as_bytes(), b"/", self.key]);
-        let mut id: [u8; 16] = *digest
-            .0
-            .first_chunk()
-            .expect("a digest is longer than an id");
-        if self.book.edition() == Edition::First {
-            self.mark_erasure_seen(group, &mut id);
-        }
-        Ok(PartReference::new(space, id))
+        let id = digest.0.first_chunk();
+        let id = id.expect("a digest is longer than an id");
+        Ok(PartReference::new(space, *id))
     }
 }
 

@@ -18,7 +18,8 @@ use super::request::{Request, Terms};
 use crate::entries::{Error, Hidden};
 
 const KEY: &str = "packs/1";
-const SPACES: &str = "
+const RULEBOOK: &str = "
+edition = 2
 [spaces.packs]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
@@ -69,8 +70,7 @@ fn current(book: &Rulebook, pack: Pack, writer: &str) -> Current {
         if !parties.contains(writer) {
             record.hidden.insert(field, Hidden::NotParty);
         } else if group.is_erasable && matches!(pack, Pack::Erased(_)) {
-            record.hidden.insert(field.clone(), Hidden::Forgotten);
-            record.erased_fields.insert(field);
+            record.hidden.insert(field, Hidden::Forgotten);
             record.erased_groups.insert(group.name.clone());
         } else {
             record.fields.push(&field, value);
@@ -88,13 +88,12 @@ fn current(book: &Rulebook, pack: Pack, writer: &str) -> Current {
 }
 
 fn planned(
-    edition: u8,
     pack: Pack,
     writer: &str,
     operation: &Operation,
     earlier: Option<&[u8]>,
 ) -> Result<Plan, Error> {
-    let book = Rulebook::parse(&format!("edition = {edition}{SPACES}")).expect("a rulebook");
+    let book = Rulebook::parse(RULEBOOK).expect("a rulebook");
     let marked = BTreeSet::from(["packs/".into()]);
     let terms = Terms {
         book: &book,
@@ -118,8 +117,8 @@ fn planned(
 }
 
 /// Returns the readers of a plan and what it needs, or the kind of refusal.
-fn summary(edition: u8, pack: Pack, writer: &str, operation: &Operation) -> String {
-    let plan = match planned(edition, pack, writer, operation, None) {
+fn summary(pack: Pack, writer: &str, operation: &Operation) -> String {
+    let plan = match planned(pack, writer, operation, None) {
         Ok(plan) => plan,
         Err(Error::Erased { .. }) => return "erased".into(),
         Err(Error::Record { .. }) => return "refused".into(),
@@ -164,40 +163,29 @@ fn a_value_is_encrypted_only_by_a_party_or_for_companies_that_its_writer_names()
     let hand_over = r#""holder":"carol","patient":"Ada""#;
     let named = format!(r#""seller":"alice","buyer":"bob",{price}"#);
 
-    // The last columns are the results in editions 1 and 2.
     for (pack, writer, operation, expected) in [
-        (Absent, "alice", put(price), ["alice bob"; 2]),
-        (Absent, "carol", put(price), ["alice bob", "refused"]),
-        (Absent, "carol", put(r#""note":"x""#), [""; 2]),
-        (Absent, "alice", put(r#""prize":7"#), ["refused"; 2]),
-        (Filled, "carol", set(r#""note":"x""#), [""; 2]),
-        (Filled, "bob", set(price), ["alice bob", "alice bob tried"]),
-        (Filled, "carol", set(price), ["refused"; 2]),
-        (Filled, "carol", propose(&["bob"], price), ["refused"; 2]),
+        (Absent, "alice", put(price), "alice bob"),
+        (Absent, "carol", put(price), "refused"),
+        (Absent, "carol", put(r#""note":"x""#), ""),
+        (Absent, "alice", put(r#""prize":7"#), "refused"),
+        (Filled, "carol", set(r#""note":"x""#), ""),
+        (Filled, "bob", set(price), "alice bob tried"),
+        (Filled, "carol", set(price), "refused"),
+        (Filled, "carol", propose(&["bob"], price), "refused"),
         (
             Filled,
             "carol",
             propose(&["alice", "bob"], price),
-            ["alice bob"; 2],
+            "alice bob",
         ),
-        (
-            Filled,
-            "alice",
-            propose(&["dave"], price),
-            ["alice bob", "refused"],
-        ),
-        (Filled, "alice", propose(&["bob"], price), ["alice bob"; 2]),
-        (Filled, "carol", propose(&["dave"], &named), ["refused"; 2]),
-        (Filled, "alice", set(hand_over), ["carol tried"; 2]),
-        (Filled, "alice", set(r#""holder":"carol""#), ["refused"; 2]),
-        (
-            Filled,
-            "alice",
-            propose(&["dave"], hand_over),
-            ["refused"; 2],
-        ),
+        (Filled, "alice", propose(&["dave"], price), "refused"),
+        (Filled, "alice", propose(&["bob"], price), "alice bob"),
+        (Filled, "carol", propose(&["dave"], &named), "refused"),
+        (Filled, "alice", set(hand_over), "carol tried"),
+        (Filled, "alice", set(r#""holder":"carol""#), "refused"),
+        (Filled, "alice", propose(&["dave"], hand_over), "refused"),
     ] {
-        let found = [1, 2].map(|edition| summary(edition, pack, writer, &operation));
+        let found = summary(pack, writer, &operation);
         assert_eq!(found, expected, "{pack:?} {writer} {operation:?}");
     }
 }
@@ -225,7 +213,7 @@ fn a_plan_states_the_count_only_for_values_that_have_outlasted_the_erasure() {
         (Rewritten, put(r#""patient":"Eve""#), "erased"),
     ] {
         assert_eq!(
-            summary(2, pack, "alice", &operation),
+            summary(pack, "alice", &operation),
             expected,
             "{pack:?} {operation:?}"
         );
@@ -235,13 +223,7 @@ fn a_plan_states_the_count_only_for_values_that_have_outlasted_the_erasure() {
 #[test]
 fn a_retry_has_the_bytes_of_its_attempt_even_after_a_further_erasure() {
     let encoded = |count, earlier| {
-        let plan = planned(
-            2,
-            Pack::Erased(count),
-            "alice",
-            &set(r#""price":7"#),
-            earlier,
-        );
+        let plan = planned(Pack::Erased(count), "alice", &set(r#""price":7"#), earlier);
         plan.and_then(Plan::encode).expect("a plan")
     };
 
@@ -251,7 +233,7 @@ fn a_retry_has_the_bytes_of_its_attempt_even_after_a_further_erasure() {
 }
 
 #[test]
-fn a_first_write_has_the_bytes_that_a_retry_by_an_earlier_release_expects() {
+fn a_first_write_has_the_bytes_that_a_retry_expects() {
     let seed = sha256(&[&[0; 32], &0_u64.to_le_bytes()]);
     let id = hex::encode(&sha256(&[&seed.0, b"buyer,seller/packs/1"]).0[..16]);
     let expected = whole(&format!(
@@ -263,12 +245,10 @@ fn a_first_write_has_the_bytes_that_a_retry_by_an_earlier_release_expects() {
     )
     .only_if(KEY, Condition::Version(0));
 
-    for edition in [1, 2] {
-        let plan = planned(edition, Pack::Absent, "alice", &put(r#""price":7"#), None);
-        let bytes = plan.and_then(Plan::encode).expect("a plan");
-        assert_eq!(
-            Operation::from_bytes(&bytes),
-            Ok(Operation::Transact(expected.clone()))
-        );
-    }
+    let plan = planned(Pack::Absent, "alice", &put(r#""price":7"#), None);
+    let bytes = plan.and_then(Plan::encode).expect("a plan");
+    assert_eq!(
+        Operation::from_bytes(&bytes),
+        Ok(Operation::Transact(expected))
+    );
 }

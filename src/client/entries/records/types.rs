@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use consortium_application::records::Undeclared;
-use consortium_rulebook::{Edition, Mismatch, Rulebook};
+use consortium_rulebook::{Mismatch, Rulebook};
 
 use crate::confidential::{Form, is_private, split};
 use crate::entries::{Checked, Entries, StoredForm};
@@ -26,8 +26,7 @@ impl Entries {
     /// # Errors
     ///
     /// Returns what is wrong with the first value that does not fit, without its key or contents.
-    #[doc(hidden)]
-    pub async fn check_secret_values(&self, operation: &[u8]) -> Result<(), Mismatch> {
+    pub(super) async fn check_secret_values(&self, operation: &[u8]) -> Result<(), Mismatch> {
         match self.mistyped_among(plain_values(operation)).await {
             Some((_, mismatch)) => Err(mismatch),
             None => Ok(()),
@@ -92,7 +91,7 @@ fn looks_like_record(value: &[u8]) -> bool {
 fn first_mismatch(book: &Rulebook, values: &[(Bytes, Bytes)]) -> Option<(Bytes, Mismatch)> {
     for (key, value) in values {
         // The guard checks no encrypted value, because that would cost such writes a request.
-        if book.edition() >= Edition::Second && is_private(key) && book.space_of(key).is_none() {
+        if is_private(key) && book.space_of(key).is_none() {
             let message = Undeclared::Space.to_string();
             return Some((key.clone(), Mismatch::new(None, message)));
         }

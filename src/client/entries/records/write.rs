@@ -354,20 +354,10 @@ impl Entries {
         join::<Error>(form, all).map_err(Error::of_confidential)
     }
 
-    /// Returns whether `operation` has values for a space with private or derived fields. Fails if
-    /// it has a record with private fields for another space.
-    #[doc(hidden)]
-    pub async fn needs_split(&self, operation: &Bytes) -> Result<bool, Error> {
-        let inspected = self.writer()?.client.inspect_fully(operation).await?;
-        Box::pin(self.refuse_misplaced_records(operation)).await?;
-        Ok(inspected.needs_plan())
-    }
-
     /// Returns `operation` with public records, parts and conditions on the records' versions, for
     /// [`Keyring::prepare`](crate::confidential::Keyring::prepare). The same `seed` gives the same
     /// result again if the prepared operation has been `executed` since.
-    #[doc(hidden)]
-    pub async fn split_for_outbox(
+    pub(super) async fn split_for_outbox(
         &self,
         operation: Bytes,
         seed: &[u8],

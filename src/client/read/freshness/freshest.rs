@@ -1,7 +1,7 @@
 //! Keeps the newest of several members' answers, and says when they include a correct member's.
 //!
 //! That member may lag, so f + 1 answers do not make a read current. They are the best that a read
-//! can get without attestations, which members of earlier releases do not give.
+//! can get without attestations.
 
 use consortium_blocks::Step;
 use consortium_committee::{Height, Sizes};
@@ -10,7 +10,7 @@ use super::Proved;
 
 /// Whether a read should wait for an answer from one more member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub(super) enum Need {
     /// The read should wait, because at least one of the members that have not answered is correct.
     Required,
     /// Another answer could be newer, but it may never come, because all remaining members may be
@@ -22,7 +22,7 @@ pub enum Need {
 
 /// Collects at most one proved answer from each member and keeps the newest.
 #[derive(Debug)]
-pub struct Freshest<T> {
+pub(super) struct Freshest<T> {
     listed: usize,
     /// The committee's fault threshold f. Once there is an answer, f is taken from the committee
     /// that certified the newest one.
@@ -35,7 +35,7 @@ pub struct Freshest<T> {
 impl<T: Proved> Freshest<T> {
     /// Starts a read. `listed` is the number of members whose addresses the client has, and `known`
     /// is the greatest height that the client has seen.
-    pub fn new(listed: usize, view_faults: usize, known: Height) -> Self {
+    pub(super) fn new(listed: usize, view_faults: usize, known: Height) -> Self {
         Self {
             listed,
             view_faults,
@@ -46,7 +46,7 @@ impl<T: Proved> Freshest<T> {
     }
 
     /// Adds the answer of a member, and returns whether it is the newest so far.
-    pub fn add(&mut self, answer: T) -> bool {
+    pub(super) fn add(&mut self, answer: T) -> bool {
         self.answers += 1;
         self.add_again(answer)
     }
@@ -66,7 +66,7 @@ impl<T: Proved> Freshest<T> {
 
     /// Returns whether the read must wait for another answer, would benefit from one, or is
     /// complete.
-    pub fn need(&self) -> Need {
+    pub(super) fn need(&self) -> Need {
         if self.answers < self.required() {
             Need::Required
         } else if self.answers < self.wanted() {
@@ -77,7 +77,7 @@ impl<T: Proved> Freshest<T> {
     }
 
     /// Returns the answer with the greatest height.
-    pub fn into_newest(self) -> Option<T> {
+    pub(super) fn into_newest(self) -> Option<T> {
         self.newest
     }
 

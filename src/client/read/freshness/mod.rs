@@ -22,7 +22,7 @@ use futures_util::TryFutureExt;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub use self::freshest::{Freshest, Need};
+use self::freshest::{Freshest, Need};
 use self::round::{Reply, Round, Verdict};
 use super::prover::Request;
 use crate::connect::challenge::{Attested, Challenge};

@@ -8,7 +8,7 @@
 //! Invariants:
 //! - With a genesis file, only a quorum of attestations leaves an answer unmarked. Enforced by
 //!   `verdict`.
-//! - One faulty member cannot make a missing quorum look like an upgrade. Tested by
+//! - One faulty member cannot make a missing quorum look harmless. Tested by
 //!   `the_mark_says_why_a_read_is_not_current`.
 
 use std::time::Duration;
@@ -58,8 +58,6 @@ pub(super) struct Round<'a, T> {
     attestations: Attestations,
     /// The number of further seats that must attest before the newest answer is current.
     missing: usize,
-    /// The number of members that have answered as an earlier release does.
-    older: usize,
     /// The members that could still be asked to relay.
     relayers: Vec<Relayer>,
     has_asked_again: bool,
@@ -84,7 +82,6 @@ impl<'a, T: Proved> Round<'a, T> {
             newest_member: 0,
             attestations: Attestations::new(rules, nonce),
             missing: rules.sizes().q,
-            older: 0,
             relayers: Vec::new(),
             has_asked_again: false,
             errors: Vec::new(),
@@ -101,7 +98,7 @@ impl<'a, T: Proved> Round<'a, T> {
         let answers = self.freshest.answers();
         let lacking = self.freshest.wanted().saturating_sub(answers).max(1);
 
-        if !self.may_become_current() {
+        if !self.rules.is_checked() {
             lacking
         } else if self.is_direct() {
             self.missing.max(self.witnesses_missing())
@@ -131,12 +128,11 @@ impl<'a, T: Proved> Round<'a, T> {
 
         // A newer answer can make earlier attestations count, which says nothing about this member.
         self.count(&[]);
-        let Some(attestations) = reply.attested.attestations else {
-            self.older += 1;
-            return !self.rules.is_checked();
-        };
+        if !self.rules.is_checked() {
+            return true;
+        }
         let missing_before = self.missing;
-        self.count(&attestations);
+        self.count(&reply.attested.attestations);
 
         let has_added_seat = self.missing < missing_before;
         if !reply.has_relayed {
@@ -159,7 +155,7 @@ impl<'a, T: Proved> Round<'a, T> {
         if self.freshest.add_again(reply.attested.answer) {
             self.newest_member = reply.member;
         }
-        self.count(&reply.attested.attestations.unwrap_or_default());
+        self.count(&reply.attested.attestations);
     }
 
     /// Records that a member has not responded in time.
@@ -178,7 +174,7 @@ impl<'a, T: Proved> Round<'a, T> {
     /// Decides how to go on after a response that `took` this long.
     pub(super) fn next(&self, took: Duration) -> Next {
         let need = self.freshest.need();
-        let is_hopeless = !self.may_become_current();
+        let is_hopeless = !self.rules.is_checked();
         let may_ask_again = !is_hopeless && !self.has_asked_again && self.relayer().is_some();
         let is_exhausted = self.responses() == self.listed && !may_ask_again;
         if self.is_current() || is_exhausted || (is_hopeless && need == Need::Nothing) {
@@ -188,13 +184,12 @@ impl<'a, T: Proved> Round<'a, T> {
         let answers = self.freshest.answers();
         let rejections = self.errors.iter().filter(|error| error.is_rejection());
         let is_rejected = rejections.count() >= self.freshest.required();
-        let is_pointless = is_hopeless || self.missing <= self.older;
         let patience = match need {
             Need::Required if is_rejected => Patience::Brief,
             Need::Required if exceeds_scopes(&self.errors, self.listed) => Patience::Long,
             Need::Required if answers == 0 => Patience::Full,
             Need::Required => Patience::Long,
-            Need::Desired | Need::Nothing if is_pointless => Patience::Brief,
+            Need::Desired | Need::Nothing if is_hopeless || self.missing == 0 => Patience::Brief,
             Need::Desired | Need::Nothing => Patience::For(ATTESTED_WITHIN.max(took * SLOW_FACTOR)),
         };
         Next::Ask(self.requests_wanted(), patience)
@@ -270,21 +265,13 @@ impl<'a, T: Proved> Round<'a, T> {
             };
         }
 
-        // A faulty member can pose as an earlier release, so up to f such answers explain only as
-        // many missing seats.
-        let is_upgrading =
-            self.older > self.freshest.faults() || (self.older > 0 && self.missing <= self.older);
-        if is_upgrading && self.has_correct_answer() {
-            return Verdict::Known(Some(StaleReason::OlderMembers));
-        }
-
         // If the whole quorum has answered, the other addresses may belong to no member at all.
         let quorum = self.rules.sizes().q;
-        let lacks_only_witness = self.missing == 0 || self.older >= quorum;
+        let lacks_only_witness = self.missing == 0;
 
-        // The members that the client does not list may be older, and so unable to attest a relay.
+        // The members that the client does not list may be too slow for a relay.
         // That explanation counts only if f + 1 members have answered this very read.
-        let responding = quorum.saturating_sub(self.missing) + self.older;
+        let responding = quorum.saturating_sub(self.missing);
         let is_partial = self.listed < self.rules.sizes().n && responding > self.freshest.faults();
         let has_few = serving < quorum || is_partial;
         let lacks_addresses = has_few && self.freshest.answers() >= confirming.min(serving);
@@ -292,11 +279,7 @@ impl<'a, T: Proved> Round<'a, T> {
             return too_few;
         }
 
-        let reason = if self.older > 0 {
-            Some(StaleReason::OlderMembers)
-        } else {
-            Some(StaleReason::TooFewAddresses)
-        };
+        let reason = Some(StaleReason::TooFewAddresses);
         Verdict::IfInContact { member, reason }
     }
 
@@ -320,12 +303,6 @@ impl<'a, T: Proved> Round<'a, T> {
             return 0;
         }
         needed.saturating_sub(self.freshest.answers())
-    }
-
-    /// Returns whether enough members may run a release that attests.
-    fn may_become_current(&self) -> bool {
-        let sizes = self.rules.sizes();
-        self.rules.is_checked() && self.older <= sizes.n - sizes.q
     }
 
     fn has_correct_answer(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Reads from members that lag, lie, are slow or run an earlier release, on a paused clock.
+//! Reads from members that lag, lie or are slow, on a paused clock.
 
 use std::future::{pending, ready};
 use std::sync::Mutex;
@@ -15,7 +15,6 @@ use crate::lock;
 use crate::verify::known_views::Goal;
 
 const TOO_FEW: Option<StaleReason> = Some(StaleReason::TooFewMembers);
-const OLDER: Option<StaleReason> = Some(StaleReason::OlderMembers);
 const FEW_ADDRESSES: Option<StaleReason> = Some(StaleReason::TooFewAddresses);
 
 #[derive(Debug)]
@@ -60,8 +59,8 @@ enum Member {
     Impersonates(u64),
     /// Another address of the first member.
     Twin(u64),
-    /// Proves this height as an earlier release does.
-    Old(u64),
+    /// Proves this height, but attests nothing.
+    Mute(u64),
     Frozen,
     Down,
     Denies,
@@ -90,7 +89,7 @@ fn problem(status: u16, code: &'static str) -> AskError {
 async fn respond(member: Member, request: Request) -> Result<Attested<Found>, AskError> {
     let height = match member {
         At(height) | Connected(height) | Observer(height) | Repeats(height) | Boasts(height)
-        | Impersonates(height) | Twin(height) | Old(height) => height,
+        | Impersonates(height) | Twin(height) | Mute(height) => height,
         Slow(height) => {
             let late = timeout(Duration::from_secs(2), pending()).await;
             late.unwrap_or(height)
@@ -104,30 +103,27 @@ async fn respond(member: Member, request: Request) -> Result<Attested<Found>, As
     };
 
     let seat = u8::try_from(request.member).expect("a small list");
-    let attestations = request
-        .challenge
-        .and_then(|Challenge { nonce, asks_relay }| {
-            let by_all = |nonce| Vec::from_iter((0..4).map(|seat| attest(seat, nonce, 0, height)));
-            let own = attest(seat, nonce, 0, height);
-            Some(match member {
-                Connected(_) | Observer(_) if asks_relay => by_all(nonce),
-                Observer(_) => Vec::new(),
-                Repeats(_) => by_all(fill(1)),
-                Boasts(_) => vec![attest(seat, nonce, 0, u64::MAX)],
-                Impersonates(_) => {
-                    let (_, signature) = own.rsplit_once('.').expect("a JWS");
-                    let forge = |text: &String| {
-                        let (signed, _) = text.rsplit_once('.').expect("a JWS");
-                        format!("{signed}.{signature}")
-                    };
-                    by_all(nonce).iter().map(forge).collect()
-                }
-                Twin(_) => vec![attest(0, nonce, 0, height)],
-                Old(_) => return None,
-                At(_) | Slow(_) | Connected(_) | Frozen | Down | Denies | Forges | Refuses
-                | Withholds => vec![own],
-            })
-        });
+    let attestations = request.challenge.map(|Challenge { nonce, asks_relay }| {
+        let by_all = |nonce| Vec::from_iter((0..4).map(|seat| attest(seat, nonce, 0, height)));
+        let own = attest(seat, nonce, 0, height);
+        match member {
+            Connected(_) | Observer(_) if asks_relay => by_all(nonce),
+            Observer(_) | Mute(_) => Vec::new(),
+            Repeats(_) => by_all(fill(1)),
+            Boasts(_) => vec![attest(seat, nonce, 0, u64::MAX)],
+            Impersonates(_) => {
+                let (_, signature) = own.rsplit_once('.').expect("a JWS");
+                let forge = |text: &String| {
+                    let (signed, _) = text.rsplit_once('.').expect("a JWS");
+                    format!("{signed}.{signature}")
+                };
+                by_all(nonce).iter().map(forge).collect()
+            }
+            Twin(_) => vec![attest(0, nonce, 0, height)],
+            At(_) | Slow(_) | Connected(_) | Frozen | Down | Denies | Forges | Refuses
+            | Withholds => vec![own],
+        }
+    });
 
     let answer = Found {
         proof: proof_at(0, height),
@@ -136,7 +132,7 @@ async fn respond(member: Member, request: Request) -> Result<Attested<Found>, As
     };
     Ok(Attested {
         answer,
-        attestations,
+        attestations: attestations.unwrap_or_default(),
         record_map: None,
     })
 }
@@ -194,7 +190,7 @@ async fn a_read_asks_no_more_members_than_it_needs() {
     let cases: [(&[Member], &[Turn]); 6] = [
         (&[Connected(9); 4], &[]),
         (&[Down, At(9), At(9), At(9)], &[(3, false)]),
-        (&[Old(9), At(9), At(9), At(9)], &[(3, false)]),
+        (&[Mute(9), At(9), At(9), At(9)], &[(3, false)]),
         (&[Frozen, At(9), At(9), At(9)], &[(3, true)]),
         (&[Down, Connected(9), Down], &[(1, true)]),
         (&[Repeats(9), Connected(9), Down], &[(1, true)]),
@@ -218,7 +214,7 @@ async fn one_faulty_member_cannot_make_a_read_stale() {
         Repeats(1),
         Boasts(1),
         Impersonates(1),
-        Old(1),
+        Mute(1),
         Frozen,
         Down,
         Denies,
@@ -271,23 +267,22 @@ async fn a_member_outside_the_committee_can_relay() {
 #[tokio::test(start_paused = true)]
 async fn the_mark_says_why_a_read_is_not_current() {
     // The columns are the marks if the answering member reaches a quorum, and if it does not.
-    let cases: [(&[Member], [Option<StaleReason>; 2]); 16] = [
+    let cases: [(&[Member], [Option<StaleReason>; 2]); 15] = [
         (&[At(1), Down, Down, Down], [TOO_FEW; 2]),
         (&[At(1), At(1), Boasts(1), Down], [TOO_FEW; 2]),
-        (&[Old(1), At(1), Frozen, Frozen], [TOO_FEW; 2]),
-        (&[Old(1), Down, Down, Down], [TOO_FEW; 2]),
-        (&[Old(1), At(1), At(1), Frozen], [OLDER; 2]),
-        (&[Old(1), Old(1), Frozen, Frozen], [OLDER; 2]),
-        (&[Old(1)], [OLDER, TOO_FEW]),
-        (&[Denies, Denies, Denies, Old(1)], [OLDER, TOO_FEW]),
+        (&[Mute(1), At(1), Frozen, Frozen], [TOO_FEW; 2]),
+        (&[Mute(1), Down, Down, Down], [TOO_FEW; 2]),
+        (&[Mute(1), At(1), At(1), Frozen], [TOO_FEW; 2]),
+        (&[Mute(1), Mute(1), Frozen, Frozen], [TOO_FEW; 2]),
+        (&[Denies, Denies, Denies, At(1)], [FEW_ADDRESSES, TOO_FEW]),
         (&[At(1)], [FEW_ADDRESSES, TOO_FEW]),
         (&[At(1), At(1)], [FEW_ADDRESSES, TOO_FEW]),
-        (&[Old(1), At(1), Boasts(1), Frozen], [TOO_FEW; 2]),
-        (&[Old(1), At(1), Down], [OLDER, TOO_FEW]),
+        (&[Mute(1), At(1), Boasts(1), Frozen], [TOO_FEW; 2]),
+        (&[Mute(1), At(1), Down], [TOO_FEW; 2]),
         (&[At(1), At(1), Down], [FEW_ADDRESSES, TOO_FEW]),
         (&[Repeats(1), Repeats(1), At(1)], [TOO_FEW; 2]),
         (&[At(1), Down], [TOO_FEW; 2]),
-        (&[Old(1), Down], [TOO_FEW; 2]),
+        (&[Mute(1), Down], [TOO_FEW; 2]),
     ];
     for (members, reasons) in cases {
         for (is_in_contact, reason) in [true, false].into_iter().zip(reasons) {
@@ -299,22 +294,11 @@ async fn the_mark_says_why_a_read_is_not_current() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_members_are_not_asked_to_relay() {
-    let reader = Reader::new();
-    assert_eq!(reader.read(&[Old(9); 4]).await, (9, OLDER));
-    assert!(
-        lock(&reader.asked)
-            .iter()
-            .all(|(_, asks_relay)| !asks_relay)
-    );
-}
-
-#[tokio::test(start_paused = true)]
 async fn all_members_are_asked_for_a_height_that_the_client_has_seen() {
     let mut reader = Reader::new();
     reader.state = State::Newest(Height(9));
-    let older = [Old(8), Old(8), Old(8), Old(9)];
-    assert_eq!(reader.read(&older).await, (9, OLDER));
+    let silent = [Mute(8), Mute(8), Mute(8), Mute(9)];
+    assert_eq!(reader.read(&silent).await, (9, TOO_FEW));
 
     // That height may not be durable yet, so a current answer outweighs it.
     assert_eq!(reader.read(&[At(8); 4]).await, (8, None));
@@ -336,7 +320,7 @@ async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
         let attested = Attested {
             answer,
             record_map: None,
-            attestations: Some(vec![claims.sign(&identity(0), &genesis.chain())]),
+            attestations: vec![claims.sign(&identity(0), &genesis.chain())],
         };
 
         let mut round = Round::new(&rules, fill(7), listed, Height(0));
@@ -351,15 +335,15 @@ async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_second_address_does_not_block_an_older_ledger_of_one_member() {
+async fn a_dead_second_address_does_not_block_a_ledger_of_one_member() {
     let mut genesis = full_genesis();
     genesis.founders.truncate(1);
 
-    for (is_in_contact, reason) in [(true, OLDER), (false, TOO_FEW)] {
+    for (is_in_contact, reason) in [(true, FEW_ADDRESSES), (false, TOO_FEW)] {
         let mut reader = Reader::new();
         reader.rules = TrustRoot::of(&genesis).expect("a valid genesis");
         reader.is_in_contact = is_in_contact;
-        assert_eq!(reader.read(&[Old(1), Down]).await, (1, reason));
+        assert_eq!(reader.read(&[At(1), Down]).await, (1, reason));
     }
 }
 

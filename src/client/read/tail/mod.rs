@@ -115,7 +115,6 @@ impl Members {
     /// Follows the verified events for a program that decrypts them with the key `reader`. If that
     /// key loses its name, the stream fails at the next event with confidential data, and
     /// [`AskError::is_key_replaced`] is true for the error.
-    #[doc(hidden)]
     pub fn events_for(&self, reader: Option<PublicKey>, from: u64, rules: &TrustRoot) -> Tail {
         let mut tail = self.events(from).verified(rules);
         if let Some(key) = reader

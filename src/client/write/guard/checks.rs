@@ -2,27 +2,28 @@
 //! them to users, and the Python and JavaScript clients have the same ones.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::Problem;
+use consortium_api::{CLOSED_CODE, Problem};
 use consortium_application::kv;
-use consortium_application::records::unstable::Admission;
+use consortium_application::records::unstable::{Admission, Placement};
 use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{Condition, Operation, Transaction, Update, digest_in};
-use consortium_blocks::Feature;
-use consortium_confidential::{Header, Names};
+use consortium_confidential::Names;
 use tokio::time::Instant;
 
 use super::declarations;
-use super::first_edition::Written;
-use super::first_edition::near_miss::looks_private;
 use super::source::MemberAnswers;
 use super::spaces::{Space, Spaces};
 use super::{Check, Inspected, quoted};
 use crate::private_prefix::is_private;
 use crate::{AskError, ForgettableSpace, Shared};
+
+/// The code of a refusal of a record that may have a private field, which members use too.
+pub(super) const PRIVATE_FIELD_CODE: &str = "private_field";
+/// The code of a refusal of a key that may show a name which a confidential space hides.
+pub(super) const HIDDEN_NAME_CODE: &str = "hidden_name";
 
 /// How long a client expects a space that it has asked for. Evicting the keys under a prefix can
 /// take many blocks, and no query shows that it is in progress.
@@ -31,6 +32,9 @@ const CREATION_AGE: Duration = Duration::from_secs(600);
 const CREATIONS_MAX: usize = 256;
 /// The number of hex digits that the ledger stores in place of a hidden name.
 const TAG_DIGITS: usize = 64;
+/// The prefixes of the keys that programs make to tell the ledger something, such as a title or a
+/// count of erasures.
+const MARKERS: [&str; 5] = ["_by/", "_size/", "_tables/", "_title/", "_update/"];
 
 /// The forgettable spaces that this client has asked for, but has not seen yet, newest first.
 #[derive(Default)]
@@ -109,6 +113,20 @@ fn expectations(update: &Update) -> Vec<Step<'_>> {
     steps
 }
 
+/// Returns whether `operation` writes, deletes or compares a key outside `_private/`.
+pub(super) fn has_public_keys(operation: &[u8]) -> bool {
+    let decoded = Operation::from_bytes(operation).ok();
+    let outline = decoded.as_ref().and_then(Operation::outline);
+    let steps = steps(operation, outline.as_deref());
+    steps.iter().any(|(key, _)| !is_private(key))
+}
+
+fn is_marker(key: &[u8]) -> bool {
+    MARKERS
+        .iter()
+        .any(|start| key.starts_with(start.as_bytes()))
+}
+
 /// Returns whether `operation` is a write that earlier checks show to pass, without any warning.
 pub(super) fn is_known_to_pass(
     operation: &[u8],
@@ -124,24 +142,30 @@ pub(super) fn is_known_to_pass(
         return false;
     }
 
+    let outline = decoded.as_ref().and_then(Operation::outline);
     let passes = |(key, value): Step<'_>| {
-        if looks_private(key) {
-            return is_private(key) && check.will_be_sealed && !spaces.source.has_older_data();
+        if is_private(key) {
+            return check.will_be_sealed;
         }
         let Some(value) = value else {
-            return true;
+            return spaces.known_around(key).is_some()
+                || spaces.are_all_ordinary()
+                || is_marker(key);
         };
 
         if declarations::will_be_completed(admission, key, check) {
             return false;
         }
 
-        // In edition 1, a prefix can be known as public although it has no space.
-        let has_space = admission.in_effect().is_some();
-        spaces.is_public(key) && declarations::check(admission, key, value, has_space).is_ok()
+        // The list is searched for protected spaces only on a scratch pad.
+        let placement = match spaces.known_around(key) {
+            Some(space) if !space.is_protected() => Placement::InSpace,
+            None if spaces.are_all_ordinary() => Placement::OnScratchPad,
+            Some(_) | None => return false,
+        };
+        declarations::check(admission, key, value, placement).is_ok()
     };
 
-    let outline = decoded.as_ref().and_then(Operation::outline);
     let update = decoded.as_ref().and_then(Operation::update);
     let mut all = steps(operation, outline.as_deref());
     all.extend(update.into_iter().flat_map(expectations));
@@ -169,85 +193,63 @@ impl Checker<'_> {
         );
         let outline = decoded.as_ref().and_then(Operation::outline);
         let update = decoded.as_ref().and_then(Operation::update);
-        let is_update = update.is_some();
-        let has_declarations = self.admission.in_effect().is_some();
         let mut forgettable = BTreeMap::new();
         let mut with_private_fields = BTreeSet::new();
         let mut has_derived_fields = false;
+        let mut named = Vec::new();
 
         let mut all = steps(operation, outline.as_deref());
         all.extend(update.into_iter().flat_map(expectations));
         for (key, value) in all {
-            let is_plain = value.is_some_and(|value| self.stays_plain(key, value));
-            let names_key = !is_private(key) || !self.check.will_be_sealed && value.is_none();
-            if !(is_plain || names_key && looks_private(key)) {
+            if is_private(key) {
+                // A value there is an envelope by now, or will be sealed together with its key.
+                if value.is_none() && !self.check.will_be_sealed && !is_published {
+                    let space = self.spaces.covering(key).await?;
+                    self.private_key(key, space.as_ref()).await?;
+                }
+                continue;
+            }
+            let Some(value) = value else {
+                if !is_published && !is_marker(key) {
+                    named.push(key);
+                }
+                continue;
+            };
+            if digest_in(value).is_some() {
                 continue;
             }
 
             let space = self.spaces.covering(key).await?;
+            if space.is_none() && self.creations.covers(key) {
+                return Err(not_created(key));
+            }
             if !is_published {
-                // The planner checks the fields of a record that it is going to split.
-                let will_be_planned = self.check.will_be_split
-                    && space.as_ref().is_some_and(|space| space.has_private_fields);
-                if let Some(value) = value
-                    && !will_be_planned
-                {
-                    declarations::check(self.admission, key, value, space.is_some())?;
-                }
-
-                // A key without a value can still be a hidden name with a mistyped prefix.
-                if !has_declarations || value.is_none() {
-                    let written = value.map(|value| Written { value, is_update });
-                    self.near_miss(key, space.as_ref(), written).await?;
-                }
-                if names_key && is_private(key) {
-                    self.private_key(key, space.as_ref()).await?;
-                }
+                self.value(key, value, space.as_ref()).await?;
             }
+            let Some(space) = space else {
+                continue;
+            };
 
-            match space {
-                Some(space) if is_plain => {
-                    self.creations.remove(key);
-                    has_derived_fields |=
-                        declarations::will_be_completed(self.admission, key, &self.check);
-                    if space.has_private_fields {
-                        with_private_fields.insert(space.prefix);
-                    } else if !space.is_forgettable {
-                        self.spaces.note_public(&space.prefix);
-                    } else if self.spaces.source.names(&space).await?.is_none() {
-                        forgettable.insert(space.prefix, space.is_once);
-                    }
-                }
-                None if is_plain && self.creations.covers(key) => return Err(not_created(key)),
-                Some(_) | None => {}
+            self.creations.remove(key);
+            if space.is_forgettable {
+                forgettable.insert(space.prefix, space.is_once);
+            } else if space.has_private_fields && self.check.will_be_split && !is_published {
+                with_private_fields.insert(space.prefix);
             }
+            has_derived_fields |= declarations::will_be_completed(self.admission, key, &self.check);
         }
 
-        if is_published {
-            with_private_fields.clear();
+        // The refusal of a value comes first, because it explains more.
+        for key in named {
+            self.public_key(key).await?;
         }
-        if !self.check.will_be_split {
-            for prefix in std::mem::take(&mut with_private_fields) {
-                // The declarations can be a second older than the space.
-                if !declarations::has_private_fields(self.admission, &prefix) {
-                    Box::pin(self.private_fields(&prefix, operation)).await?;
-                }
-            }
-        }
-
         if let Some(decoded) = &decoded {
             Box::pin(self.space_operation(decoded)).await?;
-            Box::pin(self.agreement(decoded)).await?;
             let members = &self.spaces.source.members;
             Box::pin(self.shared.warn_of_rules(members, decoded)).await;
         }
 
-        let has_size_classes = !forgettable.is_empty() && self.has(Feature::SizeClasses).await?;
-        let space = |(prefix, is_once)| ForgettableSpace {
-            prefix,
-            is_once,
-            has_size_classes,
-        };
+        let space = |(prefix, is_once)| ForgettableSpace { prefix, is_once };
         Ok(Inspected {
             forgettable: forgettable.into_iter().map(space).collect(),
             with_private_fields,
@@ -255,21 +257,37 @@ impl Checker<'_> {
         })
     }
 
-    #[crate::compiled_once]
-    pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
-        let known_format = &self.shared.guard.known_format;
-        let format = feature.first_format();
-        if known_format.load(Ordering::Relaxed) < format && self.spaces.source.has(feature).await? {
-            known_format.fetch_max(format, Ordering::Relaxed);
+    /// Fails unless the plain `value` may be signed for `key`, which lies in `space`.
+    async fn value(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        space: Option<&Space>,
+    ) -> Result<(), AskError> {
+        if let Some(space) = space.filter(|space| space.has_private_fields) {
+            // The planner checks the fields of a record that it is going to split.
+            if self.check.will_be_split {
+                return Ok(());
+            }
+            if !declarations::has_private_fields(self.admission, key) {
+                return Err(unknown_fields(space));
+            }
         }
-        Ok(known_format.load(Ordering::Relaxed) >= format)
-    }
 
-    fn stays_plain(&self, key: &[u8], value: &[u8]) -> bool {
-        // Before format 3, a forgettable space can lie under `_private/`.
-        let may_be_ordinary =
-            || self.spaces.source.has_older_data() && Header::read(value).is_err();
-        digest_in(value).is_none() && (!is_private(key) || may_be_ordinary())
+        // A narrow token sees no ordinary space, and so leaves those to the members.
+        let placement = if space.is_some_and(|space| space.is_forgettable) {
+            Placement::InForgettableSpace
+        } else if space.is_some() || self.spaces.is_scoped() {
+            Placement::InSpace
+        } else if self.shared.guard.is_scratch_pad
+            && self.admission.in_effect().is_none()
+            && !self.spaces.has_protected().await?
+        {
+            Placement::OnScratchPad
+        } else {
+            Placement::Outside
+        };
+        declarations::check(self.admission, key, value, placement)
     }
 
     /// Checks the operations that name a key or a prefix outside a transaction.
@@ -282,40 +300,53 @@ impl Checker<'_> {
             self.creations.remove(prefix);
         }
 
+        if let Operation::Forget(key) = operation
+            && !is_private(key)
+        {
+            return self.public_key(key).await;
+        }
         if operation.transaction().is_some() || operation.update().is_some() {
             return Ok(());
         }
-        let Some(key) = operation.keys().pop().filter(|key| looks_private(key)) else {
+        let Some(key) = operation.keys().pop().filter(|key| is_private(key)) else {
             return Ok(());
         };
 
         let space = self.spaces.covering(&key).await?;
         if matches!(operation, Operation::Forget(_)) {
-            self.near_miss(&key, space.as_ref(), None).await?;
-            if is_private(&key) && !space.as_ref().is_some_and(|space| space.is_forgettable) {
+            if !space.as_ref().is_some_and(|space| space.is_forgettable) {
                 let what = format!("{} is not in a forgettable space", quoted(&key));
                 let help = "the values of this space cannot be erased, but you can delete the key";
                 return Err(refusal("no_space", &what, help));
             }
-            if is_private(&key) {
-                self.private_key(&key, space.as_ref()).await?;
-            }
-        } else if space.as_ref().is_none_or(|space| space.prefix != key) {
-            let is_new = matches!(
-                operation,
-                Operation::CreateSpace(..)
-                    | Operation::CreateSpaceWith(_)
-                    | Operation::ClaimSpace(..)
-            );
-            if !is_new {
-                self.near_miss(&key, space.as_ref(), None).await?;
-            }
-            if space.is_some() {
-                self.private_key(&key, space.as_ref()).await?;
-            }
+            self.private_key(&key, space.as_ref()).await?;
+        } else if space.as_ref().is_some_and(|space| space.prefix != key) {
+            self.private_key(&key, space.as_ref()).await?;
         }
 
         Ok(())
+    }
+
+    /// Fails if a key without a value may be a hidden name whose `_private/` is mistyped. That is
+    /// so if it is in no space and has no entry, on a ledger with confidential spaces.
+    async fn public_key(&mut self, key: &[u8]) -> Result<(), AskError> {
+        let spaces = &mut *self.spaces;
+        if spaces.covering(key).await?.is_some()
+            || spaces.is_scoped()
+            || !spaces.has_confidential().await?
+        {
+            return Ok(());
+        }
+
+        match spaces.source.is_stored(key).await {
+            Ok(false) => {
+                let what = format!("{} lies in no space, and has no entry", quoted(key));
+                let help = "correct the key, which would otherwise stay in a block";
+                Err(refusal(HIDDEN_NAME_CODE, &what, help))
+            }
+            Err(error) if !error.has_code(CLOSED_CODE) => Err(error),
+            Ok(true) | Err(_) => Ok(()),
+        }
     }
 
     /// Fails if a key under `_private/` may end with a hidden name.
@@ -339,8 +370,18 @@ impl Checker<'_> {
 
         let what = format!("{} may contain a hidden name", quoted(key));
         let help = "name a space by its exact prefix. In a program, pass keys through a Keyring";
-        Err(refusal("hidden_name", &what, help))
+        Err(refusal(HIDDEN_NAME_CODE, &what, help))
     }
+}
+
+fn unknown_fields(space: &Space) -> AskError {
+    let what = format!(
+        "the space {} has private fields, and this client cannot tell which ones are public",
+        quoted(&space.prefix)
+    );
+    let help = "write whole records through Client::entries with the feature `confidential`, and \
+                with a token that may read the whole ledger";
+    refusal(PRIVATE_FIELD_CODE, &what, help)
 }
 
 fn not_created(key: &[u8]) -> AskError {
@@ -352,7 +393,7 @@ fn not_created(key: &[u8]) -> AskError {
     refusal("no_space", &what, help)
 }
 
-pub(super) fn refusal(code: &'static str, what: &str, help: &'static str) -> AskError {
+fn refusal(code: &'static str, what: &str, help: &'static str) -> AskError {
     let message = format!("{what}, so nothing was sent");
     AskError::Problem(Problem::new(422, code, message, help))
 }

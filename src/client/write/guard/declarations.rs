@@ -1,4 +1,4 @@
-//! Refuses a value that the rulebook does not declare, on a ledger whose rulebook has edition 2.
+//! Refuses a value whose key lies in no space, or that the rulebook does not declare.
 //!
 //! The declarations are read beside the spaces, and then kept for a second. That cannot publish a
 //! secret: they list only what was public a moment ago, a refusal is checked against new ones, and
@@ -7,7 +7,7 @@
 use std::time::SystemTime;
 
 use consortium_api::Problem;
-use consortium_application::records::unstable::{Admission, DERIVED_MARK};
+use consortium_application::records::unstable::{Admission, DERIVED_MARK, Placement};
 use consortium_application::records::{PARTS_FIELD, Undeclared};
 use tokio::time::Instant;
 
@@ -67,20 +67,16 @@ fn declares(admission: &Admission, key: &[u8], name: &str) -> bool {
     fields.is_some_and(|fields| fields.iter().any(|field| field == name))
 }
 
-/// Fails unless the plain `value` may be signed for `key`, which `has_space` on the ledger or not.
+/// Fails unless the plain `value` may be signed for `key`, which has this `placement`.
 pub(super) fn check(
     admission: &Admission,
     key: &[u8],
     value: &[u8],
-    has_space: bool,
+    placement: Placement,
 ) -> Result<(), AskError> {
-    if admission.is_open() {
-        return Ok(());
-    }
-
     let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let now_us = u64::try_from(clock.as_micros()).unwrap_or(u64::MAX);
-    match admission.check(key, value, has_space, now_us) {
+    match admission.check(key, value, placement, now_us) {
         Ok(()) => Ok(()),
         Err(reason) => {
             let message = format!(
@@ -96,7 +92,10 @@ pub(super) fn check(
 
 fn help(admission: &Admission, key: &[u8], reason: &Undeclared) -> String {
     let Some(declared) = admission.in_effect() else {
-        return "wait for the last approval, which `consortium rulebook show` tells you".into();
+        if matches!(reason, Undeclared::Proposed { .. }) {
+            return "wait for the last approval, which `consortium rulebook show` tells you".into();
+        }
+        return "correct the key, or create its space with `consortium space create`".into();
     };
 
     match reason {
@@ -109,6 +108,7 @@ fn help(admission: &Admission, key: &[u8], reason: &Undeclared) -> String {
             let fields = fields.join(", ");
             format!("correct the key, or use only the fields {fields}, with their types")
         }
+        Undeclared::NoFields => "correct the key, or declare the fields of its space".into(),
         Undeclared::Space | Undeclared::Proposed { .. } | _ => {
             let prefixes = Vec::from_iter(declared.prefixes().map(|prefix| quoted(prefix)));
             let prefixes = prefixes.join(", ");

@@ -2,7 +2,8 @@
 //!
 //! A signed operation stays in its block even if the ledger rejects it, so only the client can keep
 //! a secret out of the chain. `checks` has the rules, and `spaces` finds the spaces that they need.
-//! This module decides when the check runs, and how old its knowledge of the spaces may be.
+//! `upgrade` first makes sure that the ledger is new enough for those rules. This module decides
+//! when the check runs, and how old its knowledge of the spaces may be.
 //!
 //! Invariants:
 //! - After [`Client::expire_spaces`], operations are checked only against spaces that were read
@@ -14,55 +15,59 @@
 //! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
 //!   Enforced by `inspect_as`.
 
-mod agreements;
 mod checks;
 mod declarations;
-mod first_edition;
 mod source;
 mod spaces;
 #[cfg(test)]
 mod tests;
+mod unsealed;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::wanted::plain_keys;
+use consortium_blocks::Parameters;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join, try_join};
 use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
-use self::checks::{Checker, Creations, is_known_to_pass};
+use self::checks::{
+    Checker, Creations, HIDDEN_NAME_CODE, PRIVATE_FIELD_CODE, has_public_keys, is_known_to_pass,
+};
 use self::declarations::{Declared, UNDECLARED_CODE};
-pub use self::first_edition::near_miss::NEAR_MISS_CODE;
-use self::first_edition::salted_prefixes::SaltedPrefixes;
 use self::source::MemberAnswers;
 use self::spaces::Spaces;
-pub(crate) use self::spaces::{PAGE_SPACES, resume};
+pub(crate) use self::spaces::{PAGE_SPACES, resume, shared_bytes};
+pub use self::upgrade::NEEDS_UPGRADE_CODE;
+use self::upgrade::{Findings, Protection};
 use super::preparation::facts_needed_since;
 use super::session::Job;
 use crate::error::{invalid, timed_out};
 use crate::private_prefix::{is_possible, is_private};
 use crate::{
-    AskError, Client, ClientError, ForgettableSpace, Members, Shared, StaleReason, lock, printable,
+    AskError, Client, ClientError, ForgettableSpace, Members, Shared, StaleReason, TrustRoot, lock,
+    printable,
 };
 
 /// How long the spaces are cached, which saves [`Client::submit`] a request for each operation.
 const SPACES_AGE: Duration = Duration::from_secs(1);
 /// The number of remembered warnings at which a client may start to repeat them.
 const WARNINGS_MAX: usize = 1024;
+/// The refusals that a newer space or rulebook can lift.
+const REVISABLE_CODES: [&str; 3] = [UNDECLARED_CODE, PRIVATE_FIELD_CODE, HIDDEN_NAME_CODE];
 
 type WarningHandler = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// The exceptions that apply to one clone of a client.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Policy {
-    allows_near_misses: bool,
     skips_lookups: bool,
     /// Whether the caller takes the private fields out of its records before it signs them.
     splits_records: bool,
@@ -89,7 +94,6 @@ impl Inspected {
 /// The conditions under which one operation is checked.
 #[derive(Clone, Copy)]
 pub(crate) struct Check {
-    allows_near_misses: bool,
     /// Whether a keyring will still encrypt the keys and values under `_private/`.
     will_be_sealed: bool,
     will_be_split: bool,
@@ -98,17 +102,27 @@ pub(crate) struct Check {
 }
 
 /// The state of the check, which a client's clones share.
-#[derive(Default)]
 pub(crate) struct Guard {
     state: tokio::sync::Mutex<State>,
     expired_at: Mutex<Option<Instant>>,
     on_warning: Mutex<Option<WarningHandler>>,
     warned: Mutex<BTreeSet<String>>,
-    /// A format that the ledger is known to have reached, or 0. A ledger's format never falls.
-    known_format: AtomicU8,
-    /// Whether a check has come across a space with private fields, or one that stores them.
-    has_seen_private_fields: AtomicBool,
-    salted_prefixes: Mutex<SaltedPrefixes>,
+    findings: Findings,
+    /// Whether the ledger was founded as a scratch pad, which takes values outside its spaces.
+    is_scratch_pad: bool,
+}
+
+impl Guard {
+    pub(super) fn new(rules: &TrustRoot, parameters: &Parameters) -> Self {
+        Self {
+            state: Default::default(),
+            expired_at: Mutex::default(),
+            on_warning: Mutex::default(),
+            warned: Mutex::default(),
+            findings: Findings::new(rules, parameters),
+            is_scratch_pad: parameters.is_scratch_pad(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -119,14 +133,10 @@ struct State {
 }
 
 impl Client {
-    /// Returns a clone that also signs keys which nearly match a confidential or forgettable space,
-    /// such as `People/17` for `people/`. Their values are public and cannot be erased. Other
-    /// clients fail with [`ClientError::Refused`] and the code `near_miss`.
+    /// Returns a clone.
     #[must_use]
     pub fn allowing_near_misses(&self) -> Self {
-        let mut client = self.clone();
-        client.policy.allows_near_misses = true;
-        client
+        self.clone()
     }
 
     /// Passes the warnings of this client and its clones to `handler`, instead of printing them to
@@ -137,7 +147,6 @@ impl Client {
 
     /// Returns a clone that signs without looking up any space. It is for operations that have
     /// passed [`Client::inspect`], and for those whose keys the program has generated.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_lookups(&self) -> Self {
         let mut client = self.clone();
@@ -146,7 +155,6 @@ impl Client {
     }
 
     /// Returns a clone whose check reports private fields instead of refusing them.
-    #[doc(hidden)]
     #[must_use]
     pub fn splitting_records(&self) -> Self {
         let mut client = self.clone();
@@ -154,21 +162,7 @@ impl Client {
         client
     }
 
-    /// Returns whether to look for private fields in the values for other spaces. Ledgers without
-    /// any are spared the requests for that.
-    #[cfg(feature = "confidential")]
-    pub(crate) fn watches_for_private_fields(&self) -> bool {
-        let has_seen = &self.shared.guard.has_seen_private_fields;
-        has_seen.load(Ordering::Relaxed) && !self.policy.allows_near_misses
-    }
-
-    /// Returns the prefixes that all the entries of this client and its clones remember.
-    pub(crate) fn salted_prefixes(&self) -> MutexGuard<'_, SaltedPrefixes> {
-        lock(&self.shared.guard.salted_prefixes)
-    }
-
     /// Makes the next check read the spaces again, unless the current write has done so already.
-    #[doc(hidden)]
     pub fn expire_spaces(&self) {
         let mut expired_at = lock(&self.shared.guard.expired_at);
         *expired_at = (*expired_at).max(Some(facts_needed_since()));
@@ -176,7 +170,6 @@ impl Client {
 
     /// Checks an operation whose values have yet to be sealed and salted. Returns the forgettable
     /// spaces for which it has plain values, sorted by prefix.
-    #[doc(hidden)]
     pub async fn inspect(&self, operation: &Bytes) -> Result<Vec<ForgettableSpace>, ClientError> {
         Ok(self.inspect_fully(operation).await?.forgettable)
     }
@@ -202,6 +195,9 @@ impl Client {
         will_be_sealed: bool,
     ) -> Result<Inspected, ClientError> {
         let check = self.conditions(will_be_sealed);
+        self.shared
+            .require_protection(operation, check.asked_at)
+            .await?;
         if self.shared.passes_at_once(operation, &check) {
             return Ok(Inspected::default());
         }
@@ -213,7 +209,12 @@ impl Client {
             shared
                 .read_ahead(|| shared.needs_spaces(&operation, &check))
                 .await?;
-            shared.inspect(&operation, check).await
+            let inspected = shared.inspect(&operation, check).await?;
+            if !inspected.forgettable.is_empty() {
+                let needed = || Protection::ErasableValues;
+                shared.require(needed, check.asked_at).await?;
+            }
+            Ok(inspected)
         });
 
         match (&mut checked).now_or_never() {
@@ -226,35 +227,25 @@ impl Client {
 
     /// Checks an operation that is about to be signed outside the queue.
     pub(crate) async fn check(&self, operation: &Bytes) -> Result<(), ClientError> {
-        self.refuse_unsealed(operation).await?;
+        self.refuse_unsealed(operation)?;
         if self.policy.skips_lookups {
-            return Ok(());
+            let shared = &self.shared;
+            return shared.require_protection(operation, Instant::now()).await;
         }
         refuse_plain_values(&self.inspect_sealed(operation).await?)
     }
 
     /// Begins to check an operation for the queue, and returns what [`screen`] needs to finish.
-    pub(crate) async fn begin_check(&self, operation: &[u8]) -> Result<Option<Check>, ClientError> {
-        self.refuse_unsealed(operation).await?;
+    pub(crate) fn begin_check(&self, operation: &[u8]) -> Result<Option<Check>, ClientError> {
+        self.refuse_unsealed(operation)?;
         if self.policy.skips_lookups {
             return Ok(None);
         }
         Ok(Some(self.conditions(false)))
     }
 
-    /// Returns the error for `key` if it nearly matches a space.
-    #[cfg(feature = "confidential")]
-    pub(crate) async fn near_miss(&self, key: &[u8]) -> Option<ClientError> {
-        let read = consortium_application::kv::Operation::Get { key }.to_bytes();
-        let error = self.inspect_as(&read.ok()?.into(), false).await.err()?;
-        let is_near_miss =
-            matches!(&error, ClientError::Refused { problem } if problem.code == NEAR_MISS_CODE);
-        is_near_miss.then_some(error)
-    }
-
     fn conditions(&self, will_be_sealed: bool) -> Check {
         Check {
-            allows_near_misses: self.policy.allows_near_misses,
             will_be_sealed,
             will_be_split: self.policy.splits_records,
             asked_at: Instant::now(),
@@ -265,27 +256,31 @@ impl Client {
 
 /// Returns the jobs that may be signed, and sends the others their errors.
 pub(crate) async fn screen(shared: &Arc<Shared>, jobs: Vec<Job>) -> Vec<Job> {
-    if jobs.iter().all(|job| job.check.is_none()) {
-        return jobs;
-    }
-
+    let asked_at = Instant::now();
     let needs_spaces = |job: &Job| {
         job.check
             .is_some_and(|check| shared.needs_spaces(&job.operation, &check))
     };
-    let refreshed = shared.read_ahead(|| jobs.iter().any(needs_spaces)).await;
+    let mut refreshed = Ok(());
+    if jobs.iter().any(|job| job.check.is_some()) {
+        refreshed = shared.read_ahead(|| jobs.iter().any(needs_spaces)).await;
+    }
+
     let mut passed = Vec::with_capacity(jobs.len());
     for job in jobs {
-        let check = job
-            .check
-            .filter(|check| !shared.passes_at_once(&job.operation, check));
-        let inspected = match (&refreshed, check) {
-            (Err(error), _) => Err(error.clone()),
-            (Ok(()), Some(check)) => Box::pin(shared.inspect(&job.operation, check)).await,
-            (Ok(()), None) => Ok(Inspected::default()),
+        let checked = async {
+            refreshed.clone()?;
+            shared.require_protection(&job.operation, asked_at).await?;
+            if let Some(check) = job.check
+                && !shared.passes_at_once(&job.operation, &check)
+            {
+                let inspected = Box::pin(shared.inspect(&job.operation, check)).await?;
+                refuse_plain_values(&inspected.forgettable)?;
+            }
+            Ok(())
         };
 
-        match inspected.and_then(|found| refuse_plain_values(&found.forgettable)) {
+        match checked.await {
             Ok(()) => passed.push(job),
             // The caller may have stopped waiting.
             Err(error) => drop(job.reply.send(Err(error))),
@@ -341,7 +336,7 @@ impl Shared {
 
     /// Returns whether the check of `operation` is going to look at the list of spaces.
     fn needs_spaces(&self, operation: &[u8], check: &Check) -> bool {
-        !self.passes_at_once(operation, check) && has_public_values(operation)
+        !self.passes_at_once(operation, check) && has_public_keys(operation)
     }
 
     /// Refreshes the height. If that takes a round trip and the check `needs_spaces`, their first
@@ -412,7 +407,10 @@ impl Shared {
                 admission: &declared.admission,
             };
             match checker.operation(operation).await {
-                Err(error) if error.has_code(UNDECLARED_CODE) && declared.predates(&check) => {
+                Err(error)
+                    if REVISABLE_CODES.iter().any(|code| error.has_code(code))
+                        && (declared.predates(&check) || spaces.source.predates(&check)) =>
+                {
                     *spaces = Spaces::new(self.new_answers(Some(spaces)));
                     declared.read(self.new_answers(Some(spaces))).await?;
                 }
@@ -437,10 +435,6 @@ impl Shared {
         let checked = self
             .run_checks(operation, check, spaces, creations, declared)
             .await;
-        if spaces.has_seen_private_fields() {
-            let has_seen = &self.guard.has_seen_private_fields;
-            has_seen.store(true, Ordering::Relaxed);
-        }
 
         let limit = self.options.limit;
         match (checked, spaces.source.stale_reason) {
@@ -473,7 +467,7 @@ fn refuse_plain_values(spaces: &[ForgettableSpace]) -> Result<(), ClientError> {
     };
     Err(invalid(format!(
         "the transaction has a plain value for the forgettable space {}, so nothing was sent; \
-             write the value with put_forgettable",
+             write the value through Client::entries",
         quoted(&space.prefix)
     )))
 }

@@ -7,23 +7,22 @@ use bytes::Bytes;
 use consortium_api::{Encoding, Problem};
 use consortium_application::records::unstable::{Admission, DECLARATIONS};
 use consortium_application::records::{
-    Answer, LIMIT_MAX, Mode, Next, PRIVATE_FIELDS_MARK, PublicFields, Query, Range,
+    Answer, LIMIT_MAX, Mode, Moment, Next, PRIVATE_FIELDS_MARK, Query, RULEBOOK_PARTIES, Range,
 };
-use consortium_blocks::{Feature, Genesis};
+use consortium_blocks::{Feature, Genesis, LedgerRules};
 use consortium_committee::{Height, Sizes};
 use consortium_confidential::Names;
 use futures_util::future::join_all;
 use serde::Deserialize;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
+use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces, shared_bytes};
 use super::{Check, SPACES_AGE};
 use crate::error::malformed;
 use crate::private_prefix::{is_possible, is_private};
 use crate::read::shared_queries::SharedQueries;
 use crate::read::withheld::since;
-use crate::{Api, AskError, ForgettableSpace, Members, Page, StaleReason, TrustRoot};
+use crate::{Api, AskError, Members, Page, StaleReason, TrustRoot};
 
 /// How long a write that has already timed out waits for the members' explanation.
 const COMPLAINT_LIMIT: Duration = Duration::from_millis(300);
@@ -54,10 +53,6 @@ pub(super) struct MemberAnswers {
     /// The first page of the spaces, if it was read beside the height and has not been used yet.
     early: Option<Result<Page, AskError>>,
     names: BTreeMap<Bytes, Option<Names>>,
-    public_fields: BTreeMap<Bytes, Option<PublicFields>>,
-    lists: BTreeMap<(String, Option<String>), bool>,
-    /// Whether the ledger has reached each format that a check has asked about.
-    formats: BTreeMap<u8, bool>,
 }
 
 /// Makes single attempts to read the first page of a query.
@@ -98,9 +93,6 @@ impl MemberAnswers {
             failure: None,
             early: None,
             names: BTreeMap::new(),
-            public_fields: BTreeMap::new(),
-            lists: BTreeMap::new(),
-            formats: BTreeMap::new(),
         }
     }
 
@@ -114,6 +106,11 @@ impl MemberAnswers {
         let failed_at = self.failure.as_ref().map(|(at, _)| *at);
         check.expired_at < Some(self.began_at)
             && check.asked_at < failed_at.unwrap_or(self.expires_at)
+    }
+
+    /// Returns whether the answers may lack a change from before `check`.
+    pub(super) fn predates(&self, check: &Check) -> bool {
+        self.began_at < check.asked_at
     }
 
     /// Makes one attempt to read the first page of the spaces, before the height is known.
@@ -155,7 +152,7 @@ impl MemberAnswers {
     }
 
     /// Returns the first page of the proved answer to `query`.
-    pub(super) async fn query(&mut self, query: Query) -> Result<Answer, AskError> {
+    async fn query(&mut self, query: Query) -> Result<Answer, AskError> {
         Ok(Box::pin(self.current_page(query)).await?.answer)
     }
 
@@ -179,7 +176,39 @@ impl MemberAnswers {
         }
     }
 
-    /// Returns what a rulebook of edition 2 declares or reserves.
+    /// Returns whether a rulebook of any edition is in effect.
+    pub(super) async fn has_rulebook(&mut self) -> Result<bool, AskError> {
+        let query = Query::Get(RULEBOOK_PARTIES.into(), None);
+        Ok(!self.answer_or_nothing(query).await?.entries.is_empty())
+    }
+
+    /// Returns whether `key` has an entry, which may be that of its deletion. The key may be
+    /// secret, so a request has only one byte more of it than it shares with a stored key.
+    pub(super) async fn is_stored(&mut self, key: &[u8]) -> Result<bool, AskError> {
+        let mut sent_bytes = 1;
+        while let Some(start) = key.get(..sent_bytes) {
+            // Unlike a listing, a diff from the beginning of time also has the deleted keys.
+            let mut range = Range::of(Bytes::copy_from_slice(start));
+            range.limit = 1;
+            let mut answer = self
+                .query(Query::Diff(range, Moment::Time(0), None))
+                .await?;
+
+            let nearest = match (answer.differences.pop(), answer.next) {
+                (Some(difference), _) => difference.key,
+                // The page has ended at a closed prefix.
+                (None, Some(Next::Key(next))) => next,
+                (None, Some(Next::Version(_)) | None) => break,
+            };
+            if nearest == key {
+                return Ok(true);
+            }
+            sent_bytes = sent_bytes.max(shared_bytes(key, &nearest)) + 1;
+        }
+        Ok(false)
+    }
+
+    /// Returns what a rulebook declares or reserves.
     pub(super) async fn admission(&mut self) -> Result<Admission, AskError> {
         let mut admission = Admission::default();
         let mut next = Some(Query::List(Range::of(DECLARATIONS), None));
@@ -268,36 +297,10 @@ impl MemberAnswers {
             from: 0,
             limit: 1,
         };
-        let names = match self.query(query).await {
-            // Members of an earlier release have no confidential spaces.
-            Err(error) if error.has_code("unknown_path") && self.has_older_data() => None,
-            answer => answer?.confidential.map(|space| space.names),
-        };
-
+        let answer = self.query(query).await?;
+        let names = answer.confidential.map(|space| space.names);
         self.names.insert(space.prefix.clone(), names);
         Ok(names)
-    }
-
-    /// Returns the fields that may be sent as plain text to the space at `prefix`, which has
-    /// private ones. Returns `None` if its rules do not list them, or if the token may not read
-    /// those.
-    pub(super) async fn public_fields(
-        &mut self,
-        prefix: &Bytes,
-    ) -> Result<Option<PublicFields>, AskError> {
-        if let Some(known) = self.public_fields.get(prefix) {
-            return Ok(known.clone());
-        }
-
-        let answer = match self.query(Query::Rules(prefix.clone(), None)).await {
-            Err(error) if error.is_proof_withheld() => Answer::default(),
-            answer => answer?,
-        };
-        let rules = answer.rules.and_then(|newest| newest.compile());
-        let public = rules.as_ref().and_then(PublicFields::of);
-
-        self.public_fields.insert(prefix.clone(), public.clone());
-        Ok(public)
     }
 
     /// Returns whether the ledger can have keys from before `_private/` was reserved.
@@ -308,89 +311,21 @@ impl MemberAnswers {
         })
     }
 
-    /// Returns whether the genesis file or f + 1 members say that the ledger has `feature`.
+    /// Returns the rules of the ledger, on whose format f + 1 members must agree.
     #[crate::compiled_once]
-    pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
-        if self
-            .rules
-            .genesis()
-            .is_some_and(|genesis| genesis.rules().has(feature))
-        {
-            return Ok(true);
-        }
-
-        let format = feature.first_format();
-        if let Some(is_reached) = self.formats.get(&format) {
-            return Ok(*is_reached);
-        }
-
+    pub(super) async fn ledger_rules(&mut self) -> Result<LedgerRules, AskError> {
         let members = self.members.clone();
         let faults = self.rules.faults();
-        let limit = members.limit;
-        let question = |api: Api| async move {
-            match api.upgrade(limit).await {
-                // Members of earlier releases lack the route, or require the scope `monitor`.
-                Err(error) if error.has_code("unknown_path") || error.is_access_denied() => {
-                    Ok(false)
-                }
-                status => Ok(status?.rules.has(feature)),
-            }
-        };
-
-        let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
-        let is_reached = Box::pin(agreed).await?.contains(&true);
-        self.formats.insert(format, is_reached);
-        Ok(is_reached)
-    }
-
-    pub(super) async fn has_entries(&mut self, prefix: &[u8]) -> Result<bool, AskError> {
-        self.lists(path("list", prefix, 1), "entries", None).await
-    }
-
-    pub(super) async fn has_spaces(&mut self, prefix: &[u8]) -> Result<bool, AskError> {
-        self.lists(path("spaces", prefix, 1), "spaces", None).await
-    }
-
-    pub(super) async fn is_member(&mut self, name: &[u8]) -> Result<bool, AskError> {
-        let name = String::from_utf8_lossy(name).into_owned();
-        self.lists("/v1/signers".into(), "signers", Some(name))
-            .await
-    }
-
-    /// Returns whether f + 1 members list an item, or one called `name`, in `field` of their
-    /// responses. A list that the token may not read counts as empty.
-    #[crate::compiled_once]
-    async fn lists(
-        &mut self,
-        path: String,
-        field: &str,
-        name: Option<String>,
-    ) -> Result<bool, AskError> {
-        let request = (path, name);
-        if let Some(is_listed) = self.lists.get(&request) {
-            return Ok(*is_listed);
-        }
-
-        let members = self.members.clone();
-        let faults = self.rules.faults();
-        let (path, name) = &request;
         let known = self.known;
         let limit = members.limit;
         let question = |api: Api| async move {
-            let height = |page: &Value| Height(page["height"].as_u64().unwrap_or(0));
-            let page = since(known, || api.get(path, limit), height).await?;
-            let mut items = page[field].as_array().into_iter().flatten();
-            Ok(items.any(|item| name.as_ref().is_none_or(|name| item["name"] == *name)))
+            let status = since(known, || api.upgrade(limit), |status| status.height).await?;
+            Ok(status.rules)
         };
 
-        let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
-        let is_listed = match Box::pin(agreed).await {
-            Err(error) if error.is_access_denied() => false,
-            answers => answers?.contains(&true),
-        };
-
-        self.lists.insert(request, is_listed);
-        Ok(is_listed)
+        let is_same = |one: &LedgerRules, other: &LedgerRules| one.format() == other.format();
+        let agreed = self.retry(|| members.agreed(faults, question, is_same));
+        Box::pin(agreed).await?.pop().ok_or(AskError::Silent)
     }
 
     /// Repeats `request` while members restart, because the write that needs it would survive that.
@@ -461,27 +396,21 @@ impl SpaceSource for MemberAnswers {
 }
 
 impl Members {
-    /// Returns the forgettable spaces that overlap `prefix`, in a state at height `known` or later.
-    #[doc(hidden)]
-    pub async fn forgettable_spaces(
+    /// Returns the prefix of the forgettable space that contains `key`, at height `known` or later.
+    pub(crate) async fn forgettable_prefix(
         &self,
-        prefix: Bytes,
+        key: &[u8],
         known: Height,
         rules: &TrustRoot,
-    ) -> Result<Vec<ForgettableSpace>, AskError> {
+    ) -> Result<Option<Bytes>, AskError> {
         if !is_possible(rules.genesis()) {
-            return Ok(Vec::new());
+            return Ok(None);
         }
 
         let mut spaces = Spaces::new(MemberAnswers::new(self.clone(), rules, known));
-        let all = spaces.overlapping(&prefix).await?.into_iter();
-        let forgettable = all.filter(|space| space.is_forgettable);
-        let convert = |space: Space| ForgettableSpace {
-            prefix: space.prefix,
-            is_once: space.is_once,
-            has_size_classes: false,
-        };
-        Ok(forgettable.map(convert).collect())
+        let space = spaces.covering(key).await?;
+        let forgettable = space.filter(|space| space.is_forgettable);
+        Ok(forgettable.map(|space| space.prefix))
     }
 
     /// Returns whether the ledger is still empty, according to the members' status. No proof is
@@ -565,7 +494,8 @@ async fn listed_by(
         read.ok_or_else(|| malformed("a space has an invalid prefix"))
     };
 
-    let path = path("spaces", prefix, LIMIT_MAX);
+    let prefix = hex::encode(prefix);
+    let path = format!("/v1/spaces?encoding=hex&limit={LIMIT_MAX}&prefix={prefix}");
     let mut start = from.clone();
     let mut spaces = Vec::new();
     loop {
@@ -604,9 +534,4 @@ fn spaces_from(from: Bytes) -> Query {
         from,
         limit: PAGE_SPACES,
     })
-}
-
-fn path(route: &str, prefix: &[u8], limit: u16) -> String {
-    let prefix = hex::encode(prefix);
-    format!("/v1/{route}?encoding=hex&limit={limit}&prefix={prefix}")
 }

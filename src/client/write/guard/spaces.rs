@@ -9,26 +9,22 @@
 //!   Tested by `the_search_finds_the_same_space_as_a_scan`.
 //! - A request has at most the key's first segment, or one byte more than the key shares with some
 //!   space's prefix. It therefore never contains a hidden name. Tested by
-//!   `near_misses_are_found_among_many_spaces_without_sending_the_name`.
+//!   `a_search_among_many_spaces_does_not_send_the_name`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
-use consortium_application::records::is_for_fields;
+use consortium_confidential::PRIVATE;
 
 use crate::AskError;
+use crate::private_prefix::is_private;
 
 /// The size of a page. It is small because the proof of one space can have several KiB.
 pub(crate) const PAGE_SPACES: u16 = 16;
 /// For a narrow token, a member reads past all the spaces that the token may not see, so requests
 /// name a prefix. After this many, it is cheaper to ask without one.
 const NARROW_PAGES_MAX: usize = 16;
-/// More spaces than a ledger can have. Without proofs, a faulty member could list them forever.
-const SPACES_MAX: usize = 100_000;
-/// The most prefixes that are remembered as public, and the most keys as unmatched. Others are
-/// checked each time.
-const PUBLIC_MAX: usize = 1024;
 
 /// The properties of a space that the check uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +33,13 @@ pub(super) struct Space {
     pub(super) is_forgettable: bool,
     pub(super) is_once: bool,
     pub(super) has_private_fields: bool,
+}
+
+impl Space {
+    /// Returns whether any of its values must not be signed as they are.
+    pub(super) fn is_protected(&self) -> bool {
+        self.is_forgettable || self.has_private_fields || is_private(&self.prefix)
+    }
 }
 
 /// One page of the list of spaces.
@@ -67,9 +70,8 @@ pub(super) struct Spaces<S> {
     pub(super) source: S,
     known: BTreeMap<Bytes, Space>,
     parts: Vec<Part>,
-    public: BTreeSet<Vec<u8>>,
-    /// The keys that nearly match no space, each with the number of `parts` that were searched.
-    unmatched: BTreeMap<Vec<u8>, usize>,
+    /// Whether any space is protected, once the list has been searched for one.
+    has_protected: Option<bool>,
     is_scoped: bool,
 }
 
@@ -79,8 +81,7 @@ impl<S: SpaceSource> Spaces<S> {
             source,
             known: BTreeMap::new(),
             parts: Vec::new(),
-            public: BTreeSet::new(),
-            unmatched: BTreeMap::new(),
+            has_protected: None,
             is_scoped: false,
         }
     }
@@ -109,10 +110,7 @@ impl<S: SpaceSource> Spaces<S> {
                 self.read(start).await?;
             }
 
-            let mut below = self.known.range::<[u8], _>((Unbounded, Included(key)));
-            if let Some((prefix, space)) = below.next_back()
-                && key.starts_with(prefix)
-            {
+            if let Some(space) = self.known_around(key) {
                 return Ok(Some(space.clone()));
             }
 
@@ -123,92 +121,56 @@ impl<S: SpaceSource> Spaces<S> {
         Ok(None)
     }
 
-    /// Returns all spaces that overlap `prefix`, which is sent to the members.
-    pub(super) async fn overlapping(&mut self, prefix: &Bytes) -> Result<Vec<Space>, AskError> {
-        if let Some(space) = self.covering(prefix).await? {
-            return Ok(vec![space]);
+    /// Returns the space that contains `key`, if it has been read.
+    pub(super) fn known_around(&self, key: &[u8]) -> Option<&Space> {
+        let mut below = self.known.range::<[u8], _>((Unbounded, Included(key)));
+        let (prefix, space) = below.next_back()?;
+        key.starts_with(prefix).then_some(space)
+    }
+
+    /// Returns whether the ledger has a protected space, and reads the list until it finds one. The
+    /// list must be proved, because a faulty member could otherwise continue it forever.
+    pub(super) async fn has_protected(&mut self) -> Result<bool, AskError> {
+        assert!(!self.is_scoped, "a narrow token gets no proof of the list");
+
+        let mut next = Some(Bytes::new());
+        while self.has_protected.is_none() {
+            if self.known.values().any(Space::is_protected) {
+                self.has_protected = Some(true);
+            } else if let Some(start) = next {
+                if !self.has_read(&start) {
+                    self.read(&start).await?;
+                }
+                next = self.part(&start).and_then(|part| part.until.clone());
+            } else {
+                self.has_protected = Some(false);
+            }
+        }
+        Ok(self.has_protected == Some(true))
+    }
+
+    /// Returns whether the ledger has a space under `_private/`.
+    pub(super) async fn has_confidential(&mut self) -> Result<bool, AskError> {
+        if !self.has_read(PRIVATE.as_bytes()) {
+            self.read(PRIVATE.as_bytes()).await?;
         }
 
-        let mut next = Some(prefix.clone());
-        let mut found = Vec::new();
-        while let Some(from) = next
-            && from.starts_with(prefix)
-            && found.len() < SPACES_MAX
-        {
-            let page = self.page(prefix.clone(), from).await?;
-            found.extend(page.spaces);
-            next = page.next;
-        }
-
-        found.retain(|space| space.prefix.starts_with(prefix));
-        Ok(found)
+        let next = self.parts.iter().filter_map(|part| part.until.as_ref());
+        let mut prefixes = self.known.keys().chain(next);
+        Ok(prefixes.any(|prefix| is_private(prefix)))
     }
 
-    /// Records that any key under `prefix` may have a plain value, unless it looks private. A bulk
-    /// load then needs one search for all its keys.
-    pub(super) fn note_public(&mut self, prefix: &[u8]) {
-        if self.public.len() < PUBLIC_MAX {
-            self.public.insert(prefix.to_vec());
-        }
+    /// Returns whether all spaces have been read, and none of them is protected.
+    pub(super) fn are_all_ordinary(&self) -> bool {
+        self.has_protected == Some(false)
     }
 
-    pub(super) fn is_public(&self, key: &[u8]) -> bool {
-        let mut below = self.public.range::<[u8], _>((Unbounded, Included(key)));
-        below
-            .next_back()
-            .is_some_and(|prefix| key.starts_with(prefix))
-    }
-
-    /// Returns how many pages have been read. What is known of the spaces changes only with that.
-    pub(super) fn pages_count(&self) -> usize {
-        self.parts.len()
-    }
-
-    /// Records that `key` nearly matches none of the spaces on the first `pages_count` pages.
-    pub(super) fn note_unmatched(&mut self, key: &[u8], pages_count: usize) {
-        if self.unmatched.len() < PUBLIC_MAX {
-            self.unmatched.insert(key.to_vec(), pages_count);
-        }
-    }
-
-    pub(super) fn is_unmatched(&self, key: &[u8]) -> bool {
-        self.unmatched.get(key) == Some(&self.pages_count())
-    }
-
-    /// Returns the space with exactly this prefix, if it has been read.
-    pub(super) fn at(&self, prefix: &[u8]) -> Option<&Space> {
-        self.known.get(prefix)
-    }
-
-    /// Returns whether a space that has been read has private fields, or stores them.
-    pub(super) fn has_seen_private_fields(&self) -> bool {
-        let mut known = self.known.values();
-        known.any(|space| space.has_private_fields || is_for_fields(&space.prefix))
-    }
-
-    /// Returns the spaces that have been read.
-    pub(super) fn known(&self) -> impl Iterator<Item = &Space> {
-        self.known.values()
-    }
-
-    /// Returns whether a space that has been read, or the page after it, begins with `start`.
-    pub(super) fn continues(&self, start: &[u8]) -> bool {
-        let mut above = self.known.range::<[u8], _>((Included(start), Unbounded));
-        let until = self.part(start).and_then(|part| part.until.as_ref());
-        let mut next = above
-            .next()
-            .map(|(prefix, _)| prefix)
-            .into_iter()
-            .chain(until);
-        next.any(|prefix| prefix.starts_with(start))
-    }
-
-    pub(super) fn has_read(&self, start: &[u8]) -> bool {
+    fn has_read(&self, start: &[u8]) -> bool {
         self.part(start).is_some()
     }
 
     /// Reads the page that begins at `start`.
-    pub(super) async fn read(&mut self, start: &[u8]) -> Result<(), AskError> {
+    async fn read(&mut self, start: &[u8]) -> Result<(), AskError> {
         let from = Bytes::copy_from_slice(start);
         let prefix = from.slice(..if self.is_narrow() { from.len() } else { 0 });
         let page = self.page(prefix.clone(), from.clone()).await?;
@@ -249,10 +211,12 @@ impl<S: SpaceSource> Spaces<S> {
 /// Returns the shortest prefix of `key` that is not below `next`. The search for the key's space
 /// continues there after a page that ends before `next`.
 pub(crate) fn resume<'a>(key: &'a [u8], next: &[u8]) -> Option<&'a [u8]> {
-    let shared = key
-        .iter()
-        .zip(next)
-        .take_while(|(one, other)| one == other)
-        .count();
+    let shared = shared_bytes(key, next);
     (next <= key).then(|| &key[..next.len().min(shared + 1)])
+}
+
+/// Returns the length of the common prefix of two keys.
+pub(crate) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
+    let pairs = one.iter().zip(other);
+    pairs.take_while(|(one, other)| one == other).count()
 }

@@ -1,4 +1,4 @@
-//! Compares the searches for spaces and near misses with what a scan of all spaces would find.
+//! Compares the searches for spaces with what a scan of all spaces would find.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,6 @@ use consortium_blocks::testing::full_genesis;
 use rand::rngs::ChaCha12Rng;
 use rand::{Rng, SeedableRng};
 
-use super::first_edition::near_miss::{known_matches, matches};
 use super::source::can_vouch_for_empty;
 use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use crate::AskError;
@@ -35,8 +34,8 @@ impl SpaceSource for List {
             |it: &&Bytes| prefix.starts_with(it) || it.starts_with(&prefix) && **it >= from;
         let mut all = self.prefixes.iter().filter(overlaps).cloned();
         let spaces = all.by_ref().take(PAGE_SPACES.into()).map(|prefix| Space {
+            is_forgettable: prefix.ends_with(b"!"),
             prefix,
-            is_forgettable: true,
             is_once: false,
             has_private_fields: false,
         });
@@ -79,77 +78,37 @@ async fn the_search_finds_the_same_space_as_a_scan() {
             assert_eq!(found, scanned, "seed {seed}, key {key:?}");
             assert!(spaces.source.requests.len() - before <= key.len() + 1);
         }
-        all.retain(|it| it.starts_with('a'));
-        all.sort();
-        let listed = spaces.overlapping(&"a".into()).await.unwrap();
-        assert_eq!(Vec::from_iter(listed.into_iter().map(|it| it.prefix)), all);
     }
 }
 
 #[tokio::test]
-async fn near_misses_are_found_among_many_spaces_without_sending_the_name() {
-    let own = ["people/", "HR_Files/", "/Ärzte/", "p_", "_private/al/Bids/"];
-    for count in [0, 15, 16, 300] {
-        for (key, meant) in [
-            ("People/~", Some("people/~")),
-            (" //peo\u{200b}ple /~", Some("people/~")),
-            ("hrfiles/~", Some("HR_Files/~")),
-            ("ärzte/~", Some("/Ärzte/~")),
-            ("P_~", Some("p_~")),
-            ("private/AL/bids/~", Some("_private/al/Bids/~")),
-            ("/_private/al/Bids/_~", Some("_private/al/Bids/_~")),
-            ("people/~", None),
-            ("peoples/~", None),
-            ("price", None),
-            ("/", None),
-        ] {
-            let others = |number| ["!", "_private/a", "pa"].map(|it| format!("{it}/{number}/"));
-            let all = (0..count).flat_map(others).chain(own.map(String::from));
-            let mut spaces = spaces(all, false);
-            let found = matches(&mut spaces, key.as_bytes()).await.unwrap();
-            let found = Vec::from_iter(found.iter().map(|it| it.corrected(key.as_bytes())));
-            assert_eq!(found, Vec::from_iter(meant), "{key:?} among {count}");
-            let requests = spaces.source.requests;
-            assert!(requests.len() <= 12, "{requests:?}");
-            assert!(!requests.concat().contains(&b'~'), "{requests:?}");
-        }
+async fn a_search_among_many_spaces_does_not_send_the_name() {
+    for key in ["_private/al/bids/~", "_private/al/Bids/~", "people/~"] {
+        let others = |number| ["#", "_private/a", "pa"].map(|it| format!("{it}/{number}/"));
+        let all = (0..300)
+            .flat_map(others)
+            .chain(["_private/al/bids/".into()]);
+        let mut spaces = spaces(all, false);
+        spaces.covering(key.as_bytes()).await.unwrap();
+
+        let requests = spaces.source.requests;
+        assert!(requests.iter().all(|sent| sent != key), "{requests:?}");
     }
 }
 
 #[tokio::test]
-async fn no_key_under_a_public_prefix_is_in_a_space_or_near_one() {
-    let all = ["ab/", "B_", "/ba", "a/b"].map(String::from);
-    let word = |number: usize| [1, 5, 25, 125].map(|it| b"abB/_"[number / it % 5]);
-    for is_scoped in [false, true] {
-        let (mut cached, mut public) = (spaces(all.clone(), is_scoped), 0);
-        for key in (0..625).map(word) {
-            if cached.is_public(&key) {
-                let mut fresh = spaces(all.clone(), is_scoped);
-                assert_eq!(fresh.covering(&key).await.unwrap(), None, "{key:?}");
-                assert!(
-                    matches(&mut fresh, &key).await.unwrap().is_empty(),
-                    "{key:?}"
-                );
-                public += 1;
-            } else if cached.covering(&key).await.unwrap().is_none() {
-                matches(&mut cached, &key).await.unwrap();
-            }
-        }
-        assert!(public > 0);
-    }
-}
-
-#[tokio::test]
-async fn a_key_without_a_near_miss_is_searched_again_after_a_further_page() {
-    let first_page = (0..=PAGE_SPACES).map(|number| format!("!{number}/"));
-    let spaces = &mut spaces(first_page.chain(["people/".into()]), false);
-    spaces.read(b"").await.unwrap();
-    assert!(known_matches(spaces, b"People/1").await.unwrap().is_empty());
-    assert!(spaces.is_unmatched(b"People/1"));
-
-    spaces.read(b"p").await.unwrap();
-    for _ in 0..2 {
-        assert_eq!(known_matches(spaces, b"People/1").await.unwrap().len(), 1);
+async fn a_protected_space_is_found_on_any_page() {
+    for (other, is_protected) in [
+        ("notes/", false),
+        ("!", true),
+        ("m!", true),
+        ("z!", true),
+        ("_private/al/bids/", true),
+    ] {
+        let ordinary = (0..50).flat_map(|number| ["A", "p"].map(|it| format!("{it}/{number}/")));
+        let mut spaces = spaces(ordinary.chain([other.into()]), false);
+        spaces.covering(b"p/4/x").await.unwrap();
+        assert_eq!(spaces.has_protected().await, Ok(is_protected), "{other}");
     }
 }
 

@@ -13,13 +13,15 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_two_or_more().check(rows![
+    let scratch_pad = Topic::of_two_or_more().then(rows![
         only_successful_writes_are_changes,
         a_feed_resumes_inside_a_transaction,
         a_damaged_or_foreign_position_is_rejected,
+        an_eviction_and_a_vote_cause_a_reload,
+    ]);
+    scratch_pad.check(rows![
         a_forgettable_value_stays_a_digest,
         confidential_changes_are_decrypted_or_unreadable,
-        an_eviction_and_a_vote_cause_a_reload,
     ]);
 }
 
@@ -117,7 +119,7 @@ fn an_agreement_writes_when_it_executes(scene: &mut Scene<'_>) {
     let answer = |scene: &Scene<'_>, answer: &str, id: &Value| {
         scene.settle();
         let id = id.as_str().expect("an id");
-        scene.run(&format!("{answer} {id} --as member-2"));
+        scene.run(&format!("agreement {answer} {id} --as member-2"));
     };
     scene.ok(&propose(&partner, &json!([["elsewhere", "0"]])));
     let rejected = scene.ok(&propose("member-2", &json!([[key, "1"]])));
@@ -238,7 +240,7 @@ fn an_eviction_and_a_vote_cause_a_reload(scene: &mut Scene<'_>) {
 
 fn the_end_of_a_removal_causes_another_reload(scene: &mut Scene<'_>) {
     let (from, key) = (scene.settle(), scene.key("abuse"));
-    scene.run("usage remove --unnamed");
+    scene.run("quota remove-data --unnamed");
     scene.ok(&put(&key, "1"));
     scene.settle();
     assert_eq!(fetch(&scene.members[0], "/v1/usage")["removals"], 0);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use consortium::blocks::{SignedGroup, codec};
 use serde_json::{Value, json};
 
 use crate::client::calls::{create_space, put, read};
@@ -19,7 +18,6 @@ fn all_clients_behave_alike() {
         concurrent_puts_share_requests,
         a_rejected_put_does_not_fail_its_neighbours,
         the_proof_of_a_put_does_not_show_its_neighbours,
-        a_member_that_takes_one_signature_in_a_request_executes_each_put_once,
         puts_that_an_overloaded_member_refuses_are_sent_again_and_execute_once,
         only_the_puts_that_a_member_had_no_room_for_are_sent_again,
     ]);
@@ -88,26 +86,6 @@ fn the_proof_of_a_put_does_not_show_its_neighbours(scene: &mut Scene<'_>) {
         let shown = keys.iter().filter(|it| proof.contains(&hex::encode(it)));
         assert_eq!(shown.count(), 1, "{proof}");
     }
-}
-
-fn a_member_that_takes_one_signature_in_a_request_executes_each_put_once(scene: &mut Scene<'_>) {
-    if scene.is_command_line() {
-        return;
-    }
-    // Like an earlier release, this member calls anything but one signed group malformed.
-    let spoil = |mut body: Vec<u8>| {
-        if codec::decode::<SignedGroup>(&body, body.len()).is_err() {
-            body.pop();
-        }
-        body
-    };
-    let member = Liar::submitting(&scene.members[0], spoil, |_, line| line.to_owned());
-    scene.connect_only_to(member.url());
-    let before = scene.settle();
-    // The second bundle is still in flight when the first is refused.
-    let keys = keys(scene, "old", PUTS + 2);
-    assert_eq!(put_all(scene, &keys), successes(keys.len()));
-    assert_eq!(scene.settle() - before, keys.len() as u64);
 }
 
 fn overload(status: u16, code: &str) -> Value {

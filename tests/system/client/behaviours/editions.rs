@@ -1,4 +1,4 @@
-//! The declarations and erasures of a rulebook with edition 2 (`docs/reference/records.md`).
+//! The declarations and erasures of a rulebook (`docs/reference/records.md`).
 
 use std::fs;
 
@@ -36,7 +36,11 @@ price = { type = 'text', optional = true, readers = ['seller'] }
 contact = { type = 'text', optional = true, readers = ['seller'], erasable = true }
 ";
 /// A space that only the first rulebook has.
-const RETIRED: &str = "[spaces.notes]\nowner = 'alice'";
+const RETIRED: &str = "
+[spaces.notes]
+owner = 'alice'
+fields.text = { type = 'text', optional = true }
+";
 
 #[test]
 fn all_clients_behave_alike() {
@@ -82,7 +86,7 @@ fn assert_undeclared(scene: &mut Scene<'_>, calls: &[Value]) {
 }
 
 #[track_caller]
-fn assert_fails(scene: &mut Scene<'_>, call: &Value, kind: &str, code: &str) {
+pub(super) fn assert_fails(scene: &mut Scene<'_>, call: &Value, kind: &str, code: &str) {
     let reply = scene.call(call);
     assert_eq!(reply["error"], kind, "{call}: {reply}");
     assert_lacks(&reply.to_string(), &[SECRET]);

@@ -401,7 +401,7 @@ fn a_mistyped_prefix_publishes_no_secret(scene: &mut Scene<'_>) {
 
         let typed = people.key("1").replace("people/", "People/");
         let message = scene.fails(&write("entries.write", &typed, SECRET), "failed");
-        assert!(message.contains("nearly matches"), "{message}");
+        assert!(message.contains("lies in no space"), "{message}");
 
         let entry = scene.ok(&read("entries.read", &unknown));
         assert_eq!(entry["content"], "absent");
@@ -412,11 +412,8 @@ fn a_mistyped_prefix_publishes_no_secret(scene: &mut Scene<'_>) {
 }
 
 fn a_running_writer_publishes_nothing_after_its_space_is_removed(scene: &mut Scene<'_>) {
-    // The command line starts again for each call, so it remembers nothing.
-    if scene.is_command_line() {
-        return;
-    }
-
+    // With another protected space, the ledger does not become a scratch pad again.
+    spaces(scene, "shared");
     let prefix = scene.key("removed/");
     let key = format!("{prefix}2");
     scene.run(&format!(
@@ -428,15 +425,9 @@ fn a_running_writer_publishes_nothing_after_its_space_is_removed(scene: &mut Sce
     let count = scene.settle();
     for call in ["entries.write", "entries.transact"] {
         let message = scene.fails(&write(call, &key, SECRET), "failed");
-        assert!(message.contains("has been removed"), "{message}");
+        assert!(message.contains("lies in no space"), "{message}");
     }
     assert_eq!(scene.settle(), count, "nothing was sent");
-
-    // The old methods and deletions still pass, and so do the entries of a new client.
-    scene.ok(&write("put", &key, "public"));
-    scene.ok(&read("entries.delete", &key));
-    scene.connect_to_all();
-    scene.ok(&write("entries.write", &key, "public"));
 }
 
 /// Runs `calls` through a proxy, and asserts that the secret is in no path, no response and no

@@ -33,11 +33,6 @@ fn all_clients_behave_alike() {
     ]);
 }
 
-/// A member of an earlier release, which cannot prove a batch of events.
-fn without_receipts(member: &str) -> Liar {
-    Liar::asking(member, "/v1/receipts", "/v1/unknown")
-}
-
 fn a_follower_gets_every_kind_of_operation(scene: &mut Scene<'_>) {
     let (from, space) = (scene.settle(), scene.key("kinds/"));
     let (key, binary) = (space.as_bytes(), &b"\xff\x00"[..]);
@@ -70,12 +65,6 @@ fn a_follower_gets_every_kind_of_operation(scene: &mut Scene<'_>) {
     assert_eq!(truth[0]["operation"]["put"]["value"], "ff00");
     assert_eq!(truth[8]["operation"]["name"], client.as_str());
     assert_eq!(scene.ok(&all), truth);
-    let old = without_receipts(&scene.members[0]);
-    scene.connect_only_to(old.url());
-    assert_eq!(scene.ok(&all), truth, "by offline proofs");
-    scene.connect_first_to(old.url());
-    assert_eq!(scene.ok(&all), truth, "by agreement");
-    scene.connect_to_all();
     assert_eq!(scene.ok(&events(from, 1, &prefix))[0], truth[6]);
 }
 
@@ -115,11 +104,6 @@ fn a_follower_gets_identical_transactions_of_several_clients(scene: &mut Scene<'
         assert_eq!(truth[index]["code"], transaction["result"]["code"]);
         assert_eq!(truth[index]["code"] == 0, index == 0);
     }
-    let old = without_receipts(&member);
-    scene.connect_only_to(old.url());
-    assert_eq!(scene.ok(&all), truth, "by offline proofs");
-    scene.connect_first_to(old.url());
-    assert_eq!(scene.ok(&all), truth, "by agreement");
 }
 
 fn a_follower_waits_for_an_event_that_arrives_slowly(scene: &mut Scene<'_>) {
@@ -151,10 +135,10 @@ fn a_follower_waits_for_a_proof_that_is_late(scene: &mut Scene<'_>) {
     scene.ok(&put(&scene.key("late"), "value"));
     scene.settle();
     let truth = scene.ok(&events(from, 1, ""));
-    // The member responds to the first requests for either kind of proof with `not_found`.
+    // The member responds to the first requests for a proof with `not_found`.
     let requests = AtomicU32::new(0);
     let too_early = move |path: &str| {
-        let is_proof = path.starts_with("/v1/receipts") || path.contains("proof=true");
+        let is_proof = path.starts_with("/v1/receipts");
         if is_proof && requests.fetch_add(1, Ordering::Relaxed) < 4 {
             return format!("/v1/receipts?sequences={}", from + 1000);
         }
@@ -232,8 +216,6 @@ fn a_follower_takes_no_altered_event(scene: &mut Scene<'_>) {
         let is_hidden = path.starts_with("/v1/events") && line.contains("second");
         if is_hidden { "retry: 1" } else { line }.to_owned()
     }));
-    let old = without_receipts(&liars[0].url());
-    liars.push(old);
     for (number, liar) in liars.iter().enumerate() {
         // After a gap, some clients reconnect until their timeout, so it is short.
         scene.connect_within(&[liar.url()], if number == omitting { 5 } else { 60 });

@@ -80,6 +80,7 @@ fn the_stated_size_limits_are_the_real_ones(scene: &mut Scene<'_>) {
     const OVERHEAD_BYTES: usize = 9;
     let (space, secret) = (scene.key("scans/"), scene.key("scans/1"));
     let plain = scene.key("large");
+    scene.run(&format!("space create {plain} --writers everybody"));
     let rules = "--writers everybody --forgettable";
     scene.run(&format!("space create {space} {rules}"));
     let room = LIMIT_BYTES - OVERHEAD_BYTES - plain.len();
@@ -314,7 +315,7 @@ fn nonce_files(scene: &Scene<'_>) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The ledger accepts unsigned operations for earlier clients, so they stand in for a quorum here.
+/// The ledger still accepts unsigned operations, so they stand in for a quorum here.
 fn unsigned_readers_and_reading_keys_stop_a_client(scene: &mut Scene<'_>) {
     // The command line cannot submit these operations.
     let unsigned = |scene: &Scene<'_>, operation: Operation| {

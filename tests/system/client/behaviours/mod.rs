@@ -29,4 +29,5 @@ mod spaces;
 mod terms;
 mod totals;
 mod updates;
+mod upgrades;
 mod verdicts;

@@ -9,6 +9,7 @@ use consortium::blocks::{Parameters, SignedGroup, Transaction, codec};
 use consortium::client::{Keystore, sequence_of};
 use consortium::committee::Height;
 use consortium::crypto::{Digest, SecretKey};
+use consortium_testing::tiered;
 use serde_json::{Value, json};
 
 use crate::client::calls::{create_space, put, read, with, write};
@@ -25,10 +26,12 @@ const EXPIRY_BLOCKS_MAX: u64 = 40;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[]).check(rows![
-        a_confidential_retry_from_another_machine_gets_the_first_result,
+    let scratch_pad = Topic::new(&[]).then(rows![
         an_attempt_in_flight_cannot_execute_after_its_key_was_replaced,
         a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
+    ]);
+    scratch_pad.check(rows![
+        a_confidential_retry_from_another_machine_gets_the_first_result,
     ]);
 }
 
@@ -41,14 +44,13 @@ fn all_clients_behave_alike_with_four_members() {
         one_member_cannot_decide_a_dry_run,
         one_member_cannot_fail_a_write_by_rejecting_it,
         one_member_can_neither_skip_nor_block_nor_repeat_a_write,
-        members_of_an_earlier_release_do_not_hide_a_former_key,
         a_new_key_can_repeat_an_operation_with_another_id,
     ]);
 }
 
 #[test]
 fn ledgers_of_earlier_formats_remember_a_retry_too() {
-    for format in ["1", "2"] {
+    for format in tiered(&["1"][..], &["1", "2"]) {
         Topic::of_four(&["--format", format, "--application", "kv"])
             .check(rows![a_retry_that_a_member_keeps_cannot_execute_later]);
     }
@@ -57,7 +59,7 @@ fn ledgers_of_earlier_formats_remember_a_retry_too() {
 #[test]
 fn an_id_outlives_its_transaction_with_every_client() {
     let place = Place::new();
-    place.done(&["init", "--names", "alice", "--dir", "ledger"]);
+    place.found(&["--names", "alice"]);
     for file in ["ledger/genesis.json", "ledger/alice/genesis.json"] {
         let text = fs::read(place.path(file)).expect("a genesis file");
         let mut genesis: Value = serde_json::from_slice(&text).expect("JSON");
@@ -359,31 +361,6 @@ fn one_member_can_neither_skip_nor_block_nor_repeat_a_write(scene: &mut Scene<'_
         assert_eq!(scene.ok(&repeated_history), json!(["1"]));
         assert_eq!(scene.ok(&foreign_history), json!(["1", "1"]));
     }
-}
-
-/// The first 2f + 1 addresses do not know the request for former keys, but f + 1 others do.
-fn members_of_an_earlier_release_do_not_hide_a_former_key(scene: &mut Scene<'_>) {
-    let key = scene.key("mixed-releases");
-    let call = with_id(put(&key, "1"), &key);
-    scene.sign_as_client_of("member-0", "old-mixed");
-    let name = scene.signer.clone();
-    scene.ok(&call);
-
-    scene.sign_as("new-mixed");
-    scene.run(&format!("client revoke {name} --as member-0"));
-    scene.run(&format!("client add {name} {} --as member-0", scene.signer));
-    scene.settle();
-
-    let as_earlier = |member: &String| Liar::asking(member, "/v1/former-keys/", "/v1/unknown/");
-    let earlier = Vec::from_iter(scene.members[..3].iter().map(as_earlier));
-    let mut members = Vec::from_iter(earlier.iter().map(Liar::url));
-    members.extend_from_slice(&scene.members[2..]);
-    scene.connect_within(&members, 60);
-    scene.ok(&call);
-
-    scene.settle();
-    scene.connect_to_all();
-    assert_eq!(scene.ok(&read("history", &key)), json!(["1"]));
 }
 
 /// A faulty member holds back the first attempt until the new key has executed the retry.

@@ -18,8 +18,14 @@ pub(super) const SECRET: &str = "zeppelin";
 const PUBLIC: &str = r#"{"seller":"alice","status":"due","_private":{}}"#;
 const WHOLE: &str = r#"{"seller":"alice","status":"due","price":"zeppelin"}"#;
 /// Words that only a member says, if a client has sent it a private field.
-const REFUSED_BY_MEMBER: &str = "for it is not a JSON object with only the public ones";
+const REFUSED_BY_MEMBER: &str = "a key of this write was refused";
 const RULEBOOK: &str = "
+edition = 2
+
+[spaces.other]
+owner = 'alice'
+fields.n = { type = 'integer', optional = true }
+
 [spaces.invoices]
 owner = 'alice'
 
@@ -31,19 +37,17 @@ price = { type = 'text', optional = true, readers = ['seller'] }
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice"]).prepare(|scene| {
+    let topic = Topic::new(&["--names", "alice"]);
+    let topic = topic.then(rows![nothing_is_sent_without_the_list_of_public_fields]);
+    let topic = topic.prepare(|scene| {
         fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
         scene.run("rulebook propose rulebook.toml --as alice");
     });
     topic.check(rows![
         a_private_field_is_encrypted_or_refused,
         an_unknown_field_and_broken_json_are_refused,
-        a_near_miss_is_refused_with_the_key_that_was_meant,
-        a_stray_entry_under_a_mistyped_prefix_excuses_no_record,
-        nothing_is_sent_without_the_list_of_public_fields,
         a_key_that_is_no_reader_changes_only_the_public_part,
         an_agreement_on_private_fields_needs_a_client_that_checks_them,
-        a_write_to_another_space_reads_no_rules,
     ]);
 }
 
@@ -144,7 +148,7 @@ fn writes(key: &str, value: &str) -> Vec<Value> {
         write("put", key, value),
         with(write("put", key, value), &json!({ "id": key })),
         write("cas", key, value),
-        transact(&json!([["other", "1"], [key, value]])),
+        transact(&json!([["other/1", "{}"], [key, value]])),
         propose("alice", &json!([[key, value]])),
         write("dry_run", key, value),
     ]
@@ -155,8 +159,8 @@ fn conditions(key: &str, value: &str) -> Vec<Value> {
     let condition = json!({ "if": [[key, value]] });
     vec![
         with(write("cas", key, PUBLIC), &json!({ "old": value })),
-        with(write("transact", "other", "1"), &condition),
-        with(write("dry_run", "other", "1"), &condition),
+        with(write("transact", "other/1", "{}"), &condition),
+        with(write("dry_run", "other/1", "{}"), &condition),
     ]
 }
 
@@ -199,12 +203,12 @@ fn a_private_field_is_encrypted_or_refused(scene: &mut Scene<'_>) {
 
     if is_port(scene) {
         encoded.append(&mut entries);
-        return assert_refused(scene, &encoded, "use the Rust client, the command line or");
+        return assert_refused(scene, &encoded, "public fields");
     }
     if scene.is_command_line() {
         entries.append(&mut encoded);
     }
-    assert_refused(scene, &encoded, "private field");
+    assert_refused(scene, &encoded, "public fields");
 
     scene.ok(&json!({ "call": "announce" }));
     scene.run(&format!("client readers --add {reader} --as alice"));
@@ -236,51 +240,9 @@ fn an_unknown_field_and_broken_json_are_refused(scene: &mut Scene<'_>) {
     calls.extend(updates(&key, r#"{"pirce":"zeppelin"}"#));
     calls.extend(entry_writes(&key, "pirce"));
     if is_port(scene) {
-        assert_refused(scene, &calls, "private fields");
+        assert_refused(scene, &calls, "public fields");
     } else {
         assert_kept_secret(scene, &calls);
-    }
-}
-
-fn a_near_miss_is_refused_with_the_key_that_was_meant(scene: &mut Scene<'_>) {
-    let mut calls = writes("Invoices/1", WHOLE);
-    calls.extend(entry_writes("/invoices/1", "price"));
-    calls.push(write("put", " in_voices/1", WHOLE));
-    let others = [
-        "invoices1",
-        "invoices-1",
-        "invoice/1",
-        "invioces/1",
-        "invoicess/1",
-        "invoises/1",
-    ];
-    calls.extend(others.map(|key| write("put", key, WHOLE)));
-    assert_refused(scene, &calls, "did you mean 'invoices/1'?");
-
-    // Two wrong letters make another word.
-    scene.ok(&write("put", "involves/1", "1"));
-
-    // A harmless key must not excuse others with the same first letter.
-    scene.ok(&write("put", "orders/1", "1"));
-    let message = scene.fails(&write("put", "onvoices/1", WHOLE), "failed");
-    assert!(message.contains("did you mean 'invoices/1'?"), "{message}");
-}
-
-fn a_stray_entry_under_a_mistyped_prefix_excuses_no_record(scene: &mut Scene<'_>) {
-    for prefix in ["INVOICES/", "invoces/"] {
-        scene.run(&format!("submit put {prefix}stray 1 --allow-near-miss"));
-        scene.settle();
-
-        let key = format!("{prefix}{}", scene.name);
-        let mut calls = writes(&key, WHOLE);
-        let price = json!({ "price": SECRET });
-        calls.push(set(&key, &price, &json!({})));
-        calls.push(set(&key, &json!({ "status": "paid" }), &price));
-        assert_refused(scene, &calls, "did you mean 'invoices/");
-
-        // The owner of a space must not be able to stop other uses of a similar prefix.
-        scene.ok(&write("put", &key, r#"{"weight":7}"#));
-        scene.ok(&write("put", &key, "text"));
     }
 }
 
@@ -335,15 +297,6 @@ fn an_agreement_on_private_fields_needs_a_client_that_checks_them(scene: &mut Sc
     } else if is_port(scene) {
         assert_refused(scene, &[accept(&id)], "cannot check");
     }
-}
-
-fn a_write_to_another_space_reads_no_rules(scene: &mut Scene<'_>) {
-    let key = format!("items/{}", scene.name);
-    let traffic = traffic(scene, |scene| {
-        scene.ok(&write("put", &key, "1"));
-        scene.ok(&write("entries.write", &key, "2"));
-    });
-    assert_lacks(&traffic, &["/v1/rules"]);
 }
 
 fn a_narrow_scope_does_not_hide_the_private_fields(scene: &mut Scene<'_>) {

@@ -9,16 +9,17 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_four(&[]).prepare(change_view).check(rows![
+    let scratch_pad = Topic::of_four(&[]).prepare(change_view).then(rows![
         a_read_takes_no_invented_value,
         a_read_takes_the_newest_response,
         a_client_with_one_address_reads_without_a_mark,
         a_repeated_answer_is_marked,
         answers_without_a_quorum_are_marked,
-        older_members_mark_a_read_and_stop_no_write,
-        an_outdated_answer_about_a_space_lets_no_plain_value_out,
         an_absence_counts_only_if_the_ordered_tree_confirms_it,
         a_closed_key_is_never_taken_for_an_absent_one,
+    ]);
+    scratch_pad.check(rows![
+        an_outdated_answer_about_a_space_lets_no_plain_value_out,
     ]);
 }
 
@@ -102,20 +103,6 @@ fn answers_without_a_quorum_are_marked(scene: &mut Scene<'_>) {
     }
 }
 
-fn older_members_mark_a_read_and_stop_no_write(scene: &mut Scene<'_>) {
-    let key = scene.key("upgrading");
-    let as_older = |member: &String| Liar::asking(member, "current=true", "unknown=true");
-    let older = Vec::from_iter(scene.members.iter().map(as_older));
-    let urls = Vec::from_iter(older.iter().map(Liar::url));
-
-    for listed in [&urls[..], &urls[..1]] {
-        scene.connect_within(listed, 60);
-        scene.ok(&write("transact", &key, "due"));
-        scene.connect_within(listed, 60);
-        assert!(is_marked(scene, &key));
-    }
-}
-
 fn an_outdated_answer_about_a_space_lets_no_plain_value_out(scene: &mut Scene<'_>) {
     const SECRET: &str = "zeppelin";
     let space = scene.key("people/");
@@ -153,9 +140,9 @@ fn an_absence_counts_only_if_the_ordered_tree_confirms_it(scene: &mut Scene<'_>)
             Ok(_) | Err(_) => line.to_owned(),
         };
 
-        // Without a valid attachment, as from an earlier release, the client queries the tree.
-        let older = Liar::new(&member, str::to_owned, tell.clone());
-        scene.connect_only_to(older.url());
+        // Without a valid attachment, the client queries the tree.
+        let hiding = Liar::new(&member, str::to_owned, tell.clone());
+        scene.connect_only_to(hiding.url());
         assert_eq!(scene.ok(&get), Value::Null);
 
         // This member proves the absence only in the map, as it could for a closed key.

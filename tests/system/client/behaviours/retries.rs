@@ -16,7 +16,7 @@ const IN_USE: &str = "cannot tell whether";
 
 #[test]
 fn a_retry_survives_a_new_key_and_a_closing() {
-    Topic::new(&[]).prepare(announce_member).check(rows![
+    Topic::new(&[]).prepare(set_up_member).check(rows![
         a_retry_with_a_new_key_gets_the_first_result,
         a_write_that_was_denied_for_its_revoked_key_executes_with_the_new_one,
         a_forgettable_retry_succeeds_after_its_prefix_is_closed,
@@ -26,7 +26,7 @@ fn a_retry_survives_a_new_key_and_a_closing() {
 #[test]
 fn a_retry_survives_restores_and_a_new_key() {
     Topic::new(&["--members", "1"])
-        .prepare(announce_member)
+        .prepare(set_up_member)
         .then(rows![each_kind_of_write_executes])
         .restore("first")
         .then(rows![a_successor_recognises_every_retry])
@@ -42,8 +42,13 @@ fn a_retry_survives_restores_and_a_new_key() {
         ]);
 }
 
-fn announce_member(scene: &mut Scene<'_>) {
+fn set_up_member(scene: &mut Scene<'_>) {
     scene.run("reading-key announce --as member-0");
+    scene.run("space create plain/ --writers everybody --as member-0");
+}
+
+fn plain(scene: &Scene<'_>, rest: &str) -> String {
+    format!("plain/{}", scene.key(rest))
 }
 
 /// Returns a call that sets `key` to "new", and has that key as its id.
@@ -68,7 +73,7 @@ fn other_writes(scene: &Scene<'_>) -> Vec<Value> {
         )
     };
     vec![
-        named("put", &scene.key("plain")),
+        named("put", &plain(scene, "plain")),
         named("put", &private(scene, "prices/1")),
         change("prices/2"),
         named("put", &private(scene, "claims/1")),
@@ -172,7 +177,7 @@ fn the_owner_replaces_its_key(scene: &mut Scene<'_>) {
 
 fn a_retry_with_a_new_key_gets_the_first_result(scene: &mut Scene<'_>) {
     each_kind_of_write_executes(scene);
-    let deal = scene.key("deal");
+    let deal = plain(scene, "deal");
     let proposal = with(
         propose("member-0", &json!([[deal, "1"]])),
         &json!({ "id": deal }),
@@ -193,7 +198,7 @@ fn a_retry_with_a_new_key_gets_the_first_result(scene: &mut Scene<'_>) {
     scene.run(&format!("forget {key} --as member-0"));
     scene.ok(&forgettable_write(scene));
     scene.fails(&read("get_forgettable", &key), "failed");
-    let unused = named("put", &scene.key("unused"));
+    let unused = named("put", &plain(scene, "unused"));
     scene.ok(&unused);
     has_executed_once(scene, &unused);
 }
@@ -270,7 +275,7 @@ fn a_successor_recognises_the_retries_of_a_replaced_key(scene: &mut Scene<'_>) {
         has_executed_once(scene, &call);
     }
 
-    let unused = named("put", &scene.key("unused"));
+    let unused = named("put", &plain(scene, "unused"));
     scene.ok(&unused);
     has_executed_once(scene, &unused);
 }

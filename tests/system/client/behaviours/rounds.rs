@@ -21,6 +21,8 @@ const SWALLOWED_FOR: Duration = Duration::from_secs(60);
 const DELAYED_FOR: Duration = Duration::from_millis(1700);
 const ATTEMPTS_MAX: usize = 10;
 const RULEBOOK: &str = "
+edition = 2
+
 [spaces.patients]
 owner = 'member-0'
 writers = ['member-0']
@@ -30,19 +32,20 @@ fields = { name = 'text' }
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::of_four(&[]).prepare(|scene| {
-        scene.run("submit put present value");
+    let topic = Topic::of_four(&[]).prepare(|scene| scene.run("submit put present value"));
+    let scratch_pad = topic.then(rows![
+        a_write_goes_to_the_nearest_member_after_one_round,
+        a_value_or_an_absence_is_read_in_one_round,
+        a_near_member_that_swallows_or_delays_writes_is_left,
+    ]);
+
+    let protected = scratch_pad.then(rows![a_secret_is_written_after_few_rounds]);
+    let governed = protected.prepare(|scene| {
         fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
         scene.run("rulebook propose rulebook.toml --as member-0");
         scene.run("rulebook approve rulebook.toml --as member-1");
     });
-    topic.check(rows![
-        a_write_goes_to_the_nearest_member_after_one_round,
-        a_secret_is_written_after_few_rounds,
-        only_the_first_secret_record_waits_for_the_rulebook,
-        a_value_or_an_absence_is_read_in_one_round,
-        a_near_member_that_swallows_or_delays_writes_is_left,
-    ]);
+    governed.check(rows![only_the_first_secret_record_waits_for_the_rulebook]);
 }
 
 #[derive(Debug, Default)]

@@ -5,13 +5,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-use consortium::application::{kv, records};
+use consortium::application::kv;
 use serde_json::{Value, json};
 
+use super::editions::assert_fails;
 use super::private_fields::exchange;
-use crate::client::calls::{
-    accept, create_space, propose, put, read, submit, transact, with, write,
-};
+use crate::client::calls::{accept, create_space, propose, put, read, submit, with, write};
 use crate::client::liar::{Liar, fetch};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
@@ -23,39 +22,26 @@ const BIDS: &str = "_private/alice/Bids/";
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice,mallory"]);
-    let topic = topic.prepare(create_spaces).prepare(stream_to_new_spaces);
-    topic.check(rows![
-        a_near_miss_is_refused_with_the_key_that_was_meant,
-        an_option_allows_a_near_miss,
-        a_look_alike_space_does_not_block_a_prefix_that_is_in_use,
+    let scratch_pad = Topic::new(&["--names", "alice,mallory"]).then(rows![
+        an_agreement_fails_after_its_space_has_changed,
+        a_key_outside_every_space_is_written_on_a_scratch_pad,
+    ]);
+
+    let protected = scratch_pad.prepare(create_spaces);
+    protected.prepare(stream_to_new_spaces).check(rows![
+        a_value_outside_every_space_is_never_sent,
+        a_key_outside_every_space_is_named_only_if_it_is_stored,
         a_hidden_name_is_never_sent,
         a_space_that_was_just_created_gets_no_plain_value,
         a_replaced_space_is_noticed_whatever_its_prefix,
-        an_agreement_fails_after_its_space_has_changed,
         an_acceptance_does_not_restore_an_erased_value,
         a_write_does_not_read_the_spaces_of_other_members,
     ]);
 }
 
 #[test]
-fn all_clients_behave_alike_before_format_4() {
-    let topic = Topic::new(&["--names", "alice,mallory", "--format", "3"]);
-    let topic = topic.prepare(|scene| {
-        scene.run("space create stock/ --writers everybody --as alice");
-        scene.run("space create people/ --writers everybody --forgettable --as alice");
-    });
-    topic.check(rows![
-        an_agreement_on_a_version_that_can_repeat_gets_a_warning,
-        an_agreement_in_a_confidential_space_gets_a_warning,
-        a_forgettable_write_is_repeated_with_its_id_after_the_upgrade,
-    ]);
-}
-
-#[test]
-fn all_clients_behave_alike_before_format_3() {
-    let topic = Topic::new(&["--members", "1", "--format", "2"]);
-    topic.check(rows![a_plain_value_under_private_gets_a_warning]);
+fn only_a_ledger_that_admits_any_key_is_a_scratch_pad() {
+    Topic::new(&["--names", "alice", "--clients", "members"]).check(rows![a_value_needs_a_space]);
 }
 
 fn creation(prefix: &str, settings: &Value) -> String {
@@ -69,11 +55,9 @@ fn create_spaces(scene: &mut Scene<'_>) {
     scene.run(&format!(
         "space create {BIDS} --writers alice --readers alice --hide-keys --as alice"
     ));
-    scene.ok(&put("orders/0", "in use"));
     let many = (0..60).map(|number| format!("mallory/{number:02}/"));
-    let prefixes = many.chain(["Orders/", "Stock/", "Alice/"].map(String::from));
-    let lines = prefixes.map(|prefix| creation(&prefix, &json!({ "forgettable": true })));
-    let lines = String::from_iter(lines.chain([creation("/_private/", &json!({}))]));
+    let lines = many.map(|prefix| creation(&prefix, &json!({ "forgettable": true })));
+    let lines = String::from_iter(lines);
     let (place, words) = (scene.place, ["submit", "-", "--dir=ledger", "--as=mallory"]);
     fs::write(place.path("lines"), lines).expect("written");
     let input = File::open(place.path("lines")).expect("a file");
@@ -91,7 +75,7 @@ fn stream_to_new_spaces(scene: &mut Scene<'_>) {
     let mut child = Running(command.spawn().expect("it starts"));
     let mut input = child.0.stdin.take().expect("piped");
     let mut results = BufReader::new(child.0.stdout.take().expect("piped")).lines();
-    writeln!(input, "put first 1").expect("it reads");
+    writeln!(input, "put stock/first 1").expect("it reads");
     results.next().expect("a result").expect("text");
     scene.run("space create other/ --writers alice --forgettable --as alice");
     let mut lines = format!("put other/1 {SECRET}\n");
@@ -145,67 +129,60 @@ fn refused(scene: &mut Scene<'_>, call: &Value, reason: &str) {
     assert!(message.contains(reason), "{call}: {message}");
 }
 
-/// Makes a call that must succeed with this warning or with none, and returns its value.
-#[track_caller]
-fn warns(scene: &mut Scene<'_>, call: &Value, warning: Option<&str>) -> Value {
-    let reply = scene.call(call);
-    let stderr = reply["stderr"].as_str().expect("text");
-    let is_found = stderr.contains(warning.unwrap_or("warning"));
-    assert_eq!(is_found, warning.is_some(), "{call}: {reply}");
-    assert!(reply.get("ok").is_some(), "{call}: {reply}");
-    scene.settle();
-    reply["ok"].clone()
+fn a_key_outside_every_space_is_written_on_a_scratch_pad(scene: &mut Scene<'_>) {
+    scene.ok(&write("entries.write", &scene.key("loose"), "1"));
 }
 
-fn a_near_miss_is_refused_with_the_key_that_was_meant(scene: &mut Scene<'_>) {
+fn a_value_needs_a_space(scene: &mut Scene<'_>) {
+    scene.sign_as_client_of("alice", "owner");
+    let call = write("entries.write", &scene.key("notes/1"), SECRET);
     assert_nothing_is_sent(scene, |scene| {
-        for (typed, meant) in [
-            ("People/", "people/"),
-            ("/people/", "people/"),
-            ("\u{feff} peo\u{200d}ple /", "people/"),
-            ("/_private/alice/Bids/", BIDS),
-            ("/_private/alice/other/", "_private/alice/other/"),
-            ("Private/alice/bids/", BIDS),
-            ("_private/Alice/Bids/", BIDS),
-        ] {
-            let call = write("put", &format!("{typed}{SECRET}"), SECRET);
-            refused(scene, &call, &format!("did you mean '{meant}{SECRET}'?"));
-        }
-        let key = format!("_Private/alice/Bids/{SECRET}");
-        let removal = records::Operation::RemoveSpace(key.clone().into()).to_bytes();
+        assert_fails(scene, &call, "failed", "undeclared");
+    });
+
+    // A client notices a space that is newer than its last refusal.
+    scene.fails(&write("entries.write", &scene.key("more/1"), "1"), "failed");
+    scene.ok(&create_space(&scene.key("more/"), &json!({})));
+    scene.ok(&write("entries.write", &scene.key("more/1"), "1"));
+}
+
+fn a_value_outside_every_space_is_never_sent(scene: &mut Scene<'_>) {
+    assert_nothing_is_sent(scene, |scene| {
+        let key = format!("People/{SECRET}");
+        let condition = json!({ "if": [[key, SECRET]] });
         for call in [
-            with(put(&key, "1"), &json!({ "id": scene.key("near") })),
-            write("cas", &key, "1"),
-            write("dry_run", &key, "1"),
-            read("delete", &key),
-            read("forget", &key),
-            json!({ "call": "submit", "operation": hex::encode(removal.expect("in bounds")) }),
-            with(write("transact", "a", "1"), &json!({ "if": [[key, 1]] })),
-            propose("mallory", &json!([[key, "1"]])),
+            write("put", &key, SECRET),
+            write("put", &scene.key("loose"), SECRET),
+            write("entries.write", &format!("/{BIDS}{SECRET}"), SECRET),
+            with(put(&key, SECRET), &json!({ "id": scene.key("outside") })),
+            write("cas", &key, SECRET),
+            write("dry_run", &key, SECRET),
+            with(write("transact", "stock/1", "1"), &condition),
+            propose("mallory", &json!([[key, SECRET]])),
         ] {
-            refused(scene, &call, "nearly matches the confidential space");
+            refused(scene, &call, "lies in no space");
         }
     });
-    warns(scene, &write("put", "peoples/1", "public"), None);
 }
 
-fn an_option_allows_a_near_miss(scene: &mut Scene<'_>) {
-    let key = format!("private/alice/Bids/{}", scene.name);
-    refused(scene, &write("put", &key, "public"), "nearly matches");
-    scene.allows_near_misses = true;
-    scene.connect_to_all();
-    let flags = json!({ "flags": ["--allow-near-miss"] });
-    warns(scene, &with(write("put", &key, "public"), &flags), None);
-    assert_eq!(scene.ok(&read("get", &key)), "public");
-}
+fn a_key_outside_every_space_is_named_only_if_it_is_stored(scene: &mut Scene<'_>) {
+    assert_nothing_is_sent(scene, |scene| {
+        let key = format!("_Private/alice/Bids/{SECRET}");
+        let condition = json!({ "if": [[format!("private/alice/Bids/{SECRET}"), 1]] });
+        for call in [
+            read("delete", &key),
+            read("forget", &key),
+            with(write("transact", "stock/1", "1"), &condition),
+        ] {
+            scene.fails(&call, "failed");
+        }
+    });
 
-fn a_look_alike_space_does_not_block_a_prefix_that_is_in_use(scene: &mut Scene<'_>) {
-    scene.sign_as_client_of("alice", "owner");
-    warns(scene, &write("put", "stock/1", "1"), Some("'Stock/'"));
-    warns(scene, &write("put", "orders/1", "1"), Some("'Orders/'"));
-    warns(scene, &write("put", "alice/1", "1"), Some("'Alice/'"));
-    // The next client must find the member's prefix empty too.
-    warns(scene, &read("delete", "alice/1"), None);
+    // The key was written on the scratch pad, and a retry finds the entry of its deletion.
+    let key = scene.key("loose");
+    let deletion = with(read("entries.delete", &key), &json!({ "id": key }));
+    scene.ok(&deletion);
+    scene.ok(&deletion);
 }
 
 fn a_hidden_name_is_never_sent(scene: &mut Scene<'_>) {
@@ -231,8 +208,7 @@ fn a_hidden_name_is_never_sent(scene: &mut Scene<'_>) {
 fn a_space_that_was_just_created_gets_no_plain_value(scene: &mut Scene<'_>) {
     scene.sign_as_client_of("alice", "owner");
     let settings = json!({ "forgettable": true, "rules": { "always": "true" } });
-    let (new, taken) = (scene.key("new/1"), scene.key("taken/1"));
-    scene.ok(&put(&taken, "public"));
+    let new = scene.key("new/1");
     scene.ok(&create_space(&scene.key("new/"), &settings));
     if scene.is_command_line() {
         scene.ok(&write("put", &new, SECRET));
@@ -240,8 +216,6 @@ fn a_space_that_was_just_created_gets_no_plain_value(scene: &mut Scene<'_>) {
     }
     let named = with(put(&new, SECRET), &json!({ "id": new }));
     refused(scene, &named, "forgettable");
-    scene.fails(&create_space(&scene.key("taken/"), &settings), "rejected");
-    refused(scene, &put(&taken, SECRET), "does not exist yet");
 }
 
 fn a_replaced_space_is_noticed_whatever_its_prefix(scene: &mut Scene<'_>) {
@@ -278,31 +252,12 @@ fn a_replaced_space_is_noticed_whatever_its_prefix(scene: &mut Scene<'_>) {
     }
 }
 
-fn a_forgettable_write_is_repeated_with_its_id_after_the_upgrade(scene: &mut Scene<'_>) {
-    let key = format!("people/{}", scene.name);
-    let call = write("put_forgettable", &key, "Ann");
-    let named = with(call.clone(), &json!({ "id": scene.key("id") }));
-    scene.ok(&named);
-    let count = scene.settle();
-    let (old, new) = (r#""format":3"#.into(), r#""format":4"#.into());
-    let upgraded = Liar::replacing(&scene.members[0], old, new);
-    scene.connect_only_to(upgraded.url());
-    scene.ok(&named);
-    assert_eq!(scene.settle(), count);
-
-    // A new write declares its class, which format 3 takes for an ordinary condition.
-    scene.ok(&call);
-    scene.settle();
-    let tail = ["tail", "--dir=ledger", "--from", &count.to_string()];
-    assert!(scene.place.done(&tail).contains("_size/4k/kv"));
-}
-
 fn an_agreement_fails_after_its_space_has_changed(scene: &mut Scene<'_>) {
     let key = scene.key("offers/1");
     scene.sign_as_client_of("alice", "owner");
     scene.ok(&put(&key, "price 100"));
     let order = propose("mallory", &json!([[scene.key("order"), "as offered"]]));
-    let id = warns(scene, &with(order, &json!({ "if": [[key, 1]] })), None);
+    let id = scene.ok(&with(order, &json!({ "if": [[key, 1]] })));
     scene.ok(&read("delete", &key));
     scene.ok(&create_space(&scene.key("offers/"), &json!({})));
     scene.ok(&put(&scene.key("offers/2"), "price 200"));
@@ -344,54 +299,10 @@ fn an_acceptance_does_not_restore_an_erased_value(scene: &mut Scene<'_>) {
     refused(scene, &accept(&ids[1]), "has been erased");
 }
 
-fn an_agreement_on_a_version_that_can_repeat_gets_a_warning(scene: &mut Scene<'_>) {
-    let (loose, reset) = (scene.key("loose"), scene.key("offers/1"));
-    let (safe, warning) = (format!("stock/{}", scene.name), Some("can start again"));
-    for (key, warning) in [(&safe, None), (&loose, warning), (&reset, warning)] {
-        scene.sign_as_client_of("alice", "owner");
-        scene.ok(&put(key, "price 100"));
-        let order = propose("mallory", &json!([[scene.key("order"), "as offered"]]));
-        let id = warns(scene, &with(order, &json!({ "if": [[key, 1]] })), warning);
-        if *key == reset {
-            scene.ok(&read("delete", key));
-            scene.ok(&create_space(&scene.key("offers/"), &json!({})));
-            warns(scene, &put(key, "price 900"), None);
-        }
-        scene.sign_as_client_of("mallory", "partner");
-        warns(scene, &accept(&id), warning);
-    }
-}
-
-fn an_agreement_in_a_confidential_space_gets_a_warning(scene: &mut Scene<'_>) {
-    let partner = scene.sign_as_client_of("mallory", "partner");
-    warns(scene, &json!({ "call": "announce" }), None);
-    scene.sign_as_client_of("alice", "owner");
-    let space = format!("_private/alice/{}", scene.key("deals/"));
-    scene.ok(&create_space(&space, &json!({ "readers": [partner] })));
-    let deal = propose(&partner, &json!([[format!("{space}1"), SECRET]]));
-    let id = warns(scene, &deal, Some("space is replaced"));
-    scene.sign_as("partner");
-    warns(scene, &accept(&id), Some("space is replaced"));
-}
-
 fn a_write_does_not_read_the_spaces_of_other_members(scene: &mut Scene<'_>) {
     let traffic = traffic(scene, |scene| {
-        scene.ok(&transact(&json!([
-            ["b/1", "1"],
-            ["maps/1", "1"],
-            ["z/1", "1"]
-        ])));
+        scene.ok(&write("transact", "stock/1", "1"));
     });
-    assert!(traffic.contains("\"Orders/\"") && !traffic.contains("\"mallory/40/\""));
-    let last = write("put", "Mallory/59/1", SECRET);
-    refused(scene, &last, "did you mean 'mallory/59/1'?");
+    assert!(traffic.contains("\"stock/\"") && !traffic.contains("\"mallory/40/\""));
     scene.ok(&write("put_forgettable", "mallory/59/1", SECRET));
-}
-
-fn a_plain_value_under_private_gets_a_warning(scene: &mut Scene<'_>) {
-    let call = with(
-        write("put", "_private/1", "1"),
-        &json!({ "keyring": false }),
-    );
-    warns(scene, &call, Some("not encrypted"));
 }

@@ -3,24 +3,18 @@
 use serde_json::{Value, json};
 
 use crate::client::calls::{accept, create_space, propose, put, read, transact, with, write};
-use crate::client::liar::Liar;
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_two_or_more().check(rows![
+    let scratch_pad = Topic::of_two_or_more().then(rows![
         rules_apply_to_writes_and_dry_runs,
         a_transaction_needs_all_its_conditions,
+    ]);
+    scratch_pad.check(rows![
         the_owner_erases_a_forgettable_value,
         two_readers_agree_on_a_confidential_value,
-    ]);
-}
-
-#[test]
-fn all_clients_behave_alike_before_format_4() {
-    Topic::of_four(&["--format", "3"]).check(rows![
-        a_secret_is_written_through_a_lone_member_that_serves_no_signatures,
     ]);
 }
 
@@ -86,19 +80,3 @@ fn two_readers_agree_on_a_confidential_value(scene: &mut Scene<'_>) {
     assert_eq!(scene.ok(&read("get", &key)), "120");
 }
 
-/// Members of earlier releases lack that route. One such response must be enough, although the
-/// committee is large enough for one member to be faulty.
-fn a_secret_is_written_through_a_lone_member_that_serves_no_signatures(scene: &mut Scene<'_>) {
-    let owner = scene.sign_as_client_of("member-0", "owner");
-    let space = format!("_private/member-0/{}", scene.key("lone/"));
-    let settings = json!({ "writers": [owner], "readers": [owner] });
-    scene.ok(&create_space(&space, &settings));
-    scene.settle();
-    // This client remembers nothing about the space, so it asks for its signatures.
-    scene.move_to_home("lone");
-    let member = Liar::asking(&scene.members[0], "/v1/signatures", "/v1/unknown");
-    scene.connect_only_to(member.url());
-    let key = format!("{space}1");
-    scene.ok(&write("put", &key, "120"));
-    assert_eq!(scene.ok(&read("get", &key)), "120");
-}

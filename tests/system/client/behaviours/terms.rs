@@ -9,13 +9,15 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_two_or_more().check(rows![
+    let scratch_pad = Topic::of_two_or_more().then(rows![
         every_invisible_character_is_shown,
         an_unknown_signer_in_a_rule_is_reported,
-        a_rule_that_depends_on_a_hidden_name_is_reported,
-        a_rejected_transaction_names_its_key,
         a_rejected_acceptance_names_its_key,
         joint_owners_can_have_a_space_after_the_comma,
+    ]);
+    scratch_pad.check(rows![
+        a_rule_that_depends_on_a_hidden_name_is_reported,
+        a_rejected_transaction_names_its_key,
     ]);
 }
 

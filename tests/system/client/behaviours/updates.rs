@@ -1,5 +1,4 @@
-//! The operations of format 5: updates that set fields of records, agreements on them, titles and
-//! the rulebook.
+//! Updates that set fields of records, agreements on them, titles and the steps of a rulebook.
 
 use std::fs;
 use std::sync::Arc;
@@ -21,13 +20,13 @@ const TITLE: &str = "Pallet 7 <b>é</b>";
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--names", "alice"]).check(rows![
+    let scratch_pad = Topic::new(&["--names", "alice"]).then(rows![
         a_feed_has_the_whole_new_value_of_each_record,
         an_agreement_on_an_update_is_read_and_accepted_as_such,
         a_title_reaches_the_parties,
-        an_encoded_update_of_a_secret_record_is_not_sent,
         a_step_of_the_rulebook_reloads_only_its_own_keys,
     ]);
+    scratch_pad.check(rows![an_encoded_update_of_a_secret_record_is_not_sent,]);
 }
 
 fn submit(operation: &Operation) -> Value {
@@ -148,9 +147,11 @@ fn an_encoded_update_of_a_secret_record_is_not_sent(scene: &mut Scene<'_>) {
     let before = scene.settle();
     for prefix in [forgettable, confidential] {
         // The encoding leaves out the start that a key shares with the one before it.
-        let keys = ["_p".to_owned(), format!("{prefix}17")];
+        let mut keys = vec![format!("{prefix}17")];
+        keys.extend(prefix.starts_with("_p").then(|| "_p".to_owned()));
         let update = FieldSet::new(keys, r#"{"name":"Ada"}"#).into();
-        scene.fails(&submit(&Operation::Update(update)), "failed");
+        let message = scene.fails(&submit(&Operation::Update(update)), "failed");
+        assert!(!message.contains("lies in no space"), "{message}");
         assert_eq!(
             scene.ok(&read("entries.read", &format!("{prefix}17")))["content"],
             "absent"
@@ -162,7 +163,8 @@ fn an_encoded_update_of_a_secret_record_is_not_sent(scene: &mut Scene<'_>) {
 fn a_step_of_the_rulebook_reloads_only_its_own_keys(scene: &mut Scene<'_>) {
     let from = scene.settle();
     let text = format!("# The proposal for {}", scene.name);
-    let proposal = RulebookProposal::new(RulebookProposal::basis_of(0, []), text, Vec::new());
+    let mut proposal = RulebookProposal::new(RulebookProposal::basis_of(0, []), text, Vec::new());
+    proposal.declarations = Some(Default::default());
     submit_as_member(scene, &Operation::ProposeRulebook(Box::new(proposal)));
     let key = scene.key("after-the-rulebook");
     scene.ok(&write("put", &key, "1"));
@@ -173,14 +175,14 @@ fn a_step_of_the_rulebook_reloads_only_its_own_keys(scene: &mut Scene<'_>) {
     assert_eq!(scene.ok(&changes(&from.into(), 1, &key))[0]["kind"], "put");
 }
 
-fn submit_as_member(scene: &Scene<'_>, operation: &Operation) {
+/// Runs `calls` with a client that has the identity key of the member `alice`.
+pub(super) fn as_member<T>(scene: &Scene<'_>, calls: impl AsyncFnOnce(Client) -> T) -> T {
     let genesis = fs::read_to_string(scene.place.path("ledger/genesis.json")).expect("a file");
     let genesis = Genesis::from_json(&genesis).expect("a genesis file");
     let identity = keys::identity(&scene.place.path("ledger/alice")).expect("a key");
-    let operation = operation.to_bytes().expect("in bounds");
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let submitted = runtime.block_on(async {
+    runtime.block_on(async {
         let members = Arc::new(HttpTransport(vec![
             Api::new(&scene.members[0]).expect("a URL"),
         ]));
@@ -192,8 +194,14 @@ fn submit_as_member(scene: &Scene<'_>, operation: &Operation) {
             identity,
             Options::default(),
         );
-        client.submit(operation.into(), Wait::Durable).await
-    });
+        calls(client).await
+    })
+}
+
+pub(super) fn submit_as_member(scene: &Scene<'_>, operation: &Operation) {
+    let operation = operation.to_bytes().expect("in bounds").into();
+    let submit = async |client: Client| client.submit(operation, Wait::Durable).await;
+    let submitted = as_member(scene, submit);
     let result = submitted.expect("it executes").result.expect("a result");
     assert_eq!(result.code, 0, "{result:?}");
 }

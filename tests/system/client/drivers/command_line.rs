@@ -60,7 +60,7 @@ impl<'a> CommandLine<'a> {
             json_of(&operation.expect("in bounds"))
         };
         match text(&call["call"]) {
-            "accept" | "accept_update" => write(&["accept", text(&call["agreement"])]),
+            "accept" | "accept_update" => write(&["agreement", "accept", text(&call["agreement"])]),
             "announce" => write(&["reading-key", "announce"]),
             "cas" => match call["old"].as_str() {
                 Some(old) => write(&["submit", "cas", key, old, value]),
@@ -120,7 +120,8 @@ impl<'a> CommandLine<'a> {
             }
             "propose" => {
                 let parties = list(&call["parties"]);
-                let mut command = self.command(call, &["propose", "--with", &parties, &transact()]);
+                let words = ["agreement", "propose", "--with", &parties, &transact()];
+                let mut command = self.command(call, &words);
                 command.args(
                     call["title"]
                         .as_str()

@@ -15,11 +15,11 @@ use consortium::blocks::Genesis;
 use consortium::client::confidential::{
     ConfidentialError, DisclosureFile, Keyring, Names, PRIVATE,
 };
-use consortium::client::entries::Entries;
+use consortium::client::entries::{Content, Entries};
 use consortium::client::feed::Position;
 use consortium::client::{
-    Api, AskError, Client, ClientError, Discovery, Doors, Forgettable, Keystore, Members, Options,
-    PagesFile, Rules, StaleReason, check_proof_file, failed_key_of, printable,
+    Api, AskError, Client, ClientError, Discovery, HttpTransport, Keystore, Members, Options,
+    PagesFile, StaleReason, TrustRoot, check_proof_file, failed_key_of, printable,
 };
 use consortium_rules::{Revision, RuleSet};
 use futures_util::future::join_all;
@@ -107,12 +107,9 @@ impl Connection {
         };
         let keystore = Keystore::at(text(&call["home"]));
         let secret = keystore.key(text(&call["signer"])).expect("a key");
-        let rules = Rules::of(genesis).expect("it makes a view");
-        let doors = Arc::new(Doors(apis.clone()));
-        let mut client = Client::new(doors, rules, &genesis.parameters, secret, options);
-        if call["allow_near_miss"] == true {
-            client = client.allowing_near_misses();
-        }
+        let rules = TrustRoot::of(genesis).expect("it makes a view");
+        let doors = Arc::new(HttpTransport(apis.clone()));
+        let client = Client::new(doors, rules, &genesis.parameters, secret, options);
         Self {
             genesis: genesis.clone(),
             entries: client.entries().with_keystore(keystore.clone()),
@@ -181,27 +178,14 @@ impl Connection {
                 Ok(found.value.as_deref().map(show).into())
             }
             "get_forgettable" => {
-                let found = client.get_forgettable(key).await?;
-                let Forgettable::Value(value) = found else {
-                    return Err(Failure::new("failed", format!("{found:?}")));
+                let found = self.entries.read(key).await?.content;
+                let Content::Value(value) = found else {
+                    return Err(Failure::new("failed", found));
                 };
                 Ok(show(&value))
             }
             "history" => self.history(call).await,
-            "list" => {
-                let (mut keys, mut skipped) = (Vec::new(), Vec::new());
-                let mut next = Some(client.list(key.to_vec()).await?);
-                while let Some(page) = next {
-                    keys.extend(page.answer.entries.iter().map(|it| show(&it.key)));
-                    next = if call["skip_closed"] == true {
-                        client.next_open_page(&page, &mut skipped).await?
-                    } else {
-                        client.next_page(&page).await?
-                    };
-                }
-                let closed = Value::from_iter(skipped.iter().map(|it| show(&it.prefix)));
-                Ok(serde_json::json!({ "keys": keys, "closed": closed }))
-            }
+            "list" => self.list(call).await,
             "list_at" => {
                 let at = call["at"].as_u64().map(records::Moment::Height);
                 let query = Query::List(records::Range::of(key.to_vec()), at);
@@ -227,18 +211,38 @@ impl Connection {
                 let kinds = results.into_iter().map(|it| reply(it)["error"].clone());
                 Ok(kinds.collect())
             }
-            "put_forgettable" => outcome(match call["id"].as_str() {
-                Some(id) => {
-                    let put = client.put_forgettable_named(&self.keystore, id, key, value);
-                    put.await?
-                }
-                None => client.put_forgettable(key, value).await?,
-            }),
+            "put_forgettable" => {
+                Box::pin(rust_entries::perform(&self.entries, "write", call)).await
+            }
             "set_rules" => write(Ok(self.set_rules(call).await?)).await,
             "submit" => write(Ok(hex::decode(text(&call["operation"])).expect("hex"))).await,
             "transact" => write(Ok(encode(&Operation::Transact(transaction(call)))?)).await,
             other => panic!("unknown call {other}"),
         }
+    }
+
+    /// Only the listing of `Entries` continues after a closed prefix.
+    async fn list(&self, call: &Value) -> Result<Value, Failure> {
+        let prefix = bytes(&call["key"]);
+        let mut keys = Vec::new();
+        let mut closed = Vec::new();
+        if call["skip_closed"] == true {
+            let mut listing = self.entries.list(prefix).await?;
+            while let Some(entry) = listing.next().await? {
+                if entry.content == Content::Closed {
+                    closed.push(show(&entry.key));
+                } else {
+                    keys.push(show(&entry.key));
+                }
+            }
+        } else {
+            let mut next = Some(self.client.list(prefix).await?);
+            while let Some(page) = next {
+                keys.extend(page.answer.entries.iter().map(|entry| show(&entry.key)));
+                next = self.client.next_page(&page).await?;
+            }
+        }
+        Ok(serde_json::json!({ "keys": keys, "closed": closed }))
     }
 
     fn check(&self, call: &Value) -> Result<Value, Failure> {
@@ -247,11 +251,11 @@ impl Connection {
             .map(|it| Genesis::from_json(it).expect("a document"));
         let (file, genesis) = (text(&call["file"]), other.as_ref().unwrap_or(&self.genesis));
         if DisclosureFile::is_named_in(file) {
-            let disclosed = DisclosureFile::from_json(file)?.verify(&Rules::of(genesis)?)?;
+            let disclosed = DisclosureFile::from_json(file)?.verify(&TrustRoot::of(genesis)?)?;
             return Ok(disclosed.is_name_claimed.into());
         }
         if PagesFile::is_named_in(file) {
-            let answers = PagesFile::from_json(file)?.verify(&Rules::of(genesis)?)?;
+            let answers = PagesFile::from_json(file)?.verify(&TrustRoot::of(genesis)?)?;
             let shown = answers.iter().map(|proved| {
                 let entries =
                     Vec::from_iter(proved.answer.entries.iter().map(records::Entry::to_json));
@@ -372,7 +376,7 @@ impl Connection {
         let number = |name: &str| call[name].as_u64().expect("a number");
         let filter = EventFilter::new(bytes(&call["prefix"]), None);
         let tail = self.members.events(number("from")).only(filter);
-        let (mut tail, mut events) = (tail.verified(&Rules::of(&self.genesis)?), Vec::new());
+        let (mut tail, mut events) = (tail.verified(&TrustRoot::of(&self.genesis)?), Vec::new());
         while (events.len() as u64) < number("count") {
             if let Chosen::Event(event) = tail.step().await? {
                 events.push(show_event(&event));

@@ -4,8 +4,8 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
-use super::{failure_at, sign_up};
-use crate::access::keys::{command, configure, found, start_all, url};
+use super::{failure_at, found, sign_up};
+use crate::access::keys::{command, configure, start_all, url};
 use crate::client::calls::{events, put, read, write};
 use crate::client::drivers::{self, NAMES};
 use crate::client::scene::Scene;

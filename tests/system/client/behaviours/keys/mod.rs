@@ -7,11 +7,12 @@ mod lasting;
 use consortium::api::statements::{Greeting, KeyToken, Statement, Unverified};
 use consortium::crypto::{Digest, SecretKey};
 
-use crate::access::keys::{chain, command, found, identity, start_all, url};
+use crate::access::keys::{chain, command, configure, identity, start_all, url};
 use crate::client::calls::{events, put, read};
 use crate::client::impostor::{CLOCK, Impostor};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
+use crate::support::Place;
 
 #[test]
 fn all_clients_behave_alike() {
@@ -25,6 +26,16 @@ fn all_clients_behave_alike() {
         ])
         .without_last_member()
         .check(rows![a_key_with_a_prefix_writes_while_a_member_is_down]);
+}
+
+/// Founds a scratch pad whose members require one of its keys.
+fn found(names: &str) -> Place {
+    let place = Place::new();
+    place.found(&["--names", names]);
+    for name in names.split(',') {
+        configure(&place, name, "api_ledger_keys = true");
+    }
+    place
 }
 
 /// Gives the client a key that `member` has named, with access to the client's own prefix.
