@@ -2,9 +2,13 @@
 # docs/operate/install.md describes, and then run:
 #
 #   docker compose up --detach
-#   docker compose run --rm client submit put greeting hello
+#   line=$(docker compose run --rm -T client client consent alice/app default)
+#   docker compose exec alice consortium client add app "$line" --dir /member
+#   docker compose exec alice consortium space create notes/ --writers alice/app --dir /member
+#   docker compose run --rm client submit put notes/greeting hello
 #   docker compose down              # add --volumes to delete the ledger
 #
+# As in production, only a key with a name can write, and only into a space.
 # One machine holds every key, so use this to try the ledger or to develop against it.
 name: consortium
 

@@ -12,11 +12,9 @@
 
 import { bytes, hex, parseExactly, unhex } from "./bytes.js";
 import { isSigned } from "./ed25519.js";
-import { LedgerError } from "./errors.js";
 import { hash } from "./hashes.js";
-import { OLD_MEMBER_MS, WITHOUT_STEPS } from "./members.js";
 import { viewChainOf } from "./proofs.js";
-import { stepsTo } from "./view-chain.js";
+import { stepsTo, WITHOUT_STEPS } from "./view-chain.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Ask } from "./members.js" */
@@ -35,12 +33,6 @@ const TYPE = "consortium-attestation+jwt";
 /** The most attestations that are read from one answer. No committee has more seats. */
 const ATTESTATIONS_MAX = 256;
 const ATTESTATION_LENGTH_MAX = 1 << 10;
-
-/** Until when a member is not asked for attestations. @type {WeakMap<URL, number>} */
-const olderUntil = new WeakMap();
-
-/** Returns whether a member has recently shown that its release lacks them. @param {URL} url */
-export const cannotAttest = (url) => performance.now() < (olderUntil.get(url) ?? 0);
 
 /** @param {number} seats */
 const quorumOf = (seats) => Math.floor((seats + faultsOf(seats)) / 2) + 1;
@@ -64,26 +56,18 @@ export class Tally {
   /**
    * Runs `prove`, and adds the challenge to its request for a proof.
    * @template {Proved} T
-   * @param {URL} url @param {Ask} ask Asks the member at `url`.
+   * @param {Ask} ask
    * @param {boolean} relay Whether the member is to collect the attestations of the others.
    * @param {(ask: Ask) => Promise<T>} prove
    */
-  async fetch(url, ask, relay, prove) {
+  async fetch(ask, relay, prove) {
     /** @type {Attestation[]} */
     let attestations = [];
     const proved = await prove(async (path) => {
-      if (!path.endsWith(WITHOUT_STEPS) || cannotAttest(url)) return ask(path);
-      try {
-        const challenge = `current=true&nonce=${this.#nonce}${relay ? "&relay=true" : ""}`;
-        const response = await ask(`${path}&${challenge}`);
-        attestations = this.parse(response.json.attestations);
-        return response;
-      } catch (error) {
-        // Earlier releases refuse these parameters with the status 400.
-        if (!(error instanceof LedgerError && error.status === 400)) throw error;
-      }
-      const response = await ask(path);
-      olderUntil.set(url, performance.now() + OLD_MEMBER_MS);
+      if (!path.endsWith(WITHOUT_STEPS)) return ask(path);
+      const challenge = `current=true&nonce=${this.#nonce}${relay ? "&relay=true" : ""}`;
+      const response = await ask(`${path}&${challenge}`);
+      attestations = this.parse(response.json.attestations);
       return response;
     });
 

@@ -39,7 +39,6 @@ import { valueIn, Verifier } from "./proofs.js";
 import { Agreements } from "./proposals.js";
 import { PutQueue } from "./put-queue.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
-import { isAboutUpgrade } from "./read-round.js";
 import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
 import { BusinessRules } from "./rules.js";
@@ -67,7 +66,6 @@ export class Client {
   #seen;
   /** The height of the last read that was reported as stale. */
   #warnedAt = -1;
-  #hasWarnedOfUpgrade = false;
   /** Whether the members have said that the credentials may not read every key. */
   #isScoped = false;
   #connection;
@@ -78,8 +76,8 @@ export class Client {
   #entries;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
-  constructor(members, verifier, key, pins = new Map(), allowNearMiss = false, grouping) {
-    const [settings, warned] = [{ allowNearMiss, creations: new Map() }, new Map()];
+  constructor(members, verifier, key, pins = new Map(), grouping) {
+    const [settings, warned] = [{ creations: new Map() }, new Map()];
     this.#members = members;
     this.#key = key;
     this.#seen = { height: 0, seats: verifier.genesis.founders.length };
@@ -124,8 +122,6 @@ export class Client {
       send: (signed) => this.#send(signed),
       submit: (operation, once, guard) =>
         guard ? this.#submit(operation, once?.id, guard) : this.submit(operation, once),
-      submitUnchecked: async (key, operation) =>
-        this.#send(await this.#sign(key, operation, await this.#present())),
     });
     const formerKeys = new FormerKeys(ledger);
     this.#keyring = new Keyring(
@@ -160,11 +156,10 @@ export class Client {
    * @param {Access["headers"]} [options.headers] Sent to every member.
    * @param {Access["fetch"]} [options.fetch] Replaces the global `fetch`.
    * @param {import("./pins.js").PinStore} [options.pins] Remembers confidential spaces.
-   * @param {boolean} [options.allowNearMiss] Permits keys that nearly match a protected space.
    * @param {import("./put-queue.js").Grouping} [options.grouping] Lets puts share a proof.
    */
   static async connect(options, ...surplus) {
-    const known = ["members", "genesis", "chain", "key", "timeoutMs", "allowNearMiss", "grouping"];
+    const known = ["members", "genesis", "chain", "key", "timeoutMs", "grouping"];
     checkCall("connect(", [...known, "credentials", "headers", "fetch", "pins"], options, surplus);
     const { members: addresses, genesis, chain, key, pins, timeoutMs = 30000 } = options ?? {};
     if (key && typeof key.sign !== "function") {
@@ -174,8 +169,7 @@ export class Client {
     }
     if (!(timeoutMs > 0)) throw new RangeError("timeoutMs must be a positive number");
     const members = new Members(addresses, timeoutMs, options);
-    const create = (verifier) =>
-      new Client(members, verifier, key, pins, options.allowNearMiss === true, options.grouping);
+    const create = (verifier) => new Client(members, verifier, key, pins, options.grouping);
     if (genesis !== undefined) return create(new Verifier(genesis, chain));
     if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
       throw new TypeError("pass the content of genesis.json as genesis, or the chain id as chain");
@@ -304,10 +298,7 @@ export class Client {
         : await randomBytes(32));
     const digest = operations.standIn(key, salt, value);
     const given = { key: bytes(key), salt, value: bytes(value) };
-    const isSized = await guard.hasFormat4();
-    const operation = isSized
-      ? operations.sizedPut(key, digest, given.value.length)
-      : operations.put(key, digest);
+    const operation = operations.sizedPut(key, digest, given.value.length);
     // `put` would seal the digest if the key is confidential after all, and succeed.
     let first = { outcome: await outcomeOf(this.#submit(operation, id, guard)), salt };
     if (id !== undefined && first.outcome.code === "conflict") {
@@ -552,7 +543,7 @@ export class Client {
         const found = await this.#newest(prove, true);
         // The map also proves a closed key absent, but the ordered tree cannot.
         if (found.value !== null || !hasTree) return found;
-        // Older verifiers expect the map's proof of an absence.
+        // Before format 4, a proof file shows an absence with the map.
         const isOlder = this.verifier.format < 4;
         return inTree(found).then((it) => (it.value === null && isOlder ? found : it));
       } catch (error) {
@@ -800,11 +791,7 @@ export class Client {
     const members = this.#members;
     const proved = await readNewest(members, seen, newTally, prove, mayBeAbsent, signingLeast);
     this.#saw(proved);
-    if (proved.stale && isAboutUpgrade(proved.stale)) {
-      if (this.#hasWarnedOfUpgrade) return proved;
-      this.#hasWarnedOfUpgrade = true;
-      globalThis.process?.emitWarning?.(proved.stale, "StaleWarning");
-    } else if (proved.stale && proved.certified.height !== this.#warnedAt) {
+    if (proved.stale && proved.certified.height !== this.#warnedAt) {
       this.#warnedAt = proved.certified.height;
       globalThis.process?.emitWarning?.(proved.stale, "StaleWarning");
     }

@@ -46,7 +46,6 @@
  * @property {(signed: Uint8Array<ArrayBuffer>) => Promise<ProvedTransaction>} send
  * @property {(operation: Uint8Array, once?: {id?: string}, guard?: Guard) =>
  *   Promise<ProvedTransaction>} submit `guard` may already have read the spaces for the same call.
- * @property {(key: Key, operation: Uint8Array) => Promise<ProvedTransaction>} submitUnchecked
  */
 
 export {};

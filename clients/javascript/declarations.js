@@ -1,5 +1,5 @@
 // @ts-check
-// Refuses a value that a rulebook of edition 2 does not declare (docs/reference/records.md).
+// Refuses a value that the rulebook does not declare (docs/reference/records.md).
 //
 // A client keeps the declarations for a second. That cannot publish a secret, because they list
 // only what was public a moment ago, and members repeat the check with their own.
@@ -15,6 +15,8 @@ import { ADVICE, hasOnly, isPart, PARTS_FIELD } from "./private-fields.js";
 /** @typedef {{prefix: Uint8Array, fields: Field[]}} Declaration */
 
 const DECLARATIONS = bytes("_tables/rulebook,terms");
+/** A short entry that exists if a rulebook of any edition is in effect. */
+const RULEBOOK_PARTIES = bytes("_tables/rulebook,agreed");
 const AGE_MS_MAX = 1000;
 const PAGE_ENTRIES = 100;
 const SHARED_TABLES = /^(_private\/[^/]+\/)?_tables\//;
@@ -23,16 +25,35 @@ const SHARED_TABLES = /^(_private\/[^/]+\/)?_tables\//;
 export class Declarations {
   askedAt = performance.now();
   #answeredAt = 0;
-  /** The spaces, if the rulebook has edition 2. @type {Declaration[] | null} */
+  /** The spaces, if a rulebook declares them. @type {Declaration[] | null} */
   inEffect = null;
+  /** Whether a rulebook is in effect that declares nothing. */
+  hasEdition1 = false;
+  /** Whether it is proved that no rulebook is in effect. */
+  lacksRulebook = false;
   /** @type {{proposer: Uint8Array, deadlineUs: bigint, spaces: Declaration[]}[]} */
   #reservations = [];
 
   /**
-   * Lists the declarations. If the token may not read them, only the members can check.
-   * @param {Connection} ledger
+   * Returns what the rulebook allows. If the token may not read that, only the members can check.
+   * @param {Connection} ledger @param {boolean} mayHaveEdition1
    */
-  static async read(ledger) {
+  static async read(ledger, mayHaveEdition1) {
+    const first = await Declarations.#list(ledger);
+    if (!first.lacksRulebook || !mayHaveEdition1) return first;
+
+    const parties = await ledger.presentPage({ name: "record", key: RULEBOOK_PARTIES, at: null });
+    if (!parties?.entries.length) return first;
+
+    // The first rulebook may have taken effect between the two reads.
+    const found = await Declarations.#list(ledger);
+    found.hasEdition1 = found.lacksRulebook;
+    found.lacksRulebook = false;
+    return found;
+  }
+
+  /** @param {Connection} ledger */
+  static async #list(ledger) {
     const found = new Declarations();
     /** @type {unknown} */
     let from = bytes("");
@@ -45,6 +66,7 @@ export class Declarations {
       from = page?.next;
     }
 
+    found.lacksRulebook = from === null && !found.inEffect;
     found.#answeredAt = performance.now();
     return found;
   }
@@ -65,19 +87,28 @@ export class Declarations {
 
   /**
    * Returns why the plain `value` must not be written to `key` or compared with it, or null.
-   * @param {Uint8Array} key @param {Uint8Array} value @param {boolean} hasSpace
+   * @param {Uint8Array} key @param {Uint8Array} value @param {{forgettable: boolean} | null} space
    */
-  refusal(key, value, hasSpace) {
+  refusal(key, value, space) {
     // A proposal must not block a space that has been created since.
-    if (!this.inEffect) return hasSpace ? null : this.#reserved(key);
+    if (!this.inEffect) return space ? null : this.#reserved(key);
 
-    if (isPart(key) || (hasSpace && SHARED_TABLES.test(new TextDecoder().decode(key)))) return null;
+    if (isPart(key) || (space && SHARED_TABLES.test(new TextDecoder().decode(key)))) return null;
     const fields = this.fieldsOf(key);
-    if (!fields || !hasSpace) {
+    if (!fields || !space) {
       const help = "Correct the key, or add its space to the rulebook.";
       return undeclared(key, "it lies in no space of the rulebook in effect", help);
     }
-    if (fields.length === 0 || isPrivate(key)) return null;
+    if (isPrivate(key)) return null;
+
+    if (fields.length === 0) {
+      // Such a space would publish a private record that gets this key by mistake.
+      const declared = this.inEffect.flatMap((other) => other.fields);
+      if (space.forgettable || declared.every(({ name }) => name !== PARTS_FIELD)) return null;
+      const why = "its space declares no fields, although the rulebook has private ones";
+      return undeclared(key, why, "Correct the key, or declare the fields of its space.");
+    }
+
     if (hasOnly(value, fields)) {
       const record = JSON.parse(new TextDecoder().decode(value));
       delete record[PARTS_FIELD];
@@ -144,7 +175,7 @@ function fits(fields, value) {
 }
 
 /** @param {Uint8Array} key @param {string} why @param {string} help */
-function undeclared(key, why, help) {
+export function undeclared(key, why, help) {
   const message = `the key ${shown(key)} was refused because ${why}, so nothing was sent`;
   return new LedgerError("undeclared", message, help);
 }

@@ -53,7 +53,7 @@ import { encodeSet } from "./updates.js";
  */
 export function entriesOf(ledger, keyring, opener, sealer, puts, confidential) {
   const contents = new Contents(ledger, opener);
-  const salter = new Salter(ledger, sealer, opener, puts);
+  const salter = new Salter(ledger, sealer, puts);
   const reader = new EntryReader(ledger, keyring, opener, contents, confidential);
   const follower = new EntryFollower(ledger, keyring, opener, contents);
   const parts = { ledger, keyring, opener, salter, reader, follower };

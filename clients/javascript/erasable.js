@@ -57,7 +57,7 @@ export function sized(sealed, longestBytes) {
 }
 
 /**
- * Declares the size class of a write's forgettable values, if they have one. This needs format 4.
+ * Declares the size class of a write's forgettable values, if they have one.
  * @param {Uint8Array} operation @param {number} longestBytes
  */
 export function withSizeClass(operation, longestBytes) {

@@ -1,6 +1,6 @@
 // @ts-check
-// States how often a key has been erased, in a write that is meant to follow those erasures. If the
-// rulebook has edition 2, the ledger rejects any other write that could restore the value.
+// States how often a key has been erased, in a write that is meant to follow those erasures. The
+// ledger rejects any other write that could restore the value.
 
 import { bytes, hex } from "./bytes.js";
 import { sha256 } from "./hashes.js";
@@ -10,7 +10,7 @@ import { sha256 } from "./hashes.js";
 /** @typedef {{key: Uint8Array, version: number}} Count */
 
 /** Returns the key whose version counts the erasures of a key. @param {Uint8Array} storedKey */
-export const countKey = (storedKey) => bytes(`_tables/erased,${hex(sha256(storedKey))}`);
+const countKey = (storedKey) => bytes(`_tables/erased,${hex(sha256(storedKey))}`);
 
 /**
  * Returns the conditions that none of `keys` is erased again from now on.

@@ -54,17 +54,11 @@ export async function throwWithKey(members, given, error) {
  * @param {string} signer @param {Uint8Array} operation
  */
 export async function tryOnEnough(ledger, signer, operation) {
-  // The failed key is not part of the verdict, because members of earlier releases omit it.
-  /** @type {{code: number, reason: Uint8Array, index: unknown}[]} */
-  const responses = [];
   const { answer, height } = await ledger.agreed(async (ask) => {
-    const tried = await tryOn(ask, signer, operation);
-    responses.push(tried);
-    return { answer: { code: tried.code, reason: tried.reason }, height: tried.height };
+    const { height, ...verdict } = await tryOn(ask, signer, operation);
+    return { answer: verdict, height };
   });
-  const alike = responses.filter((it) => it.code === answer.code && same(it.reason, answer.reason));
-  const { index } = alike[0];
-  return { ...answer, height, index: alike.every((it) => it.index === index) ? index : undefined };
+  return { ...answer, height };
 }
 
 /**

@@ -145,11 +145,7 @@ class Follower {
   /** Returns whether a removal is in progress. No proof shows this, so f + 1 members must agree. */
   async #isRemoving() {
     const { answer, height } = await this.#ledger.agreed(async (ask) => {
-      const { json } = await ask("v1/usage").catch((error) => {
-        if (error.code !== "unknown_path") throw error;
-        // Releases without this route have no removals either.
-        return ask("v1/status");
-      });
+      const { json } = await ask("v1/usage");
       return { answer: json.removals > 0, height: json.height };
     });
     this.#removalsHeight = height;

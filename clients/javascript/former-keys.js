@@ -7,8 +7,7 @@
 // cached, so an ordinary write costs no further request.
 //
 // The list has no proof, so the client asks until 2f + 1 members agree, and believes what f + 1
-// say. A member of an earlier release counts as listing no key, but such members do not end the
-// poll while f + 1 others could still list one.
+// say.
 
 import { AccessError } from "./access.js";
 import { hex, unhex } from "./bytes.js";
@@ -118,11 +117,7 @@ export class FormerKeys {
   async #askForKeys() {
     const ledger = this.#ledger;
     const path = `v1/former-keys/${ledger.ownKey().public}`;
-    const answers = await poll(
-      ledger,
-      (ask) => listedBy(ask, path),
-      (answer) => answer.isUnaware,
-    );
+    const answers = await poll(ledger, (ask) => listedBy(ask, path));
 
     const needed = ledger.convincing();
     const label = (/** @type {FormerKey} */ { key, until }) => `${key} ${until}`;
@@ -143,20 +138,15 @@ export class FormerKeys {
 
 /**
  * @param {Ask} ask @param {string} path
- * @returns {Promise<{isNamed: boolean, keys: FormerKey[], isUnaware: boolean}>}
+ * @returns {Promise<{isNamed: boolean, keys: FormerKey[]}>}
  */
 async function listedBy(ask, path) {
-  try {
-    const { json } = await ask(path);
-    const keys = json.keys.slice(0, KEYS_MAX).map((/** @type {FormerKey} */ { key, until }) => {
-      need(Number.isSafeInteger(until), "the height of a former key is not a number");
-      return { key: hex(unhex(key, 32)), until };
-    });
-    return { isNamed: json.name !== null, keys, isUnaware: false };
-  } catch (error) {
-    if (!isRefusal(error)) throw error;
-    return { isNamed: false, keys: [], isUnaware: true };
-  }
+  const { json } = await ask(path);
+  const keys = json.keys.slice(0, KEYS_MAX).map((/** @type {FormerKey} */ { key, until }) => {
+    need(Number.isSafeInteger(until), "the height of a former key is not a number");
+    return { key: hex(unhex(key, 32)), until };
+  });
+  return { isNamed: json.name !== null, keys };
 }
 
 /**
@@ -172,10 +162,9 @@ function isRefuted(claims, contradictions, needed) {
  * that denies access has no answer.
  * @template T
  * @param {Connection} ledger @param {(ask: Ask) => Promise<T>} question
- * @param {(answer: T) => boolean} [isUnaware] Whether the member does not know the question.
  * @returns {Promise<T[]>}
  */
-export async function poll(ledger, question, isUnaware = () => false) {
+export async function poll(ledger, question) {
   const { members } = ledger;
   const listed = members.urls.length;
   const needed = ledger.convincing();
@@ -188,8 +177,7 @@ export async function poll(ledger, question, isUnaware = () => false) {
   const wanted = Math.min(2 * needed - 1, listed);
   const first = (await members.several(wanted, attempt, needed, needed)).flat();
   const isUnanimous = first.length === wanted && new Set(first.map(describe)).size === 1;
-  const othersMayKnow = first.some(isUnaware) && wanted + needed <= listed;
-  if ((isUnanimous && !othersMayKnow) || wanted === listed) return first;
+  if (isUnanimous || wanted === listed) return first;
   return (await members.several(listed, attempt, needed, needed)).flat();
 }
 

@@ -10,11 +10,10 @@
 // signing keeps trying instead, because an old state could make the client publish a secret.
 
 import { AccessError, checkAccess, denial, isWithheld } from "./access.js";
-import { cannotAttest } from "./attestations.js";
 import { isClosed } from "./closed.js";
 import { LedgerError, ProofError } from "./errors.js";
 import { attemptWith, backoffMs, isRefusal, open, pause, request, silence } from "./members.js";
-import { GRACE_MS, isAboutUpgrade, Round } from "./read-round.js";
+import { GRACE_MS, Round } from "./read-round.js";
 
 /** @import { Tally } from "./attestations.js" */
 /** @import { Ask, Members } from "./members.js" */
@@ -26,7 +25,7 @@ const STATUS_MS = 2000;
 
 /** When a member last held up a read. Such members are asked last. @type {WeakMap<URL, number>} */
 const passedOver = new WeakMap();
-/** The stale responses that lack only a witness or newer members. @type {WeakSet<Proved>} */
+/** The stale responses that lack only a witness. @type {WeakSet<Proved>} */
 const explained = new WeakSet();
 
 /** @param {Proved} proved */
@@ -42,8 +41,8 @@ export const isExplained = (proved) => explained.has(proved);
  * @param {(ask: Ask) => Promise<T>} prove Fetches a member's response and verifies it.
  * @param {boolean} [mayBeAbsent] Members withhold their proof because the key is absent. If f + 1
  *   of them do, a value that fewer members prove is returned only if it is current.
- * @param {number} [signingLeast] Makes this a check before signing, which must be current. If older
- *   members or a short list of addresses rule that out, so many members must respond instead.
+ * @param {number} [signingLeast] Makes this a check before signing, which must be current. If a
+ *   short list of addresses rules that out, so many members must respond instead.
  * @returns {Promise<T & {stale?: string}>}
  */
 export async function readNewest(members, seen, newTally, prove, mayBeAbsent, signingLeast) {
@@ -72,7 +71,7 @@ export async function readNewest(members, seen, newTally, prove, mayBeAbsent, si
     if (isFresh && (!signingLeast || (await maySign(read, least)))) {
       const why = signingLeast ? read.shortfall : await doubt(read);
       const proved = { ...newest.proved, stale: staleness(newest.proved.certified, why) };
-      if (read.isExplainedByOlder || read.isAttested) explained.add(proved);
+      if (read.isAttested) explained.add(proved);
       return proved;
     }
     for (const { url, proved } of answers) {
@@ -142,7 +141,7 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
   const ask = (url, relay) => {
     if (!relay) askedAt.set(url, performance.now());
     if (!relay) direct.add(url);
-    const attempt = (askMember) => read.tally.fetch(url, askMember, relay, prove);
+    const attempt = (askMember) => read.tally.fetch(askMember, relay, prove);
     const proving = attemptWith(attempt, (path) => request(url, path, { signal }));
     waiting.set(
       url,
@@ -159,7 +158,7 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
   const start = performance.now();
   let [hedges, firstMs] = [0, 0];
   try {
-    while (!read.isFinished) {
+    while (!read.isCurrent) {
       read.denied = deniedIn(failures);
       const patienceMs = read.patienceMs(firstMs, scale);
       if (patienceMs < limitMs) ends.push(after(patienceMs, "end"));
@@ -171,9 +170,9 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
       }
 
       // A member may reach those that this client cannot.
-      const able = read.answers.filter(({ url }) => direct.has(url) && !cannotAttest(url));
+      const able = read.answers.filter(({ url }) => direct.has(url));
       const isNobodyLeft = unasked.length === 0 && (hedges > 0 || waiting.size === 0);
-      if (able.length > 0 && isNobodyLeft && !read.isOutOfReach) {
+      if (able.length > 0 && isNobodyLeft) {
         direct.clear();
         ask((able.find(({ url }) => !useless.has(url)) ?? able[0]).url, true);
       }
@@ -224,12 +223,11 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
  */
 async function maySign(read, least) {
   const { answers, confirming, serving } = read;
-  if (read.isExplainedByOlder) return true;
-  if (read.lacksOnlyWitness) return isInContact(answers[0].url);
+  // If the whole quorum has answered, the other addresses may belong to no member at all.
+  if (read.isAttested) return isInContact(answers[0].url);
 
-  // The members that the client does not list may be older, and so unable to attest a relay.
   const needed = Math.max(least, Math.min(confirming, serving));
-  if (!read.lacksAddresses || answers.length < needed) return false;
+  if (serving >= read.count.quorum || answers.length < needed) return false;
   return isInContact(answers[0].url);
 }
 
@@ -239,9 +237,8 @@ async function maySign(read, least) {
  */
 async function doubt(read) {
   // Even in a committee that tolerates no fault, one member can be cut off.
-  const isAlone = read.serving < read.confirming;
-  const hasFew = read.serving < read.count.quorum && !read.isExplainedByOlder;
-  if ((isAlone || hasFew) && !(await isInContact(read.answers[0].url))) return NO_QUORUM;
+  const hasFew = read.serving < Math.max(read.count.quorum, read.confirming);
+  if (hasFew && !(await isInContact(read.answers[0].url))) return NO_QUORUM;
   return read.shortfall;
 }
 
@@ -272,7 +269,6 @@ export function hasQuorum(status) {
 
 /** Says how old a response is. @param {Certified} certified @param {string} why */
 export function staleness({ height, time }, why) {
-  if (isAboutUpgrade(why)) return `this answer may be out of date, because ${why}`;
   const age = duration((Date.now() - Date.parse(time)) / 1000);
   return `this answer may be out of date: it is from block ${height}, made ${age} ago, and ${why}`;
 }

@@ -18,6 +18,7 @@ import { hash, sha256 } from "./hashes.js";
  * @property {string} chain The digest of the document: the chain id.
  * @property {string} name
  * @property {string} application
+ * @property {boolean} admitsAnyKey Whether keys without a name may submit.
  * @property {number} expiryBlocksMax
  * @property {number} transactionBytesMax
  * @property {number} batchBytesMax
@@ -80,6 +81,7 @@ export function readGenesis(json) {
     chain,
     name: document.name,
     application: parameters.application,
+    admitsAnyKey: parameters.clients === "open",
     expiryBlocksMax: parameters.expiry_blocks_max,
     transactionBytesMax: parameters.transaction_bytes_max,
     batchBytesMax: parameters.batch_bytes_max,

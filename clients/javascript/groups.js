@@ -3,8 +3,7 @@
 //
 // They are either a *group*, which has one signature, or a *bundle*, in which each is signed alone.
 // If members refuse the whole request, for example because one operation is outside the token's
-// scope, the client sends each half by itself, until the cause is alone. Members of earlier
-// releases refuse every bundle, and get its transactions in separate requests.
+// scope, the client sends each half by itself, until the cause is alone.
 //
 // Invariant: a transaction keeps its sequence number and expiry in every group that contains it.
 // The ledger therefore executes it once, even if a faulty member submits all of those groups.
@@ -105,65 +104,42 @@ export class Submission {
     this.#pending = new Map(transactions.map((it) => [it.sequence, it]));
   }
 
-  async sendGroup() {
-    await this.#send([...this.#pending.values()], false);
+  /** @param {boolean} isBundle */
+  async send(isBundle) {
+    await this.#send([...this.#pending.values()], isBundle);
   }
 
-  /** @param {() => number} fallBack Returns how many separate requests may be in flight. */
-  async sendBundle(fallBack) {
-    if (await this.#send([...this.#pending.values()], true)) return;
-    const rest = [...this.#pending.values()].values();
-    const sendRest = async () => {
-      for (const it of rest) {
-        if (this.timeout) this.#fail(it, this.timeout);
-        else await this.#send([it], false);
-      }
-    };
-    await Promise.all(Array.from({ length: fallBack() }, sendRest));
-  }
-
-  /**
-   * Returns false as soon as a member does not accept bundles.
-   * @param {Awaiting[]} some @param {boolean} isBundle @returns {Promise<boolean>}
-   */
+  /** @param {Awaiting[]} some @param {boolean} isBundle */
   async #send(some, isBundle) {
     const ledger = this.#ledger;
     try {
       const [key, { chain }] = [ledger.ownKey(), ledger.verifier.genesis];
       const together = isBundle ? some.map((it) => [it]) : [some];
       const groups = await Promise.all(together.map((it) => signGroup(key, chain, it)));
-      return await ledger.members.submit((ask) => this.#attempt(ask, groups), ledger.convincing());
+      await ledger.members.submit((ask) => this.#attempt(ask, groups), ledger.convincing());
     } catch (error) {
       const rest = some.filter(({ sequence }) => this.#pending.has(sequence));
       if (error instanceof LedgerError && error.code === "timed_out") this.timeout = error;
       if (some.length === 1 || !mayBeCausedByOne(error)) {
         for (const it of rest) this.#fail(it, error);
-        return true;
+        return;
       }
       for (const half of [rest.splice(0, rest.length >> 1), rest]) {
-        if (half.length > 0 && !(await this.#send(half, isBundle))) return false;
+        if (half.length > 0) await this.#send(half, isBundle);
       }
-      return true;
     }
   }
 
   /**
-   * Settles what one member proves, and throws unless that is all. Returns false if the member does
-   * not accept bundles.
+   * Settles what one member proves, and throws unless that is all.
    * @param {Ask} ask @param {Group[]} all
    */
   async #attempt(ask, all) {
     const [ledger, pending] = [this.#ledger, this.#pending];
     const groups = all.filter((it) => it.transactions.some((one) => pending.has(one.sequence)));
-    if (groups.length === 0) return true;
+    if (groups.length === 0) return;
     const transactions = groups.flatMap((it) => it.transactions);
-    let response;
-    try {
-      response = await this.#deliveries.post(ask, join(groups.map((it) => it.encoded)));
-    } catch (error) {
-      if (groups.length > 1 && isRefusal(error) && error.code === "malformed") return false;
-      throw error;
-    }
+    const response = await this.#deliveries.post(ask, join(groups.map((it) => it.encoded)));
     const { transactions: answers, proof } = response;
     need(answers?.length === transactions.length, "the response has the wrong number of results");
     if (proof) {
@@ -184,7 +160,6 @@ export class Submission {
     const unproved = transactions.findIndex(({ sequence }) => pending.has(sequence));
     // The ledger postpones what exceeds the work of one block, with the code `busy`.
     if (unproved >= 0) throw problemIn(answers[unproved]?.error);
-    return true;
   }
 
   /** @param {ProvedTransaction} proved */

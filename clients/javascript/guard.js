@@ -4,36 +4,39 @@
 // A signed operation stays in its block even if the ledger rejects it, so only the client can keep
 // a secret out of the chain. docs/use/safeguards.md explains the rules, which all clients share.
 //
-// Invariant: no space is cached between calls, because it can be removed and created again.
+// Invariants:
+// - No space is cached between calls, because it can be removed and created again.
+// - A value is signed only if the ledger's format and rulebook can protect it.
 
-import { AccessError } from "./access.js";
-import { bytes, hex, join, same, text } from "./bytes.js";
-import { Declarations } from "./declarations.js";
-import { ConfidentialError, isPrivate, sealedEpoch, shown } from "./disclosure.js";
-import { LedgerError } from "./errors.js";
-import { FirstEdition } from "./first-edition.js";
-import { describeOperation, stepsOf } from "./format3.js";
+import { bytes, hex, join, same, startsWith, text } from "./bytes.js";
+import { Declarations, undeclared } from "./declarations.js";
+import { ConfidentialError, isPrivate, sealedEpoch, shown, standInOf } from "./disclosure.js";
+import { LedgerError, need } from "./errors.js";
+import { describeOperation, hasPlainPrivateValue, stepsOf } from "./format3.js";
+import { isStored } from "./key-search.js";
 import { remember } from "./keyring.js";
-import { looksPrivate } from "./near-miss.js";
 import { digestIn, readOperation } from "./operations.js";
-import { hasPrivateFields, PARTS_FIELD, TOTALS_MARK, unsupported } from "./private-fields.js";
-import { keepOutPrivateValues } from "./reservation.js";
+import {
+  hasPrivateFields,
+  needPublic,
+  PARTS_FIELD,
+  TOTALS_MARK,
+  unsupported,
+} from "./private-fields.js";
 import { ruleWarnings } from "./rule-warnings.js";
-import { pageQuery, pathOf, Spaces } from "./space-search.js";
-import { describeUpdate, expectations, outline } from "./updates.js";
+import { pageQuery, Spaces } from "./space-search.js";
+import { describeUpdate, expectations, hasPlainPrivateField, outline } from "./updates.js";
 
 /** @import { Connection } from "./connection.js" */
-/** @import { Written } from "./first-edition.js" */
 /** @import { Step, Steps } from "./format3.js" */
 /** @import { Keyring } from "./keyring.js" */
 /** @import { Found } from "./space-search.js" */
 /**
  * @typedef {object} Settings What all calls of a client share.
- * @property {boolean} allowNearMiss
  * @property {Map<string, number>} creations Until when the client expects each forgettable space
  *   that it has asked for, by its prefix in hex.
  * @property {Declarations} [declarations] The declarations as they were last read.
- * @property {boolean} [hasFormat4] Whether the ledger is known to have format 4.
+ * @property {number} [knownFormat] The format that the members have last reported.
  */
 
 /** The tags of `create_space` without and with `evict`, which have the same fields. */
@@ -42,6 +45,23 @@ const [CREATE_SPACE, CLAIM_SPACE] = [0x11, 0x15];
 const CREATION_MS = 600000;
 /** What the ledger stores in place of a hidden name. */
 const TAG = /^[0-9a-f]{64}$/;
+/** The prefixes of the conditions that state a size class, a count of erasures or a title. */
+const MARKERS = ["_size/", "_tables/", "_title/"].map(bytes);
+/** The tag of the ledger's own operations, such as ballots, which work in every format. */
+const LEDGER_OPERATION = 0;
+/** The first format whose rulebook can declare spaces and fields. */
+const WRITABLE_FORMAT = 6;
+/** The first format in which an erasure is final even without a rulebook. */
+const FINAL_ERASURES_FORMAT = 7;
+const UPGRADE_HELP = "Have the members run `consortium upgrade consent`.";
+
+/** @param {string} why @param {string} help */
+const needsUpgrade = (why, help) =>
+  new LedgerError("needs_upgrade", `${why}, so nothing was sent`, help);
+
+/** @param {Step} step */
+const isErasable = ({ key, value }) =>
+  Boolean(value && (digestIn(value) || (isPrivate(key) && standInOf(value))));
 
 /** The guard has found a plain value for a forgettable space, so nothing was signed. */
 export class NeedsSalt extends LedgerError {
@@ -60,8 +80,10 @@ export class Guard {
   #height;
   /** @type {Spaces | undefined} */
   #found;
-  /** @type {FirstEdition | undefined} */
-  #guesses;
+  /** @type {Promise<number> | undefined} */
+  #format;
+  /** @type {Promise<boolean> | undefined} */
+  #hasProtectedSpace;
   #beganAt = performance.now();
   /** Reading the spaces brings them up to date. */
   #declarations = new Declarations();
@@ -86,29 +108,32 @@ export class Guard {
 
   /** Throws if the encoded operation would publish a secret. @param {Uint8Array} data */
   async check(data) {
-    await keepOutPrivateValues(this.#ledger, data);
     if (this.#ledger.verifier.genesis.application !== "records") return;
+    if (data[0] === LEDGER_OPERATION) return;
+    if (hasPlainPrivateValue(data) || hasPlainPrivateField(data)) {
+      const message = "a value under _private/ must be encrypted, so nothing was sent";
+      throw new ConfidentialError("plain_value", `${message}: write it with put or transact`);
+    }
+
     if (data[0] === CLAIM_SPACE) data = join([Uint8Array.of(CREATE_SPACE), data.subarray(1)]);
     /** @type {Record<string, any>} */
     const operation = readOperation(data) ?? describeOperation(data) ?? describeUpdate(data) ?? {};
     const { name, key, prefix, update } = operation;
+    // What only reads, deletes or erases works in every format.
+    if (!["get", "del", "transact", "forget"].includes(name)) await this.#needFormat();
+
     const steps = update ? outline(update) : stepsOf(data);
     if (steps) {
-      // An acceptance repeats keys that its proposal has already published.
-      const options = { isPublished: name === "accept", isUpdate: Boolean(update) };
       const expected = update ? expectations(update) : [];
-      const all = [...steps.if, ...steps.do, ...expected];
-      const forgettable = await this.inspect(all, options);
-      if (forgettable.length > 0) throw new NeedsSalt();
-      await this.keepOutPrivateFields(all);
-      this.#refusePrivateTotals(steps.do);
-      if (name === "propose" || name === "accept") await this.#agreement(steps, operation.id);
+      await this.#transaction({ if: [...steps.if, ...expected], do: steps.do }, name);
     } else if (name === "get") {
-      await this.inspect([{ key, value: null }]);
+      await this.#namedKey(key);
     } else if (name === "forget") {
-      await this.#forget(key);
+      if (isPrivate(key)) await this.needForgettable(key);
+      await this.#namedKey(key);
     } else if (prefix) {
-      if (looksPrivate(prefix)) await this.#privatePrefix(prefix, name === "create_space");
+      const space = isPrivate(prefix) ? await this.#covering(prefix) : null;
+      if (space && !same(space.prefix, prefix)) await this.#privateKey(prefix, space);
       if (operation.rules) {
         await this.height();
         for (const it of await ruleWarnings(this.#ledger, operation)) this.#ledger.warn(it);
@@ -119,29 +144,109 @@ export class Guard {
     }
   }
 
+  /** @param {Steps} steps @param {string} name */
+  async #transaction(steps, name) {
+    const all = [...steps.if, ...steps.do];
+    if (all.some(({ value }) => value)) {
+      await this.needWritable();
+      await this.#spaces();
+    }
+
+    // An acceptance repeats keys that its proposal has already published.
+    const forgettable = await this.inspect(all, { isPublished: name === "accept" });
+    if (forgettable.length > 0) throw new NeedsSalt();
+    await this.keepOutPrivateFields(all);
+    this.#refusePrivateTotals(steps.do);
+    if (steps.do.some(isErasable)) await this.#needFinalErasures();
+  }
+
+  /** Throws if the ledger's format is too old for anything but deletions and erasures. */
+  async #needFormat() {
+    if (await this.#hasFormat(WRITABLE_FORMAT)) return;
+    const why = `the ledger has format ${await this.#format}, in which clients no longer write`;
+    throw needsUpgrade(why, UPGRADE_HELP);
+  }
+
+  /** Throws if the format or the rulebook is too old to protect a value. */
+  async needWritable() {
+    await this.#needFormat();
+    if (!this.#mayHaveEdition1()) return;
+
+    await this.#spaces();
+    if (this.#declarations.hasEdition1 && (await this.#refreshDeclarations()).hasEdition1) {
+      const help =
+        "Run `consortium rulebook export`, and have the members approve that file, with " +
+        "`edition = 2`, through `consortium rulebook propose`.";
+      throw needsUpgrade("the rulebook in effect has edition 1", help);
+    }
+  }
+
+  async #needFinalErasures() {
+    if (!this.#declarations.lacksRulebook || (await this.#hasFormat(FINAL_ERASURES_FORMAT))) return;
+    if ((await this.#refreshDeclarations()).lacksRulebook) {
+      const why = "an erasure would not be final in format 6 without a rulebook";
+      throw needsUpgrade(why, UPGRADE_HELP);
+    }
+  }
+
+  /** @param {number} wanted */
+  async #hasFormat(wanted) {
+    // The format never decreases, so the members are asked only if it seems too old.
+    const known = Math.max(this.#ledger.verifier.format, this.#settings.knownFormat ?? 0);
+    if (known >= wanted) return true;
+
+    this.#format ??= this.#askForFormat();
+    const format = await this.#format;
+    this.#settings.knownFormat = format;
+    return format >= wanted;
+  }
+
+  /** Returns the ledger's present format, on which f + 1 members must agree. */
+  async #askForFormat() {
+    const { answer } = await this.#ledger.agreed(async (ask) => {
+      const { json } = await ask("v1/upgrade");
+      need(Number.isSafeInteger(json.rules.format), "the ledger's format is not a number");
+      return { answer: Number(json.rules.format), height: json.height };
+    });
+    return answer;
+  }
+
   /**
    * Checks the keys, and returns the forgettable spaces for which there are plain values.
    * @param {Step[]} steps
    */
-  async inspect(steps, { isPublished = false, isUpdate = false } = {}) {
+  async inspect(steps, { isPublished = false } = {}) {
     if (this.#ledger.verifier.genesis.application !== "records") return [];
     const forgettable = [];
     for (const { key, value } of steps) {
-      const isPlain = value && !digestIn(value) && !(isPrivate(key) && sealedEpoch(value) !== null);
-      const namesKey = !isPrivate(key) || !value;
-      if (!isPlain && !(namesKey && looksPrivate(key))) continue;
+      if (!value || digestIn(value) || (isPrivate(key) && sealedEpoch(value) !== null)) continue;
+
       const space = await this.#covering(key);
-      if (!isPublished) {
-        if (isPlain) await this.needDeclared(key, value);
-        if (!this.#declarations.inEffect || !isPlain) {
-          await this.#refuseNearMiss(key, value ? { value, isUpdate } : undefined);
-        }
-        if (namesKey && isPrivate(key)) await this.#privateKey(key, space);
-      }
-      if (isPlain) this.#expectedSpace(key, space);
-      if (isPlain && space?.forgettable) forgettable.push(space);
+      this.#expectedSpace(key, space);
+      if (!isPublished) await this.needDeclared(key, value);
+      if (space?.forgettable) forgettable.push(space);
+    }
+
+    // The refusal of a value comes first, because it explains more.
+    for (const { key, value } of isPublished ? [] : steps) {
+      if (!value) await this.#namedKey(key);
     }
     return forgettable;
+  }
+
+  /** Throws if a key without a value may contain a hidden name. @param {Uint8Array} key */
+  async #namedKey(key) {
+    if (MARKERS.some((prefix) => startsWith(key, prefix))) return;
+    const spaces = await this.#spaces();
+    const space = await spaces.covering(key);
+    if (isPrivate(key)) return this.#privateKey(key, space);
+
+    // A key that exists nowhere may be a hidden name whose `_private/` is mistyped.
+    if (space || spaces.isScoped || !(await spaces.hasConfidentialSpace())) return;
+    if (!(await isStored(this.#ledger, key))) {
+      const what = `${shown(key)} lies in no space and has no entry, so nothing was sent`;
+      throw new ConfidentialError("hidden_name", `${what}: correct the key`);
+    }
   }
 
   /**
@@ -155,9 +260,9 @@ export class Guard {
       const space = await this.#covering(key);
       if (!space || !hasPrivateFields(space)) continue;
 
-      // The declarations can be a second older than the space.
+      // The declarations can be a second older than the space, or hidden from this token.
       if (this.#declarations.fieldsOf(key)?.includes(PARTS_FIELD)) continue;
-      await (await this.#firstEdition()).keepOutPrivateFields(space, key, value);
+      needPublic(key, value, await (await this.#spaces()).rules(space.prefix));
     }
   }
 
@@ -174,45 +279,45 @@ export class Guard {
   }
 
   /**
-   * Throws unless the rulebook allows the plain `value` for `key`.
+   * Throws unless the spaces and the rulebook allow the plain `value` for `key`.
    * @param {Uint8Array} key @param {Uint8Array} value
    */
   async needDeclared(key, value) {
-    const hasSpace = Boolean(await this.#covering(key));
-    let refusal = this.#declarations.refusal(key, value, hasSpace);
-    if (refusal && this.#declarations.askedAt < this.#beganAt) {
-      await this.#readDeclarations();
-      refusal = this.#declarations.refusal(key, value, hasSpace);
-    }
+    await this.needWritable();
+    if (!(await this.#refusal(key, value))) return;
+
+    await this.#refreshDeclarations();
+    const refusal = await this.#refusal(key, value);
     if (refusal) throw refusal;
   }
 
-  /** Returns whether the genesis file or f + 1 members say that the ledger has format 4. */
-  async hasFormat4() {
-    if (this.#ledger.verifier.format >= 4 || this.#settings.hasFormat4) return true;
-    const { answer } = await this.#ledger.agreed(async (ask) => {
-      try {
-        const { json } = await ask("v1/upgrade");
-        return { answer: json.rules.format >= 4, height: json.height };
-      } catch (error) {
-        // Members of earlier releases lack the route, or require the scope `monitor`.
-        const isUnknown = error instanceof LedgerError && error.code === "unknown_path";
-        if (!isUnknown && !(error instanceof AccessError)) throw error;
-        return { answer: false, height: await this.height() };
-      }
-    });
-    return (this.#settings.hasFormat4 = answer);
-  }
-
-  /** See `FirstEdition.nearMiss`. @param {Uint8Array} key @param {Written} [written] */
-  async nearMiss(key, written) {
-    return (await this.#firstEdition()).nearMiss(key, written);
-  }
-
-  async #firstEdition() {
+  /** @param {Uint8Array} key @param {Uint8Array} value */
+  async #refusal(key, value) {
     const spaces = await this.#spaces();
-    this.#guesses ??= new FirstEdition(this.#ledger, spaces, (space) => this.#hidesNames(space));
-    return this.#guesses;
+    const space = await spaces.covering(key);
+    // A narrow token does not find ordinary spaces, so only the members can check.
+    if (!space && spaces.isScoped) return null;
+
+    const refusal = this.#declarations.refusal(key, value, space);
+    if (refusal || space || this.#declarations.inEffect) return refusal;
+    if (await this.#isScratchPad(spaces)) return null;
+    return undeclared(key, "it lies in no space", "Correct the key, or create its space.");
+  }
+
+  /**
+   * Returns whether a ledger without a rulebook takes keys outside every space.
+   * @param {Spaces} spaces
+   */
+  async #isScratchPad(spaces) {
+    if (!this.#ledger.verifier.genesis.admitsAnyKey) return false;
+    this.#hasProtectedSpace ??= spaces.hasProtectedSpace();
+    return !(await this.#hasProtectedSpace);
+  }
+
+  /** Returns declarations from after the call began, on which a refusal may rest. */
+  async #refreshDeclarations() {
+    if (this.#declarations.askedAt < this.#beganAt) await this.#readDeclarations();
+    return this.#declarations;
   }
 
   async #spaces() {
@@ -229,8 +334,16 @@ export class Guard {
   }
 
   async #readDeclarations() {
-    this.#declarations = await Declarations.read(this.#ledger);
+    this.#declarations = await Declarations.read(this.#ledger, this.#mayHaveEdition1());
     this.#settings.declarations = this.#declarations;
+  }
+
+  #mayHaveEdition1() {
+    // Declarations never go away once they are in effect.
+    if (this.#settings.declarations?.inEffect) return false;
+    // Format 7 accepts no such rulebook, but a successor can have inherited one.
+    const { format, predecessor } = this.#ledger.verifier;
+    return format < FINAL_ERASURES_FORMAT || predecessor !== null;
   }
 
   async #readSpaces() {
@@ -244,13 +357,6 @@ export class Guard {
   /** @param {Uint8Array} key */
   async #covering(key) {
     return (await this.#spaces()).covering(key);
-  }
-
-  /** @param {Uint8Array} key @param {Written} [written] */
-  async #refuseNearMiss(key, written) {
-    const what = !this.#settings.allowNearMiss && (await this.nearMiss(key, written));
-    const help = "Correct the key, or connect with allowNearMiss: true.";
-    if (what) throw new LedgerError("near_miss", what, help);
   }
 
   /** Returns undefined if the space is not confidential. @param {Found} space */
@@ -272,21 +378,6 @@ export class Guard {
       : (this.#keyring.cached(key)?.space.hidesNames ?? !this.#ledger.verifier.hasOlderData);
     const what = `${shown(key)} may contain a hidden name, so nothing was sent`;
     if (mayBeHidden) throw new ConfidentialError("hidden_name", `${what}: use delete or transact`);
-  }
-
-  /** @param {Uint8Array} prefix @param {boolean} isNew */
-  async #privatePrefix(prefix, isNew) {
-    const space = await this.#covering(prefix);
-    if (space && same(space.prefix, prefix)) return;
-    if (!isNew) await this.#refuseNearMiss(prefix);
-    if (space) await this.#privateKey(prefix, space);
-  }
-
-  /** @param {Uint8Array} key */
-  async #forget(key) {
-    if (!looksPrivate(key)) return;
-    await this.#refuseNearMiss(key);
-    if (isPrivate(key)) await this.#privateKey(key, await this.needForgettable(key));
   }
 
   /**
@@ -316,45 +407,6 @@ export class Guard {
         const help = "If its creation failed, write with a new client.";
         throw new LedgerError("no_space", `${what}, so nothing was sent`, help);
       }
-    }
-  }
-
-  /**
-   * Warns if an agreement can execute on other terms than its parties see.
-   * @param {Steps} steps @param {string} [id] The agreement that is being accepted.
-   */
-  async #agreement(steps, id) {
-    const ledger = this.#ledger;
-    const isConfidential = [...steps.if, ...steps.do].some(({ key }) => isPrivate(key));
-    const hasVersion = steps.if.some(({ version }) => version);
-    if (!(isConfidential || hasVersion) || (await this.hasFormat4())) return;
-    if (isConfidential) {
-      ledger.warn(
-        "an agreement can execute even if its confidential space is replaced while it is open, " +
-          "and its values are then unreadable. The owner can replace a space that has never had " +
-          "an entry, and a vote can replace any",
-      );
-    }
-    let proposed;
-    for (const { key, version } of steps.if) {
-      if (!version || isPrivate(key)) continue;
-      let isSafe = Boolean(await this.#covering(key));
-      const spaces = await this.#spaces();
-      if (spaces.isScoped) {
-        isSafe = await spaces.isListed(pathOf("spaces", key), "spaces");
-      } else if (isSafe && id) {
-        // Creating the space after the proposal has restarted the key's numbers.
-        proposed ??= (await ledger.page({ name: "agreement", id })).agreements?.[0]?.proposer.time;
-        const { entries } = await ledger.page({ name: "record", key, at: null });
-        const [entry] = /** @type {{time?: string, version?: number}[]} */ (entries);
-        const isOlder = Boolean(entry?.time && proposed && entry.time <= proposed);
-        isSafe = isOlder || (entry?.version ?? 0) > version;
-      }
-      if (isSafe) continue;
-      ledger.warn(
-        `version ${version} of ${shown(key)} may not be the value that the proposer saw, because ` +
-          "version numbers can start again outside a space. Use a condition on the value instead",
-      );
     }
   }
 }

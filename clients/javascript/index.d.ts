@@ -53,8 +53,6 @@ interface ConnectBase {
   timeoutMs?: number;
   /** Where the client remembers confidential spaces. By default it does so in memory. */
   pins?: PinStore;
-  /** Permits keys that nearly match a confidential or forgettable space. */
-  allowNearMiss?: boolean;
   /**
    * Signs concurrent puts together: those of one `directory`, or `any`. The proof of such a put
    * shows the keys and values of its whole group. Without it, puts share only requests.
@@ -760,8 +758,7 @@ export interface Entries {
   /**
    * Replaces or adds top-level fields of the JSON object at `key`. Throws the code `unmet` unless
    * it exists and has the `expected` values, whose numbers are compared digit by digit, so take
-   * them from `json({ exact: true })`. Either object can also be JSON text. This needs
-   * format 5, unless the record is confidential or forgettable.
+   * them from `json({ exact: true })`. Either object can also be JSON text.
    */
   set(
     key: Data,
@@ -891,6 +888,8 @@ export interface Genesis {
   chain: string;
   name: string;
   application: string;
+  /** Whether keys without a name may submit. */
+  admitsAnyKey: boolean;
   expiryBlocksMax: number;
   transactionBytesMax: number;
   batchBytesMax: number;

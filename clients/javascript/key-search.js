@@ -1,5 +1,5 @@
 // @ts-check
-// Places a key under `_private/` that no listed space contains, without sending a hidden name.
+// Places a key that no listed space contains, without sending a hidden name.
 //
 // The prefix may be mistyped, the space may have been removed, or a member may deny that it exists.
 // So the client never asks about the key itself. It reads the sorted stored keys, which are public,
@@ -11,7 +11,8 @@
 //   with a stored key.
 // - The number of requests for a key is bounded by its length.
 
-import { compare, startsWith } from "./bytes.js";
+import { bytes, compare, same, startsWith } from "./bytes.js";
+import { isClosed } from "./closed.js";
 import { isEnvelope } from "./disclosure.js";
 import { digestIn } from "./operations.js";
 
@@ -50,4 +51,27 @@ export async function searchEntries(ledger, key, prefix, load) {
     if (compare(storedKey, key) > 0) break;
   }
   return { view: null, publicBytes };
+}
+
+/**
+ * Returns whether `key` is closed or has an entry, which may be that of its deletion.
+ * @param {Connection} ledger @param {Uint8Array} key
+ */
+export async function isStored(ledger, key) {
+  let sentBytes = 1;
+  while (sentBytes <= key.length) {
+    const range = { prefix: key.subarray(0, sentBytes), from: bytes(""), limit: 1 };
+    const moments = { since: { microseconds: 0 }, until: null };
+    const page = await ledger.page({ name: "diff", ...range, ...moments }).catch((error) => {
+      if (!isClosed(error)) throw error;
+    });
+    if (!page) return true;
+
+    const nearest = page.differences.at(0)?.key ?? page.next;
+    if (!(nearest instanceof Uint8Array)) return false;
+    if (compare(nearest, key) >= 0) return same(nearest, key);
+    const sharedBytes = key.findIndex((byte, at) => byte !== nearest[at]);
+    sentBytes = Math.max(sentBytes, sharedBytes) + 1;
+  }
+  return false;
 }

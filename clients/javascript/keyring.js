@@ -4,8 +4,8 @@
 // Invariants:
 // - Spaces, epochs and grants come only from verified proofs.
 // - No request contains a name that may be hidden. A space is found by listing its member's spaces.
-// - `current` returns only a state that a quorum or a new block has confirmed, as far as older
-//   members allow, and whose readers follow from what this client remembers.
+// - `current` returns only a state that a quorum or a new block has confirmed, and whose readers
+//   follow from what this client remembers.
 
 import { bytes, hex, startsWith, unhex } from "./bytes.js";
 import { ReadingSecret } from "./confidential.js";
@@ -93,11 +93,8 @@ export class Keyring {
    */
   async load(storedKey, from) {
     const query = { key: storedKey, reader: this.reader, from, limit: GRANTS_PER_PAGE };
-    const page = await this.#ledger.page({ name: "confidential", ...query }).catch((error) => {
-      // Members of an earlier release have no confidential spaces.
-      if (error.code !== "unknown_path" || !this.#ledger.verifier.hasOlderData) throw error;
-    });
-    if (!page?.confidential) return null;
+    const page = await this.#ledger.page({ name: "confidential", ...query });
+    if (!page.confidential) return null;
     const { confidential: space, grants = [], next } = page;
     const until = typeof next === "number" ? next : Infinity;
     return remember(this.#views, hex(space.prefix), { space, page, grants, from, until });
@@ -223,11 +220,7 @@ export class Keyring {
   async names(pick, keys = []) {
     const selection = keys.length > 0 ? `?keys=${keys.join(",")}` : "";
     const { answer } = await this.#ledger.agreed(async (ask) => {
-      const { json } = await ask(`v1/signers${selection}`).catch((error) => {
-        // A member of an earlier release can only list all keys.
-        if (error?.status !== 400) throw error;
-        return ask("v1/signers");
-      });
+      const { json } = await ask(`v1/signers${selection}`);
       const isSound = (/** @type {NamedKey} */ { name, key }) =>
         typeof name === "string" && typeof key === "string" && /^[0-9a-f]{64}$/.test(key);
       need(json.signers.every(isSound), "the list of signers is malformed");

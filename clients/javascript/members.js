@@ -20,15 +20,6 @@ const PAUSE_MS_MAX = 5000;
 const [RETRY_AFTER_MS_MIN, RETRY_AFTER_MS_DEFAULT, RETRY_AFTER_MS_MAX] = [50, 1000, 300000];
 /** The time before which a member's rate limit allows no request. @type {WeakMap<URL, number>} */
 const limitedUntil = new WeakMap();
-/**
- * Ends the path of a request for a proof without its view chain. Earlier releases refuse that with
- * the status 400, and `request` then leaves it out.
- */
-export const WITHOUT_STEPS = "&views=false";
-/** How long it is left out. The member may be upgraded. */
-export const OLD_MEMBER_MS = 60000;
-/** @type {WeakMap<URL, number>} */
-const oldUntil = new WeakMap();
 
 /** @param {number} ms @param {AbortSignal} [signal] Ends it early. @returns {Promise<void>} */
 export function pause(ms, signal) {
@@ -177,22 +168,6 @@ export async function open(member, path, init) {
  * @returns {Promise<{text: string, json: any}>}
  */
 export async function request(member, path, init) {
-  if (!path.endsWith(WITHOUT_STEPS)) return requestOnce(member, path, init);
-  const withSteps = () => requestOnce(member, path.slice(0, -WITHOUT_STEPS.length), init);
-  if (performance.now() < (oldUntil.get(member) ?? 0)) return withSteps();
-  try {
-    return await requestOnce(member, path, init);
-  } catch (error) {
-    if (error.status !== 400) throw error;
-  }
-  const isOld = () => oldUntil.set(member, performance.now() + OLD_MEMBER_MS);
-  const response = withSteps();
-  response.then(isOld, (error) => error.status === 404 && isOld());
-  return response;
-}
-
-/** @param {URL} member @param {string} path @param {RequestInit} init */
-async function requestOnce(member, path, init) {
   const response = await open(member, path, init);
   const { status } = response;
   const text = await textOf(response).catch((cause) => Promise.reject(unreachable(member, cause)));

@@ -31,13 +31,13 @@ const [SURVEY_EVERY_MS, SURVEY_AFTER_FAILURE_MS] = [60000, 5000];
 /** How long a session is used. Its last request must be able to finish before the token expires. */
 const SESSION_MS = 300000;
 const OPTIONS = ["members", "genesis", "key", "discover", "fetch"];
-const CLIENT_OPTIONS = ["timeoutMs", "pins", "allowNearMiss", "grouping"];
+const CLIENT_OPTIONS = ["timeoutMs", "pins", "grouping"];
 
 /**
  * Returns a client that finds the members through one of `members`, and that uses `key` both to
  * sign and to authenticate.
  * @param {{members: string | string[], genesis: string | Uint8Array, key: Key, discover?: boolean,
- *   fetch?: Fetch, timeoutMs?: number, pins?: any, allowNearMiss?: boolean,
+ *   fetch?: Fetch, timeoutMs?: number, pins?: any,
  *   grouping?: import("./put-queue.js").Grouping}} options
  * @param {unknown[]} surplus
  */
@@ -57,7 +57,7 @@ export async function connect(options, ...surplus) {
   const surveyor = new Surveyor(listed, verifier.genesis, { key, fetch, discover });
   await surveyor.confirm(timeoutMs);
   new Slots(surveyor, members.urls).assign();
-  return new Client(members, verifier, key, pins, options.allowNearMiss === true, options.grouping);
+  return new Client(members, verifier, key, pins, options.grouping);
 }
 
 export class Slots {

@@ -15,7 +15,6 @@ export interface KeyAccessOptions {
   fetch?: Fetch;
   timeoutMs?: number;
   pins?: PinStore;
-  allowNearMiss?: boolean;
   grouping?: "directory" | "any";
 }
 

@@ -202,7 +202,7 @@ export function standIn(key, salt, value) {
 }
 
 /**
- * Encodes the put of a stand-in, with the size class of its value. This needs format 4.
+ * Encodes the put of a stand-in, with the size class of its value.
  * @param {Data} key @param {Uint8Array} standing @param {number} valueBytes
  */
 export function sizedPut(key, standing, valueBytes) {

@@ -44,8 +44,8 @@ const ADVICE =
   "client accept READER KEY`, which updates pinFiles. If you expected another change, or keep " +
   "the pins elsewhere, call confidential.trust(prefix).";
 const UNSIGNED =
-  "has readers that its owner has not signed. Either the owner has used an earlier release, and " +
-  "can sign them by starting an epoch, or the members are lying";
+  "has readers that its owner has not signed. Either they date from before format 4, and the " +
+  "owner can sign them by starting an epoch, or the members are lying";
 
 /** @param {List} list */
 export function listStatement({ id, revision, epoch, check, readers }) {

@@ -5,6 +5,7 @@
 // values are safe to send, and which groups of private fields a record has.
 
 import { text } from "./bytes.js";
+import { shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
 import { fieldsOf } from "./field-patch.js";
 
@@ -18,9 +19,29 @@ export const ADVICE =
   "for private fields, use the Rust client, the command line or the desk's HTTP API";
 const REFERENCE = /^[^/,]+\/([^/,]+(?:,[^/,]+){0,3})\/[0-9a-f]{32}$/;
 const FIELD_SPACES = /^_private\/[^/]+\/_fields\//;
+const PUBLIC_MESSAGE = "private and unknown fields must not be sent as plain text";
+const PUBLIC_EXPRESSION = /^new == null \|\| new\.all\(f, f in (\["\w+"(?:, "\w+")*\])\)$/;
 
 /** @param {{writers: string[]}} space */
 export const hasPrivateFields = ({ writers }) => writers.includes(MARK);
+
+/**
+ * Throws if `value` has more than the fields that the `rules` of its space list as public.
+ * @param {Uint8Array} key @param {Uint8Array} value
+ * @param {{message: string, expression: string}[]} rules
+ */
+export function needPublic(key, value, rules) {
+  const rule = rules.find(({ message }) => message === PUBLIC_MESSAGE);
+  const found = PUBLIC_EXPRESSION.exec(rule?.expression ?? "");
+  const marked = `the space of ${shown(key)} has private fields`;
+  if (!found) throw unsupported(`${marked}, but no rule lists its public ones`);
+
+  const names = JSON.parse(found[1]);
+  if (!hasOnly(value, names)) {
+    const why = `the value is not a JSON object with only the public ones (${names.join(", ")})`;
+    throw unsupported(`${marked}, and ${why}`);
+  }
+}
 
 /**
  * Returns whether `value` is a JSON object with nothing but the fields `names` and references.
@@ -57,7 +78,7 @@ export function unsupported(what) {
 }
 
 /** Returns null unless `value` is a JSON object. @param {Uint8Array} value */
-export function fieldsIn(value) {
+function fieldsIn(value) {
   try {
     return fieldsOf(text(value) ?? "");
   } catch {

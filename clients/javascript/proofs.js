@@ -98,8 +98,10 @@ export class Verifier {
     );
     const { version, successor_of, parameters } = parseExactly(json.replace(/^\uFEFF/, ""));
     this.#groupEngine = parameters?.group_engine ?? "certified";
+    // A format above 4 is written as version 4, and named in front of the engine.
+    const later = /^format-(\d+)\//.exec(parameters?.committee_engine ?? "");
     /** The format with which the ledger was founded. */
-    this.format = Number(version);
+    this.format = Number(later?.[1] ?? version);
     /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
     this.hasOlderData = version < 3 || Boolean(successor_of);
     /** The chain id of the ledger that this one succeeds. @type {string | null} */

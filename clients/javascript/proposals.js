@@ -11,7 +11,6 @@ import { standInOf } from "./disclosure.js";
 import { upload } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { throwWithKey } from "./failed-key.js";
-import { refuseRestorations } from "./first-edition.js";
 import * as format3 from "./format3.js";
 import { transact } from "./operations.js";
 import { isPart, unsupported } from "./private-fields.js";
@@ -107,7 +106,6 @@ export class Agreements {
       const view = this.#keyring.cached(key);
       if (view) await this.#keyring.pins.checkKey(view.space, key);
     }
-    await refuseRestorations(this.#ledger, sealed);
 
     // The proposer may have given forgettable values only to a member that will drop them.
     for (const { key, value } of sealed.do) {

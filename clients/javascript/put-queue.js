@@ -43,8 +43,6 @@ const [TRANSACTION_OVERHEAD_BYTES, BATCH_OVERHEAD_BYTES] = [24, 136];
 const SIGNED_OVERHEAD_BYTES = 112;
 /** Members can order one bundle while the client signs the next, so it is smaller than a group. */
 const BUNDLE_PUTS_MAX = 64;
-/** How long puts are sent separately after a member has refused a bundle. It may be upgraded. */
-const OLD_MEMBER_MS = 60000;
 /** The label of the puts that are each signed alone. */
 const BUNDLED = "";
 /** The most requests that are in flight. A member accepts 256 connections in total. */
@@ -61,7 +59,6 @@ export class PutQueue {
   #calls = 0;
   #inFlight = 0;
   #isChecking = false;
-  #noBundlesUntil = 0;
 
   /** @param {Connection} ledger @param {Grouping} grouping @param {SubmitAlone} submitAlone */
   constructor(ledger, grouping, submitAlone) {
@@ -159,7 +156,7 @@ export class PutQueue {
       let [count, room] = [0, Math.min(GROUP_BYTES_MAX, batchBytes)];
       let [most, overhead] = [GROUP_PUTS_MAX, TRANSACTION_OVERHEAD_BYTES];
       if (label === BUNDLED) {
-        most = performance.now() >= this.#noBundlesUntil ? BUNDLE_PUTS_MAX : 1;
+        most = BUNDLE_PUTS_MAX;
         overhead += SIGNED_OVERHEAD_BYTES;
       }
       for (; count < Math.min(waiting.length, most); count++) {
@@ -216,15 +213,9 @@ export class PutQueue {
       return { sequence: sequences[i], expiry, operation, resolve, reject };
     });
     const submission = new Submission(this.#ledger, transactions);
-    await (isBundle ? submission.sendBundle(() => this.#fallBack()) : submission.sendGroup());
+    await submission.send(isBundle);
     // The puts that were already waiting then have also used up their time.
     if (submission.timeout) this.#rejectBefore(count, notSent());
-  }
-
-  /** Stops making bundles, and returns one bundle's share of the requests in flight. */
-  #fallBack() {
-    this.#noBundlesUntil = performance.now() + OLD_MEMBER_MS;
-    return Math.max(Math.floor(GROUPS_MAX / this.#inFlight), 1);
   }
 }
 

@@ -3,7 +3,6 @@
 //
 // The rules here do no I/O. freshness.js sends the requests, and attestations.js counts the seats.
 
-import { cannotAttest } from "./attestations.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Attestation, Tally } from "./attestations.js" */
@@ -13,16 +12,8 @@ import { faultsOf } from "./views.js";
 export const GRACE_MS = 350;
 /** The wait for attestations. A member may itself wait for a certificate, and then for peers. */
 const ATTEST_MS = 3000;
-/** The same if older members explain the shortfall, but the others could still make a quorum. */
-const MIXED_MS = 1000;
 /** Each answer carries a proof, so relaying is cheaper for a larger quorum. */
 const DIRECT_QUORUM_MAX = 11;
-
-const OLDER = "some members run an older release, which cannot confirm it";
-const UNRELAYED = "the listed members could not get it confirmed by others, which may be older";
-
-/** Returns whether a message is about an upgrade, and so will be repeated. @param {string} text */
-export const isAboutUpgrade = (text) => text.endsWith(OLDER) || text.endsWith(UNRELAYED);
 
 /** @template {Proved} T */
 export class Round {
@@ -80,11 +71,6 @@ export class Round {
     return this.count.confirmed >= this.count.quorum && this.isFresh;
   }
 
-  /** Whether the whole quorum has answered, so that other addresses may belong to no member. */
-  get lacksOnlyWitness() {
-    return this.isAttested || this.#olderAnswers >= this.count.quorum;
-  }
-
   /** f + 1, but at least two, because a single member may hide a larger committee. */
   get confirming() {
     return Math.max(this.faults, 1) + 1;
@@ -95,39 +81,6 @@ export class Round {
     return this.#urls.length - this.denied;
   }
 
-  /**
-   * Whether the client may not ask a quorum, or does not list the whole committee. The second
-   * counts only if f + 1 members have answered this very read.
-   */
-  get lacksAddresses() {
-    const responding = this.count.confirmed + this.#olderAnswers;
-    const isPartial = this.#urls.length < this.count.seats && responding > this.faults;
-    return this.serving < this.count.quorum || isPartial;
-  }
-
-  /**
-   * Whether the read is as good as members of an older release allow. A faulty member can claim to
-   * be older, so it must not be enough that one does.
-   */
-  get isExplainedByOlder() {
-    const older = this.#olderAnswers;
-    if (older === 0 || this.answers.length <= this.faults) return false;
-    return older > this.faults || this.count.confirmed + older >= this.count.quorum;
-  }
-
-  /** Whether so many members are older that no quorum can attest. */
-  get isOutOfReach() {
-    const older = this.#urls.filter(cannotAttest).length;
-    return Math.max(this.count.seats, this.#urls.length) - older < this.count.quorum;
-  }
-
-  /** Whether further answers could not improve the read. */
-  get isFinished() {
-    if (this.isCurrent) return true;
-    const hasEnough = this.isFresh && this.answers.length >= this.#answersWanted;
-    return hasEnough && this.isOutOfReach && this.isExplainedByOlder;
-  }
-
   /** Whether the client asks a quorum itself, instead of having one member relay the question. */
   get isDirect() {
     return this.count.quorum <= Math.min(this.#urls.length, DIRECT_QUORUM_MAX);
@@ -135,9 +88,7 @@ export class Round {
 
   /** Says why the read is not current. */
   get shortfall() {
-    if (this.isExplainedByOlder || this.#olderAnswers === this.serving) return OLDER;
-    if (this.answers.length === this.serving && this.serving < this.count.quorum) return UNRELAYED;
-    let responded = this.count.confirmed + this.#olderAnswers;
+    let responded = this.count.confirmed;
     let needed = this.count.quorum;
     if (responded >= needed) {
       responded = this.answers.length;
@@ -148,11 +99,10 @@ export class Round {
 
   /** Returns how many requests should be under way after so many hedges. @param {number} hedges */
   requestsWanted(hedges) {
-    const missing = Math.max(this.#answersWanted - this.answers.length, 1);
+    const missing = Math.max(this.#answersMin - this.answers.length, 1);
     // Each of these requests makes a member ask the whole committee.
     if (!this.isDirect) return Math.max(missing, 2 ** hedges);
     if (hedges > 0) return this.#urls.length;
-    if (this.isOutOfReach) return missing;
     return Math.max(missing, this.count.quorum - this.count.confirmed);
   }
 
@@ -166,13 +116,7 @@ export class Round {
     if (this.isForSigning && this.denied > this.faults) return scale * GRACE_MS;
     const least = Math.min(this.faults + 1, this.#urls.length - this.faults);
     if (!this.isFresh || this.answers.length < least) return Infinity;
-    if (this.isAttested) return Math.max(GRACE_MS, 4 * firstMs);
-    if (!this.isExplainedByOlder) return Math.max(scale * ATTEST_MS, 4 * firstMs);
-    return Math.max(this.isOutOfReach ? GRACE_MS : MIXED_MS, 4 * firstMs);
-  }
-
-  get #olderAnswers() {
-    return this.answers.filter(({ url }) => cannotAttest(url)).length;
+    return Math.max(this.isAttested ? GRACE_MS : scale * ATTEST_MS, 4 * firstMs);
   }
 
   /**
@@ -183,13 +127,5 @@ export class Round {
   get #answersMin() {
     const needed = Math.min(this.confirming, this.#urls.length);
     return needed > this.count.quorum ? needed : 1;
-  }
-
-  /** How many answers to compare. Older members offer nothing but their number. */
-  get #answersWanted() {
-    if (this.#olderAnswers === 0 && !this.isOutOfReach) return this.#answersMin;
-    // Even a committee that tolerates no fault can have a member that lags.
-    const wanted = Math.max(this.faults + 1, 2, this.isDirect ? this.count.quorum : 0);
-    return Math.min(wanted, this.#urls.length);
   }
 }

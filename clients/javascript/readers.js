@@ -42,11 +42,8 @@ export async function createConfidential(ledger, keyring, prefix, space, id) {
   const readers = await resolve(keyring, checkNames(space.readers), [], ledger.ownKey().public);
   const facts = { id: hex(keys.space.id), check: hex(keys.epoch.check), readers };
   const list = { prefix, revision: 0, epoch: 1, ...facts };
+  /** @type {Uint8Array | null} */
   let signature = await signatures.signList(list);
-  if (isErasable && !signature) {
-    const message = "a space can be both confidential and forgettable only from format 4";
-    throw new LedgerError("invalid", `${message}; nothing was sent`, "Upgrade the ledger.");
-  }
   const grants = await grantAll(keys, await signatures.recipients(prefix, readers, []));
   // The secrets are random, so a repeated call must reuse what the first one made of them.
   const earlier = await ledger.lookUp(id);
@@ -62,7 +59,7 @@ export async function createConfidential(ledger, keyring, prefix, space, id) {
     const other = await findFirst(ledger, id, []);
     throw !other || startsWith(other.operation.subarray(1), part(prefix)) ? idInUse() : error;
   });
-  if (!made) await keyring.pins.update(list, Boolean(signature), ledger.ownKey().public, true);
+  if (!made) await keyring.pins.update(list, true, ledger.ownKey().public, true);
   return proved;
 }
 
@@ -81,13 +78,13 @@ export class Confidential {
   /** Announces and signs this key's reading key, once. @param {unknown[]} surplus */
   async announce(...surplus) {
     checkNoSurplus("confidential.announce()", surplus);
-    return (await this.#keyring.signatures.announce(false)).generation;
+    return this.#keyring.signatures.announce(false);
   }
 
   /** Announces the next generation of this key's reading key. @param {unknown[]} surplus */
   async replaceReadingKey(...surplus) {
     checkNoSurplus("confidential.replaceReadingKey()", surplus);
-    return (await this.#keyring.signatures.announce(true)).generation;
+    return this.#keyring.signatures.announce(true);
   }
 
   /** Returns the space that contains `key`. @param {Data} key @param {unknown[]} surplus */
@@ -165,7 +162,7 @@ export class Confidential {
       await keyring.pins.approve(after);
       return proved;
     }
-    await keyring.pins.update(after, Boolean(signature), ledger.ownKey().public);
+    await keyring.pins.update(after, true, ledger.ownKey().public);
     if (add.length > 0) await this.#grant(space.prefix, add, change.fromNow ? epoch : 0);
     return proved;
   }

@@ -4,27 +4,21 @@
 // its client key, its operation and its result, and the chain of headers binds its time. A few
 // details are in no proof: the signer's name, and the JSON form of an operation that this client
 // cannot decode. Those are compared with other members (witnesses.js).
-//
-// A member of an earlier release has no `/v1/receipts`. Its events are accepted if enough witnesses
-// agree, or else if the transaction's offline proof is valid. There is no unverified mode, so a
-// member gains nothing by pretending to be old.
 
 import { AccessError, deniedBy } from "./access.js";
 import { bytes, hex, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
 import { isBare } from "./credentials.js";
 import { LedgerError, need, ProofError } from "./errors.js";
-import { headerDigest } from "./genesis.js";
 import { hash } from "./hashes.js";
 import { pause, request } from "./members.js";
 import { codeName, hasKeys } from "./operations.js";
 import { checkReceipts, linkedHeaders } from "./receipt-log.js";
 import { renderOperation, renderResult, sameJson } from "./rendering.js";
-import { fetchProof, stepsTo } from "./view-chain.js";
+import { stepsTo } from "./view-chain.js";
 import { faultsOf } from "./views.js";
 import { Witnesses } from "./witnesses.js";
 
 /** @import { Event, Following } from "./events.js" */
-/** @import { Header } from "./genesis.js" */
 /**
  * @typedef {object} Receipt What a proof shows about one executed transaction.
  * @property {number} sequence
@@ -40,12 +34,12 @@ import { Witnesses } from "./witnesses.js";
 const CLAIMS_MAX = 256;
 /** How long to wait for a proof. The member itself waits up to 5 s for the block's certificate. */
 const PROOF_MS = 12000;
-/** How long to wait until a member of an earlier release has certified what it streamed. */
-const CERTIFICATE_MS = 5000;
+/** How long to wait until the witnesses have executed what a member has skipped. */
+const WITNESS_MS = 5000;
 const RETRY_MS = 100;
 /** The block time for which a confirmed signer name is not compared again. */
 const NAME_MS = 60000;
-/** The most names, and the most headers, that are cached. A full cache is emptied. */
+/** The most names that are cached. A full cache is emptied. */
 const CACHE_MAX = 4096;
 /** The result code of an operation that `kv` and `records` cannot decode. */
 const MALFORMED = 4;
@@ -64,8 +58,6 @@ export class EventVerifier {
   #seats;
   /** The number of events that a certified header has shown to exist. */
   #size = 0;
-  /** Verified headers by height. @type {Map<number, Header>} */
-  #headers = new Map();
   /** The last confirmed name of each key. @type {Map<string, {signer: unknown, time: string}>} */
   #names = new Map();
   /** The members that withhold the receipts of skipped events. @type {Set<URL>} */
@@ -115,8 +107,7 @@ export class EventVerifier {
         const sequences = rest.slice(0, CLAIMS_MAX).map(({ sequence }) => sequence);
         const receipts = await this.#receipts(url, sequences).catch(refusalOnly);
         if (receipts instanceof LedgerError) {
-          for (const claim of rest) yield await this.#withoutReceipts(url, claim, receipts);
-          return;
+          throw unproved(`the member cannot prove event ${sequences[0]}: ${receipts.message}`);
         }
         for (const [i, receipt] of receipts.entries()) {
           yield await this.#compare(url, rest[i], receipt);
@@ -134,20 +125,10 @@ export class EventVerifier {
    */
   async verifyExists(url, sequence) {
     if (this.#withholding.has(url)) return this.#confirmExists(url, sequence);
-    const readSize = async () => {
-      const proof = await this.#proof(url, "v1/kv?certified=true&encoding=hex&key=00");
-      this.#note(this.#verifier.check(proof).certified);
-      return sequence < this.#size;
-    };
     try {
       if (sequence < this.#size) return;
       const refusal = await this.#receipts(url, [sequence]).catch(refusalOnly);
       if (!(refusal instanceof LedgerError)) return;
-      if (refusal.code === "unknown_path") {
-        // A member of an earlier release proves its newest header only along with a value.
-        if (!hasKeys(this.#verifier.genesis.application)) return;
-        if (await this.#eventually(readSize)) return;
-      }
       throw unproved(`the member skipped to event ${sequence}, which it cannot prove`);
     } catch (error) {
       if (!(error instanceof AccessError) || error.code === "unauthenticated") throw asFault(error);
@@ -193,43 +174,6 @@ export class EventVerifier {
       need(operation && time, `the proof lacks the operation or the block of event ${sequence}`);
       return { sequence, height, client, clientSequence, outcome, operation, time };
     });
-  }
-
-  /** @param {URL} url @param {Event} claim @param {LedgerError} refusal */
-  async #withoutReceipts(url, claim, refusal) {
-    if ((await this.#askWitnesses(url, claim)).isConfirmed) return this.#matching(claim, []);
-    const client = hex(unhex(claim.client, 32));
-    const answer = await this.#eventually(() =>
-      this.#proof(url, `v1/transactions/${client}/${claim.clientSequence}?proof=true`).catch(
-        (error) => {
-          if (error.code !== "not_found") throw error;
-        },
-      ),
-    );
-    const why = `the member cannot prove event ${claim.sequence}`;
-    if (!answer && refusal.code !== "unknown_path") throw unproved(`${why}: ${refusal.message}`);
-    need(answer, `${why}: list more members, or upgrade this one`);
-    const proved = this.#verifier.transaction(answer, client, claim.clientSequence);
-    this.#note(proved.certified);
-    const header = await this.#headerBelow(url, answer.header, proved.height);
-    const outcome = outcomeDigest(proved.code, proved.result);
-    return this.#compare(url, claim, { ...proved, outcome, time: timeOf(header.timestamp_us) });
-  }
-
-  /**
-   * Follows the hash chain from a certified header down to `height`.
-   * @param {URL} url @param {Header} certified @param {number} height
-   */
-  async #headerBelow(url, certified, height) {
-    let header = certified;
-    while (!this.#headers.has(height) && header.height > height) {
-      const before = await this.#ask(url, `v1/blocks/${header.height - 1}?limit=0`);
-      need(headerDigest(before) === header.previous, "the headers of the events are not a chain");
-      if (this.#headers.size >= CACHE_MAX) this.#headers.clear();
-      this.#headers.set(before.height, before);
-      header = before;
-    }
-    return this.#headers.get(height) ?? header;
   }
 
   /**
@@ -310,19 +254,14 @@ export class EventVerifier {
   }
 
   /**
-   * Repeats `attempt` until its result is truthy or `CERTIFICATE_MS` has passed.
+   * Repeats `attempt` until its result is truthy or `WITNESS_MS` has passed.
    * @template T @param {() => Promise<T>} attempt
    */
   async #eventually(attempt) {
-    for (const deadline = performance.now() + CERTIFICATE_MS; ; await pause(RETRY_MS)) {
+    for (const deadline = performance.now() + WITNESS_MS; ; await pause(RETRY_MS)) {
       const result = await attempt();
       if (result || performance.now() >= deadline) return result;
     }
-  }
-
-  /** @param {URL} url @param {string} path */
-  #proof(url, path) {
-    return fetchProof(this.#asker(url), this.#verifier, path, PROOF_MS);
   }
 
   /** @param {URL} url */

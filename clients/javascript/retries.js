@@ -21,7 +21,7 @@ const LOOPS = [idOfRound, idOfAttempt];
 const REFUSALS = [
   "closed",
   "forgotten",
-  "near_miss",
+  "needs_upgrade",
   "never_written",
   "no_space",
   "private_field",

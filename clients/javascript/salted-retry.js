@@ -35,7 +35,7 @@ export async function recogniseSalted(ledger, id, saltId, given) {
   const isDerived = same(given.salt, await derive(genesis.chain));
   const salts = predecessor && isDerived ? [given.salt, await derive(predecessor)] : [given.salt];
 
-  // An attempt has no size class before format 4, or if an older client has signed it.
+  // An attempt from before format 4 has no size class.
   const digests = salts.map((salt) => standIn(key, salt, value));
   const tried = [...digests, ...(await newestDigests(ledger, key))];
   const guesses = tried.flatMap((held) => [sizedPut(key, held, value.length), put(key, held)]);

@@ -9,9 +9,9 @@
 // the write fail instead of publishing its value.
 
 import { isWithheld } from "./access.js";
-import { bytes, join, same, startsWith } from "./bytes.js";
+import { bytes, join, same } from "./bytes.js";
 import { isClosed } from "./closed.js";
-import { isPrivate, KEY_BYTES_MAX, sealedEpoch, shown } from "./disclosure.js";
+import { isPrivate, KEY_BYTES_MAX, shown } from "./disclosure.js";
 import { isSizeClass, withSizeClass } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { findFirst, hasSucceeded, outcomeOf, settle } from "./first-attempt.js";
@@ -28,7 +28,6 @@ import { downloadSalt } from "./salted-retry.js";
 /** @import { FirstAttempt, Outcome } from "./first-attempt.js" */
 /** @import { Steps } from "./format3.js" */
 /** @import { Guard } from "./guard.js" */
-/** @import { Opener } from "./opening.js" */
 /** @import { PutQueue } from "./put-queue.js" */
 /** @import { Sealer } from "./sealing.js" */
 /**
@@ -52,24 +51,16 @@ import { downloadSalt } from "./salted-retry.js";
 const VERSIONS_MAX = 100;
 /** How many values are uploaded at once. */
 const UPLOADS_MAX = 16;
-/** The most forgettable prefixes that a client remembers. Beyond that, it drops the oldest. */
-const SALTED_PREFIXES_MAX = 1024;
 
 export class Salter {
   #ledger;
   #sealer;
-  #opener;
   #puts;
-  /** The prefixes for which a value has been salted, oldest first. @type {Uint8Array[]} */
-  #saltedPrefixes = [];
 
-  /**
-   * @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener @param {PutQueue} puts
-   */
-  constructor(ledger, sealer, opener, puts) {
+  /** @param {Connection} ledger @param {Sealer} sealer @param {PutQueue} puts */
+  constructor(ledger, sealer, puts) {
     this.#ledger = ledger;
     this.#sealer = sealer;
-    this.#opener = opener;
     this.#puts = puts;
   }
 
@@ -82,9 +73,7 @@ export class Salter {
 
     // The queue would take a lookalike for a digest, and refuse a value that fits only when salted.
     const fits = plain.length <= this.#ledger.verifier.genesis.transactionBytesMax;
-    // It would also publish a value whose forgettable space has been removed.
-    const mayBeSecret = isPrivate(bytes(key)) || this.#saltedPrefixOf(bytes(key));
-    if (id === undefined && fits && !mayBeSecret && !digestIn(bytes(value))) {
+    if (id === undefined && fits && !isPrivate(bytes(key)) && !digestIn(bytes(value))) {
       try {
         return await this.#puts.put(key, value);
       } catch (error) {
@@ -101,9 +90,7 @@ export class Salter {
     const secrets = await this.#secretsOf(steps, guard);
     if (secrets.length === 0) return this.#sealer.submit(plain, { id }, undefined, guard);
 
-    // A digest under `_private/` must never be sealed, because its value is uploaded as it is.
-    const hasPrivateKey = [...steps.if, ...steps.do].some(({ key }) => isPrivate(key));
-    const isSealed = hasPrivateKey && !secrets.some(({ key }) => isPrivate(key));
+    const isSealed = [...steps.if, ...steps.do].some(({ key }) => isPrivate(key));
     const write = { plain, id, secrets, isSealed };
 
     let attempt;
@@ -140,19 +127,15 @@ export class Salter {
     const secrets = [];
     for (const list of /** @type {const} */ (["do", "if"])) {
       for (const [at, { key, value }] of steps[list].entries()) {
-        if (!value || (await this.#opener.isConfidential(key))) continue;
+        if (!value || isPrivate(key)) continue;
         const [space] = await guard.inspect([{ key, value: bytes("{}") }]);
-        if (!space) {
-          this.#refuseRemovedSpace(key);
-          continue;
-        }
-        this.#rememberSalted(space.prefix);
+        if (!space) continue;
 
         // The guard and every reader would take such a value for one that has been salted already.
-        if (digestIn(value) || (isPrivate(key) && sealedEpoch(value) !== null)) {
+        if (digestIn(value)) {
           throw new RangeError(
-            `the value for ${shown(key)} has the form of a salted digest or of ciphertext, which ` +
-              "a forgettable space cannot store, so nothing was sent",
+            `the value for ${shown(key)} has the form of a salted digest, which a forgettable ` +
+              "space cannot store, so nothing was sent",
           );
         }
         await guard.needDeclared(key, value);
@@ -162,44 +145,16 @@ export class Salter {
     return secrets;
   }
 
-  /** @param {Uint8Array} key */
-  #saltedPrefixOf(key) {
-    return this.#saltedPrefixes.find((prefix) => startsWith(key, prefix));
-  }
-
-  /** @param {Uint8Array} prefix */
-  #rememberSalted(prefix) {
-    if (this.#saltedPrefixes.some((known) => same(known, prefix))) return;
-    this.#saltedPrefixes.push(Uint8Array.from(prefix));
-    if (this.#saltedPrefixes.length > SALTED_PREFIXES_MAX) this.#saltedPrefixes.shift();
-  }
-
-  /**
-   * Throws if `key`, which has no forgettable space, had one when this client wrote there.
-   * @param {Uint8Array} key
-   */
-  #refuseRemovedSpace(key) {
-    const prefix = this.#saltedPrefixOf(key);
-    if (!prefix) return;
-
-    const message =
-      `the forgettable space ${shown(prefix)} has been removed, and a value there would now be ` +
-      "plain and permanent, so nothing was sent";
-    const help = "Create the space again, or write plain values with a new client.";
-    throw new LedgerError("no_space", message, help);
-  }
-
   /** @param {Write} write @param {Guard} guard */
   async #attempt(write, guard) {
     const { id, isSealed } = write;
     const salted = await this.#salt(write, this.#ledger.verifier.genesis.chain);
     const [bare, sized] = formsOf(write, salted);
 
-    const hasClasses = await guard.hasFormat4();
-    const sizeBytes = hasClasses ? longestBytesOf(salted) : 0;
+    const sizeBytes = longestBytesOf(salted);
     const submitted = isSealed
       ? this.#sealer.submit(bare, { id }, { unsalted: write.plain, sizeBytes })
-      : this.#ledger.submit(hasClasses ? sized : bare, { id }, guard);
+      : this.#ledger.submit(sized, { id }, guard);
     const outcome = await outcomeOf(submitted);
     if (outcome.code === "conflict" || isClosed(outcome)) throw outcome;
     return { outcome, salted };

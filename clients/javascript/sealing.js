@@ -38,12 +38,11 @@ import {
   outcomeOf,
   settle,
 } from "./first-attempt.js";
-import { describeOperation, hasPlainPrivateValue, propose, stepsOf } from "./format3.js";
+import { describeOperation, propose, stepsOf } from "./format3.js";
 import { sha256 } from "./hashes.js";
 import { ATTEMPTS_MAX, conflict, idInUse, idOfAttempt } from "./ids.js";
 import { isRefusal } from "./members.js";
 import * as operations from "./operations.js";
-import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { FirstAttempt, Outcome } from "./first-attempt.js" */
@@ -61,7 +60,7 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
  * @property {Uint8Array} plain
  * @property {string} [id]
  * @property {Uint8Array} [nonce]
- * @property {Uint8Array} [otherNonce] The nonce that an earlier release has used for this write.
+ * @property {Uint8Array} [otherNonce] The nonce that another client may have used for this write.
  * @property {Salting} [salting]
  * @property {boolean} isErasable
  */
@@ -110,8 +109,13 @@ export class Sealer {
    */
   async submit(plain, { id } = {}, salting, guard) {
     if (!this.#isConfidential(plain)) return this.#ledger.submit(plain, { id }, guard);
-    const result = await this.#submitUnreserved(plain, id);
-    if (result) return result;
+
+    // Sealing would otherwise fail first, with an error that does not name the upgrade.
+    const steps = /** @type {Steps} */ (stepsOf(plain));
+    if ([...steps.if, ...steps.do].some(({ value }) => value)) {
+      await (guard ?? this.#ledger.guard()).needWritable();
+    }
+
     const idDigest = id === undefined ? undefined : sha256(bytes(id));
     const isErasable = id !== undefined && (await this.#hasErasableKey(plain));
     // The other envelopes stay, so their nonce must not depend on a forgettable value.
@@ -285,23 +289,6 @@ export class Sealer {
     }
   }
 
-  /**
-   * Submits the values under `_private/` as they are, if that is an ordinary prefix.
-   * @param {Uint8Array} plain @param {string} [id]
-   */
-  async #submitUnreserved(plain, id) {
-    if (!mayBeUnreserved(this.#ledger, plain)) return null;
-    const steps = /** @type {Steps} */ (stepsOf(plain));
-    const step = [...steps.if, ...steps.do].find(({ key, value }) => value && isPrivate(key));
-    if (!step || (await this.#opener.isConfidential(step.key))) return null;
-    // `submit` sends the probe, except for values that have the form of an envelope by accident.
-    if (!hasPlainPrivateValue(plain) && !(await isUnreserved(this.#ledger))) return null;
-    return this.#ledger.submit(plain, { id }).catch((error) => {
-      if (error instanceof ConfidentialError) return null;
-      throw error;
-    });
-  }
-
   /** Returns an operation that a member checks like `plain`. @param {Uint8Array} plain */
   async blank(plain) {
     return this.#isConfidential(plain)
@@ -321,21 +308,6 @@ export class Sealer {
 
   /** @param {Uint8Array} plain @param {Attempt} attempt */
   async #seal(plain, attempt) {
-    try {
-      return declareSize(await this.#sealSteps(plain, attempt), attempt);
-    } catch (error) {
-      if (!(error instanceof ConfidentialError && error.code === "no_space")) throw error;
-      const [steps, guard] = [/** @type {Steps} */ (stepsOf(plain)), this.#ledger.guard()];
-      for (const { key } of [...steps.if, ...steps.do]) {
-        const what = await guard.nearMiss(key);
-        if (what) throw new ConfidentialError("no_space", what);
-      }
-      throw error;
-    }
-  }
-
-  /** @param {Uint8Array} plain @param {Attempt} attempt */
-  async #sealSteps(plain, attempt) {
     const steps = /** @type {Steps} */ (stepsOf(plain));
     /** @type {any} */
     const sealed = { if: [], do: [] };
@@ -349,7 +321,7 @@ export class Sealer {
     for (const [at, step] of steps.if.entries()) {
       sealed.if.push(await this.#condition(step, at, attempt));
     }
-    return assemble(plain, sealed);
+    return declareSize(assemble(plain, sealed), attempt);
   }
 
   /**

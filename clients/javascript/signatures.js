@@ -1,9 +1,9 @@
 // @ts-check
 // Signs and checks reading keys and lists of readers, so that a proof alone is not enough for them.
 //
-// A quorum of members can certify any state, but cannot sign for a reader. Formats before 4 have no
-// signatures, and earlier clients make none. What is unsigned is compared with what this client
-// remembers, and is accepted only with a warning.
+// A quorum of members can certify any state, but cannot sign for a reader. What was stored before
+// format 4 has no signature. It is compared with what this client remembers, and is accepted only
+// with a warning.
 
 import { hex, part, unhex } from "./bytes.js";
 import { ConfidentialError, shown } from "./disclosure.js";
@@ -70,17 +70,16 @@ export class Signatures {
     }
   }
 
-  /** Returns null if the ledger's format has no signatures yet. @param {List} list */
+  /** Signs `list`, after making sure that our own reading key is signed. @param {List} list */
   async signList(list) {
-    const { signed } = await this.announce(false);
-    if (signed || (await this.#pins.load(list.prefix))?.list?.signed) {
-      return this.#ledger.ownKey().sign(listStatement(list));
-    }
-    this.#warnOfUnsigned(list);
-    return null;
+    await this.announce(false);
+    return this.#ledger.ownKey().sign(listStatement(list));
   }
 
-  /** Announces and signs this key's reading key. @param {boolean} isReplaced */
+  /**
+   * Announces and signs this key's reading key, and returns its generation.
+   * @param {boolean} isReplaced
+   */
   async announce(isReplaced) {
     const [ledger, own] = [this.#ledger, this.#ledger.ownKey()];
     const read = async () => (await this.#announced([{ key: own.public, name: "" }])).at(0);
@@ -90,22 +89,15 @@ export class Signatures {
     const key = (await this.#secretOf(generation)).public;
     const [said, isNew] = [keyStatement(own.public, hex(key)), isReplaced || !known];
     if (!isNew && hasSigned(await this.#stored([own.public]), own.public, said)) {
-      return { generation, signed: true };
+      return generation;
     }
-    const submit = (/** @type {Uint8Array | null} */ signature) =>
-      ledger.submit(format3.signed(format3.announce(key), signature)).catch(async (error) => {
-        // Another call may have announced the same key in the meantime.
-        if (!error.proved || (await read())?.readingKey !== hex(key)) throw error;
-      });
-    const signed = await submit(await own.sign(said)).then(
-      () => true,
-      (error) => {
-        if (error.code !== "invalid" || this.#isStrict) throw error;
-        return false;
-      },
-    );
-    if (!signed && isNew) await submit(null);
-    return { generation, signed };
+
+    const announcement = format3.signed(format3.announce(key), await own.sign(said));
+    await ledger.submit(announcement).catch(async (error) => {
+      // Another call may have announced the same key in the meantime.
+      if (!error.proved || (await read())?.readingKey !== hex(key)) throw error;
+    });
+    return generation;
   }
 
   /**
@@ -160,11 +152,8 @@ export class Signatures {
 
   /** @param {string[]} keys */
   async #stored(keys) {
-    const page = await this.#ledger.page({ name: "signatures", keys }).catch((error) => {
-      // Members of an earlier release have no signatures.
-      if (error.code !== "unknown_path" || this.#isStrict) throw error;
-    });
-    return page?.signatures ?? [];
+    const page = await this.#ledger.page({ name: "signatures", keys });
+    return page.signatures ?? [];
   }
 
   /** @param {List} list */
@@ -202,7 +191,7 @@ export class Signatures {
     if (!now.signed) {
       this.#ledger.warn(
         `${name} has not signed its reading key ${now.key}, so this client relies on the members ` +
-          `for it. From format 4, ${name} can sign it by announcing it again`,
+          `for it. ${name} can sign it by announcing it again`,
       );
     }
     await this.#pins.write(`key-${key}.json`, now);
@@ -212,7 +201,7 @@ export class Signatures {
   #warnOfUnsigned({ prefix }) {
     this.#ledger.warn(
       `the readers of ${shown(prefix)} are not signed, so this client relies on the members for ` +
-        "them. From format 4, the owner can sign them by starting an epoch",
+        "them. The owner can sign them by starting an epoch",
     );
   }
 }

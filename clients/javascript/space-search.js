@@ -9,8 +9,9 @@
 // - A request has at most the key's first segment, or one byte more than the key shares with some
 //   space's prefix. It therefore never contains a hidden name.
 
-import { AccessError, isWithheld } from "./access.js";
+import { isWithheld } from "./access.js";
 import { bytes, compare, hex, startsWith, unhex } from "./bytes.js";
+import { isPrivate, PRIVATE } from "./disclosure.js";
 import { need } from "./errors.js";
 import { hasPrivateFields } from "./private-fields.js";
 
@@ -18,9 +19,12 @@ import { hasPrivateFields } from "./private-fields.js";
 /** @import { Connection } from "./connection.js" */
 /** @typedef {{prefix: Uint8Array, mode: string, forgettable: boolean, writers: string[]}} Found */
 /** @typedef {{spaces: Found[], next: unknown}} Page */
+/** @typedef {{message: string, expression: string}} Rule */
 
 /** The size of a page. It is small because the proof of one space can have several KiB. */
 export const PAGE_SPACES = 16;
+/** The size of a page if the whole list is needed, which is the most that members allow. */
+const LONG_PAGE_SPACES = 1000;
 /**
  * For a narrow token, a member reads past all the spaces that the token may not see, so requests
  * name a prefix. After this many, it is cheaper to ask without one.
@@ -40,13 +44,13 @@ export function resume(key, until) {
 }
 
 /** Returns `key` up to and including its first slash. @param {Uint8Array} key */
-export const firstSegment = (key) => key.subarray(0, key.indexOf(SLASH) + 1 || key.length);
+const firstSegment = (key) => key.subarray(0, key.indexOf(SLASH) + 1 || key.length);
 
 /**
- * Returns whether a mistyped prefix could publish a value, apart from confidential spaces.
+ * Returns whether a plain value could be a secret here, apart from confidential spaces.
  * @param {{forgettable: boolean, writers: string[]}} space
  */
-export const hasSecrets = (space) => space.forgettable || hasPrivateFields(space);
+const hasSecrets = (space) => space.forgettable || hasPrivateFields(space);
 
 /** @type {(from: Uint8Array) => import("./queries.js").Query} */
 export const pageQuery = (from) => {
@@ -58,8 +62,8 @@ export class Spaces {
   #ledger;
   /** @type {{prefix: Uint8Array, from: Uint8Array, until: Uint8Array | null}[]} */
   #parts = [];
-  /** @type {Map<string, boolean>} */
-  #lists = new Map();
+  /** @type {Map<string, Rule[]>} */
+  #rules = new Map();
   /** @type {Found[]} */
   known = [];
 
@@ -96,13 +100,23 @@ export class Spaces {
     });
   }
 
-  /**
-   * Returns whether a space that has been read, or the page after it, begins with `start`.
-   * @param {Uint8Array} start
-   */
-  continues(start) {
-    const prefixes = [...this.known.map(({ prefix }) => prefix), this.part(start)?.until];
-    return prefixes.some((prefix) => prefix && startsWith(prefix, start));
+  async hasConfidentialSpace() {
+    if (!this.part(PRIVATE)) await this.read(PRIVATE);
+    const next = this.#parts.flatMap(({ until }) => (until ? [until] : []));
+    return [...this.known.map(({ prefix }) => prefix), ...next].some(isPrivate);
+  }
+
+  /** Returns whether any space is confidential or forgettable, or has private fields. */
+  async hasProtectedSpace() {
+    const first = this.part(bytes(""));
+    /** @type {Page} */
+    let page = { spaces: this.known, next: first ? first.until : bytes("") };
+    while (!page.spaces.some((space) => hasSecrets(space) || isPrivate(space.prefix))) {
+      if (!(page.next instanceof Uint8Array)) return false;
+      const range = { prefix: bytes(""), from: page.next, limit: LONG_PAGE_SPACES };
+      page = await this.#ledger.page({ name: "spaces", ...range });
+    }
+    return true;
   }
 
   /** Reads the page that begins at `from`. @param {Uint8Array} from */
@@ -114,11 +128,15 @@ export class Spaces {
     this.#add(prefix, from, page);
   }
 
-  /**
-   * Returns the current rules of the space at `prefix`.
-   * @param {Uint8Array} prefix @returns {Promise<{message: string, expression: string}[]>}
-   */
+  /** Returns the current rules of the space at `prefix`. @param {Uint8Array} prefix */
   async rules(prefix) {
+    const rules = this.#rules.get(hex(prefix)) ?? (await this.#readRules(prefix));
+    this.#rules.set(hex(prefix), rules);
+    return rules;
+  }
+
+  /** @param {Uint8Array} prefix @returns {Promise<Rule[]>} */
+  async #readRules(prefix) {
     if (!this.isScoped) {
       const { ruleSet } = await this.#ledger.page({ name: "rules", prefix, at: null });
       return ruleSet?.rules ?? [];
@@ -129,26 +147,6 @@ export class Spaces {
       const rules = json.rules?.rules;
       return { answer: Array.isArray(rules) ? rules : [], height: json.height };
     });
-    return answer;
-  }
-
-  /**
-   * Returns whether f + 1 members list an item, or one called `name`, at `path`.
-   * @param {string} path @param {string} field @param {string} [name]
-   */
-  async isListed(path, field, name) {
-    const known = this.#lists.get(`${path} ${name}`);
-    if (known !== undefined) return known;
-    const isWanted = (/** @type {{name?: string}} */ it) => name === undefined || it.name === name;
-    const agreed = this.#ledger.agreed(async (ask) => {
-      const { json } = await ask(path);
-      return { answer: Boolean(json[field].some(isWanted)), height: json.height };
-    });
-    const { answer } = await agreed.catch((error) => {
-      if (error instanceof AccessError) return { answer: false };
-      throw error;
-    });
-    this.#lists.set(`${path} ${name}`, answer);
     return answer;
   }
 
@@ -190,6 +188,3 @@ const pageWithSecrets = (shared, from) => async (ask) => {
 
 /** @param {string} written @param {string} encoding */
 const decode = (written, encoding) => (encoding === "hex" ? unhex(written) : bytes(written));
-
-/** @param {string} route @param {Uint8Array} prefix */
-export const pathOf = (route, prefix) => `v1/${route}?encoding=hex&limit=1&prefix=${hex(prefix)}`;

@@ -8,13 +8,15 @@
 // Invariant: a proof that is returned has only steps that this client has verified.
 
 import { LedgerError, need } from "./errors.js";
-import { isRefusal, pause, WITHOUT_STEPS } from "./members.js";
+import { isRefusal, pause } from "./members.js";
 import { refusing, viewChainOf } from "./proofs.js";
 
 /** @import { Verifier } from "./proofs.js" */
 /** @import { KnownSteps } from "./views.js" */
 /** @typedef {(path: string) => Promise<{json: any}>} Ask Asks one member. */
 
+/** Ends the path of a request for a proof without its view chain. */
+export const WITHOUT_STEPS = "&views=false";
 /** The time for all pages, so that a member cannot hold a call by sending one step at a time. */
 const PAGES_MS = 4000;
 /** How long steps are verified without a pause, in which a page or a server can respond. */
@@ -30,10 +32,7 @@ export async function fetchProof(ask, verifier, path, limitMs = PAGES_MS) {
   const { proof } = (await ask(path + WITHOUT_STEPS)).json;
   need(proof?.header instanceof Object, "the proof is malformed or missing");
   need(proof.header.chain === verifier.genesis.chain, "the proof is from another ledger");
-  const { view } = proof.header;
-  checkView(view);
-  if (Array.isArray(proof.views)) await learn(verifier, 1, proof.views, view);
-  return { ...proof, views: await stepsTo(ask, verifier, view, limitMs) };
+  return { ...proof, views: await stepsTo(ask, verifier, proof.header.view, limitMs) };
 }
 
 /**
@@ -60,7 +59,7 @@ export function verifyingOnce(verify) {
  * @param {Ask} ask @param {Verifier} verifier @param {number} view
  */
 export async function stepsTo(ask, verifier, view, limitMs = PAGES_MS) {
-  checkView(view);
+  need(Number.isSafeInteger(view) && view >= 0, "the proof is malformed: it names no view");
   const [chain, deadline] = [viewChainOf(verifier), performance.now() + limitMs];
   while (chain.newest < view) {
     const first = chain.newest + 1;
@@ -79,11 +78,6 @@ export async function stepsTo(ask, verifier, view, limitMs = PAGES_MS) {
     need(chain.newest >= first, `the member does not show the steps to view ${view}`);
   }
   return /** @type {KnownSteps} */ (chain.stepsTo(view));
-}
-
-/** @param {number} view */
-function checkView(view) {
-  need(Number.isSafeInteger(view) && view >= 0, "the proof is malformed: it names no view");
 }
 
 /**

@@ -18,7 +18,7 @@ use clap::Args;
 use consortium::api::Wait;
 use consortium::application::records::{Operation, Transaction};
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium_datadir::keys;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
@@ -267,8 +267,8 @@ impl Writer {
             .into_iter()
             .map(|it| Api::new(&it).expect("an address"));
         let client = Client::new(
-            Arc::new(Doors(apis.collect())),
-            Rules::of(&genesis).expect("a valid genesis file"),
+            Arc::new(HttpTransport(apis.collect())),
+            TrustRoot::of(&genesis).expect("a valid genesis file"),
             &genesis.parameters,
             keys::identity(&members.at(0).dir).expect("the member's key"),
             Options::default(),

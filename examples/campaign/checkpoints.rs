@@ -15,7 +15,7 @@ use clap::Args;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -336,8 +336,8 @@ fn write(members: &Members, words: &Words, round: u64, numbers: &[u64]) {
         .build();
     runtime.expect("a runtime").block_on(async {
         let client = Client::new(
-            Arc::new(Doors(apis)),
-            Rules::of(&genesis).expect("a valid genesis file"),
+            Arc::new(HttpTransport(apis)),
+            TrustRoot::of(&genesis).expect("a valid genesis file"),
             &genesis.parameters,
             SecretKey::from_seed([u8::try_from(round).unwrap_or(u8::MAX); 32]),
             Options {

@@ -12,7 +12,7 @@ use clap::Args;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, EventStream, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, EventStream, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 
@@ -116,8 +116,8 @@ impl Probe {
         let doors: Vec<Api> = doors.iter().flat_map(|door| Api::new(door)).collect();
         let client = runtime.block_on(async {
             Client::new(
-                Arc::new(Doors(doors.clone())),
-                Rules::of(&genesis).expect("a valid genesis file"),
+                Arc::new(HttpTransport(doors.clone())),
+                TrustRoot::of(&genesis).expect("a valid genesis file"),
                 &genesis.parameters,
                 SecretKey::from_seed([9; 32]),
                 Options::default(),

@@ -22,7 +22,7 @@ use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::application::records;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::committee::Sizes;
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
@@ -47,9 +47,6 @@ pub(crate) struct Words {
     /// Write the keys in random order instead of ascending order
     #[arg(long)]
     random: bool,
-    /// Format of the ledger (default: the program's default)
-    #[arg(long)]
-    format: Option<u8>,
     /// Use this checkpoint period, and finally measure what a snapshot writes for a byte of log
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(8..))]
     checkpoint_blocks: Option<u32>,
@@ -75,8 +72,6 @@ const POLL: Duration = Duration::from_millis(10);
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let folder = temporary_dir();
     let mut plan = plan.clone();
-    let format = words.format.map(|format| format!("--format={format}"));
-    plan.init.extend(format);
     if let Some(blocks) = words.checkpoint_blocks {
         plan.init.push(format!("--checkpoint-blocks={blocks}"));
     }
@@ -85,8 +80,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         members.start_under(number, &WITH_FIXED_CACHE);
     }
     members.leader();
-    let has_quotas = plan.application == "records" && words.format.is_none_or(|format| format >= 3);
-    if has_quotas {
+    if plan.application == "records" {
         raise_key_quota(&members);
     }
     let writers = Writers::new(&members, words);
@@ -232,9 +226,9 @@ impl Writers {
         let genesis = Genesis::from_json(&text).expect("a genesis file");
         let doors = members.apis().into_iter();
         let doors = doors.map(|door| Api::new(&door).expect("an address"));
-        let doors = Arc::new(Doors(doors.collect()));
+        let doors = Arc::new(HttpTransport(doors.collect()));
         let clients = (1..=CLIENTS).map(|number| {
-            let rules = Rules::of(&genesis).expect("a valid genesis file");
+            let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
             let (doors, secret) = (Arc::clone(&doors), SecretKey::from_seed([number; 32]));
             Client::new(
                 doors,

@@ -18,8 +18,8 @@
 //! cargo run --release --example campaign -- checkpoints --mib 1024 --kills 10
 //! cargo run --release --example campaign -- restart --blocks 1000000   # root for cold starts
 //! cargo run --release --example campaign -- steady --minutes 60
-//! cargo run --release --example campaign -- neighbours --old FILE      # an earlier release
-//! cargo run --release --example campaign -- upgrade --old FILE         # an earlier release
+//! cargo run --release --example campaign -- neighbours --old FILE      # the previous release
+//! cargo run --release --example campaign -- upgrade --old FILE         # the previous release
 //! cargo run --release --example campaign -- life --seed 1              # PostgreSQL, libfaketime
 //! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
 //! cargo run --release --example campaign -- large --members 100
@@ -152,9 +152,9 @@ enum Campaign {
     Restart(restart::Words),
     /// Overwrite a state of fixed size, and check that disk usage stays constant
     Steady(steady::Words),
-    /// Run an earlier release and this one in the same committee
+    /// Run the previous release and this one in the same committee
     Neighbours(neighbours::Words),
-    /// Replace an earlier release member by member under load, and upgrade format and rulebook
+    /// Replace the previous release member by member under load, and move to the new format
     Upgrade(upgrade::Arguments),
     /// Take a production ledger through the manual's procedures in random order
     Life(python::Arguments),
@@ -285,7 +285,7 @@ struct Plan {
     program: PathBuf,
     members: usize,
     application: String,
-    /// Additional arguments for `consortium init`.
+    /// Additional arguments for `consortium dev --no-start`.
     init: Vec<String>,
     tables: Option<String>,
     size: Size,
@@ -307,6 +307,9 @@ impl Plan {
             &self.init[..],
         ]
         .concat();
+        if lacks_no_start(program) {
+            found_with_init(program, dir, count, &init);
+        }
         let mut members = Members::make_with(program, dir, count, LOG_FILE_MIB, &init);
         members.tables.clone_from(&self.tables);
         members
@@ -336,6 +339,23 @@ impl Plan {
         let paced = self.size.per_second.map(|rate| 5 * rate.get() as usize);
         paced.map_or(most, |paced| paced.min(most))
     }
+}
+
+/// Returns whether `program` is release 0.6, which has no `dev --no-start`.
+fn lacks_no_start(program: &Path) -> bool {
+    let mut help = Command::new(program);
+    let output = help.args(["dev", "--no-start", "--help"]).output();
+    !output.expect("the program runs").status.success()
+}
+
+/// Founds a ledger with release 0.6, whose `init` admits any key and requires no credential.
+fn found_with_init(program: &Path, dir: &Path, count: usize, options: &[String]) {
+    let mut init = Command::new(program);
+    init.args(["init", "--members", &count.to_string(), "--dir"]);
+    let output = init.arg(dir).args(options).output();
+    let output = output.expect("the program runs");
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "`init` fails: {messages}");
 }
 
 impl Run {

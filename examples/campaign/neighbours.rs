@@ -1,10 +1,10 @@
-//! Runs an earlier release and this one in the same committee, as in a rolling upgrade or rollback.
+//! Runs the previous release and this one in one committee, as in a rolling upgrade or rollback.
 //!
-//! The earlier release creates the members' directories. In each round, a different pair of members
-//! runs it, and leaders are killed under load.
+//! The previous release creates the members' directories. In each round, a different pair of
+//! members runs it, and leaders are killed under load.
 //!
 //! ```text
-//! git worktree add ../earlier 88faec27
+//! git worktree add ../earlier 9f3af681
 //! cargo build --release --bin consortium --manifest-path ../earlier/Cargo.toml
 //! cargo run --release --example campaign -- neighbours --old ../earlier/target/release/consortium
 //! ```
@@ -21,10 +21,10 @@ const KILLS: usize = 2;
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Path of the earlier release's binary
+    /// Path of the previous release's binary
     #[arg(long, value_name = "FILE")]
     old: PathBuf,
-    /// Number of rounds, each with a different pair of members on the earlier release
+    /// Number of rounds, each with a different pair of members on the previous release
     #[arg(long, default_value_t = 4)]
     rounds: usize,
 }
@@ -44,21 +44,13 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let mut killed = Vec::new();
     for round in 0..words.rounds {
         let old = [round, round + 1].map(|number| number % plan.members);
-        eprintln!("round {round}: members {old:?} run the earlier release");
+        eprintln!("round {round}: members {old:?} run the previous release");
         for number in 0..plan.members {
             let is_old = old.contains(&number);
             run.members
                 .set_program(number, is_old.then_some(words.old.as_path()));
             let ended = run.members.end_one(number);
             assert_eq!(ended, Some(0), "member {number} exits cleanly");
-            if is_old {
-                // The earlier release cannot open a newer local database (see
-                // `docs/operate/upgrade.md`).
-                let tables = run.members.folder(number).join("data/tables");
-                if tables.exists() {
-                    std::fs::remove_dir_all(tables).expect("removed");
-                }
-            }
             back(&mut run, plan, number);
         }
         for _ in 0..KILLS {

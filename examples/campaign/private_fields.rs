@@ -71,7 +71,7 @@ fn adopt_rulebook(ledger: &Ledger, spaces: u64) {
     let count = ledger.members.count();
     let names = Vec::from_iter((0..count).map(|number| format!("member-{number}")));
     let mut text = format!(
-        "members = {}\n[spaces.deals]\nowner = 'member-0'\nreaders = ['member-1']\n",
+        "edition = 2\nmembers = {}\n[spaces.deals]\nowner = 'member-0'\nreaders = ['member-1']\n",
         json!(names)
     );
     for number in 0..spaces {
@@ -98,8 +98,8 @@ fn adopt_rulebook(ledger: &Ledger, spaces: u64) {
     for number in 0..count {
         run_as(number, &["reading-key", "announce"]);
     }
-    // A rulebook needs f + 1 approvals, and that of the confidential space's reader.
-    for number in 0..((count - 1) / 3 + 1).max(2) {
+    // The first rulebook needs n - f approvals.
+    for number in 0..count - (count - 1) / 3 {
         run_as(number, &["rulebook", "propose", &path.to_string_lossy()]);
     }
 }

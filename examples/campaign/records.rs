@@ -13,7 +13,7 @@ use consortium::api::Wait;
 use consortium::application::kv;
 use consortium::application::records::{Operation, Rules as SpaceRules, Who};
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use consortium_datadir::keys;
 use futures_util::{StreamExt, stream};
@@ -149,17 +149,17 @@ impl Ledger {
         let runtime = Runtime::new().expect("a runtime");
         let text = std::fs::read_to_string(members.genesis()).expect("a genesis file");
         let genesis = Genesis::from_json(&text).expect("a genesis file");
-        let doors = members.apis().into_iter();
-        let doors = doors.map(|door| Api::new(&door).expect("an address"));
-        let doors = Arc::new(Doors(doors.collect()));
+        let apis = members.apis().into_iter();
+        let apis = apis.map(|door| Api::new(&door).expect("an address"));
+        let apis = Arc::new(HttpTransport(apis.collect()));
         let client = |secret| {
             let _inside = runtime.enter();
-            let rules = Rules::of(&genesis).expect("a valid genesis file");
+            let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
             let options = Options {
                 limit: SUBMIT_LIMIT,
                 ..Options::default()
             };
-            Client::new(doors.clone(), rules, &genesis.parameters, secret, options)
+            Client::new(apis.clone(), rules, &genesis.parameters, secret, options)
         };
         let secrets = (1..=CLIENTS).map(|number| SecretKey::from_seed([number; 32]));
         let clients: Vec<Client> = secrets.map(client).collect();

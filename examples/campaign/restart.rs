@@ -14,7 +14,7 @@ use clap::Args;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options as ClientOptions, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options as ClientOptions, TrustRoot};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
 use consortium_node::{Options, order_alone};
@@ -242,8 +242,8 @@ fn client(genesis: &Path, address: &str) -> Client {
     let now = now.expect("a clock").as_nanos();
     seed[..16].copy_from_slice(&now.to_le_bytes()); // Use a new client key each time.
     Client::new(
-        Arc::new(Doors(vec![Api::new(address).expect("an address")])),
-        Rules::of(&genesis).expect("a valid genesis file"),
+        Arc::new(HttpTransport(vec![Api::new(address).expect("an address")])),
+        TrustRoot::of(&genesis).expect("a valid genesis file"),
         &genesis.parameters,
         SecretKey::from_seed(seed),
         ClientOptions {

@@ -208,6 +208,11 @@ impl Trial<'_> {
     fn start_successor(&mut self, key: &str, value_bytes: u64) {
         let new = self.dir.join("new");
         fs::copy(new.join("member-0/genesis.json"), new.join("genesis.json")).expect("copied");
+        // The measurements use plain HTTP without a credential.
+        let path = new.join("member-0/member.toml");
+        let settings = fs::read_to_string(&path).expect("the successor has settings");
+        fs::write(&path, settings.replace("api_ledger_keys = true", "")).expect("written");
+
         let mut members = Members::make(self.program, &new, 1, LOG_FILE_MIB);
         for name in ["successor, first start", "successor, second start"] {
             let mut figure = start(&mut members);

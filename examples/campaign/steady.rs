@@ -15,7 +15,7 @@ use clap::Args;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 
@@ -172,8 +172,8 @@ fn load(genesis: &Path, doors: &[String], words: &Words, ends: &AtomicBool) {
             ..Options::default()
         };
         let client = Client::new(
-            Arc::new(Doors(apis.collect())),
-            Rules::of(&genesis).expect("a valid genesis file"),
+            Arc::new(HttpTransport(apis.collect())),
+            TrustRoot::of(&genesis).expect("a valid genesis file"),
             &genesis.parameters,
             SecretKey::from_seed([9; 32]),
             options,

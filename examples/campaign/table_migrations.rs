@@ -116,6 +116,8 @@ pub(crate) fn campaign(plan: &Plan, arguments: &Arguments) -> Result<Value, Lack
         steps.push(format!("{what}: {:.1} s", start.elapsed().as_secs_f64()));
         eprintln!("{what}");
     }
+    rig.confirm_all();
+
     let start = Instant::now();
     let is_settled = format!(
         "(SELECT count(*) FROM alice.django_migrations) = {} + 1 AND NOT EXISTS (

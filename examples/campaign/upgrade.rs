@@ -1,13 +1,13 @@
-//! Upgrades a ledger that an earlier release founded, under load.
+//! Upgrades a ledger that the previous release founded, under load.
 //!
 //! The members are replaced one by one, and each consents at once, so the remaining old members
 //! order and execute those consents. After each consent, a checkpoint must form and the old program
 //! must refuse to start on that member's data. The old program also keeps working as a client.
-//! If that release has rulebooks, both programs write private fields meanwhile, and the rulebook
-//! moves to edition 2 after the switch.
+//! Both programs write private fields throughout, and after the switch the old one must be unable
+//! to change a space behind the rulebook.
 //!
 //! ```text
-//! git worktree add ../earlier 88faec27
+//! git worktree add ../earlier 9f3af681
 //! cargo build --release --bin consortium --manifest-path ../earlier/Cargo.toml
 //! cargo run --release --example campaign -- upgrade --old ../earlier/target/release/consortium
 //! ```
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
-use consortium::blocks::{Feature, Genesis};
+use consortium::blocks::Genesis;
 use serde_json::{Value, json};
 
 use super::neighbours::back;
@@ -26,7 +26,7 @@ use super::{Lacking, Plan, Run, report};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Path of an earlier release, whose ledger moves to the next format
+    /// Path of the previous release, whose ledger moves to the next format
     #[arg(long, value_name = "FILE")]
     old: PathBuf,
 }
@@ -47,10 +47,9 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
             members.set_program(number, Some(old));
             keep_all_blocks(&members.folder(number));
         }
-        if founding_format(&members.genesis()) >= Feature::Rulebooks.first_format() {
-            invoices = Some(Invoices::start(members, dir, old));
-        }
+        invoices = Some(Invoices::start(members, dir, old));
     });
+    let invoices = invoices.expect("the members have started");
     run.load.wait_for(plan.enough());
 
     let from = u64::from(founding_format(&run.members.genesis()));
@@ -77,14 +76,9 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
         assert_excluded(&mut run, old, number);
         back(&mut run, plan, number);
         assert_client_works(&run, old, number);
-        if let Some(invoices) = &invoices {
-            invoices.wait_for_progress(&run.members);
-        }
+        invoices.wait_for_progress(&run.members);
     }
-    if let Some(invoices) = &mut invoices {
-        eprintln!("the rulebook moves to edition 2");
-        invoices.move_to_edition_2(&run.members);
-    }
+    invoices.assert_spaces_are_governed();
 
     let leader = run.members.leader();
     eprintln!("killing the leader, member {leader}");
@@ -92,7 +86,7 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
     run.load.wait_for(plan.enough());
     back(&mut run, plan, leader);
 
-    let invoices = invoices.map(|invoices| invoices.finish(&run.members));
+    let invoices = invoices.finish(&run.members);
     let facts = json!({ "rules": status["rules"], "since": status["since"], "invoices": invoices });
     Ok(report("upgrade", &run.finish(), facts))
 }

@@ -1,7 +1,6 @@
 //! Writes records with private fields throughout `campaign upgrade`, and checks them at its end.
 //!
-//! The command lines of both releases write at once, until the rulebook moves to edition 2. That
-//! rulebook adds a total, so the members count the existing invoices while further ones arrive.
+//! The command lines of both releases write at once, while the members count the invoices.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +14,11 @@ use serde_json::{Value, json};
 
 use super::members::Members;
 
-/// The space `registers` has the keys of the ordinary load.
+/// The space `registers` has the keys of the ordinary load. It has no fields, so only the previous
+/// release can propose this text.
 const RULEBOOK: &str = r#"
+edition = 2
+
 [spaces.registers]
 prefix = "register-"
 owner = "member-0"
@@ -32,8 +34,8 @@ fields.contact = { type = "text", readers = ["member-0", "member-1"], erasable =
 [spaces.orders]
 owner = "member-0"
 fields.title = "text"
+totals.invoices = { count = "invoices" }
 "#;
-const TOTAL: &str = r#"totals.invoices = { count = "invoices" }"#;
 
 /// A release's command line, which runs in the directory of the campaign.
 #[derive(Clone)]
@@ -124,10 +126,8 @@ fn write_invoices(
 /// The writers of both releases.
 pub(crate) struct Invoices {
     program: Program,
-    writer: Writer,
-    old_writer: Option<Writer>,
-    /// The invoices of the writers that have stopped.
-    acknowledged: BTreeMap<String, Value>,
+    old: Program,
+    writers: [Writer; 2],
 }
 
 impl Invoices {
@@ -146,40 +146,39 @@ impl Invoices {
         let order = old.run(0, r#"submit cas --absent orders/1 {"title":"gears"}"#);
         order.expect("the order is written");
         Self {
-            writer: Writer::start(program.clone(), 0),
-            old_writer: Some(Writer::start(old, 1)),
+            writers: [
+                Writer::start(program.clone(), 0),
+                Writer::start(old.clone(), 1),
+            ],
             program,
-            acknowledged: BTreeMap::new(),
+            old,
         }
     }
 
     /// Waits until each writer has begun and finished another invoice.
     pub(crate) fn wait_for_progress(&self, members: &Members) {
-        for writer in self.old_writer.iter().chain([&self.writer]) {
+        for writer in &self.writers {
             let count = || writer.progress.acknowledged.load(Ordering::Relaxed);
             let wanted = count() + 2;
             members.until("further invoices", |_| (count() >= wanted).then_some(()));
         }
     }
 
-    /// Stops the earlier release's writer, as the manual requires, and changes the edition.
-    pub(crate) fn move_to_edition_2(&mut self, members: &Members) {
-        if let Some(writer) = self.old_writer.take() {
-            self.acknowledged.extend(writer.stop());
-        }
-        let rulebook = format!("edition = 2\n{RULEBOOK}{TOTAL}\n");
-        self.program.adopt(&rulebook, members);
-        self.wait_for_progress(members);
+    /// Asserts that the members reject a change of a space, which the old program still sends.
+    pub(crate) fn assert_spaces_are_governed(&self) {
+        let changed = self.old.run(0, "space change orders/ --add-writers member-1");
+        let error = changed.expect_err("only a rulebook changes a space");
+        assert!(error.contains("denied"), "{error}");
     }
 
     /// Asserts that every acknowledged invoice was written once and counted, and that exactly its
     /// two parties read its private fields. Returns the numbers of invoices.
-    pub(crate) fn finish(mut self, members: &Members) -> Value {
+    pub(crate) fn finish(self, members: &Members) -> Value {
         self.wait_for_progress(members);
-        self.acknowledged.extend(self.writer.stop());
+        let acknowledged = BTreeMap::from_iter(self.writers.into_iter().flat_map(Writer::stop));
 
         let totals = self.program.run(0, "get orders/1 --totals");
-        let totals = totals.expect("edition 2 is in effect");
+        let totals = totals.expect("the order has totals");
         let counted = &totals["totals"]["invoices"];
         let public = json!({"order": "1"});
         for member in 0..members.count() {
@@ -195,11 +194,11 @@ impl Invoices {
             }
 
             assert_eq!(*counted, found.len().to_string(), "{totals}");
-            for (key, invoice) in &self.acknowledged {
+            for (key, invoice) in &acknowledged {
                 let visible = if member < 2 { invoice } else { &public };
                 assert_eq!(found.get(key.as_str()), Some(visible), "{key}");
             }
         }
-        json!({"acknowledged": self.acknowledged.len(), "counted": counted})
+        json!({"acknowledged": acknowledged.len(), "counted": counted})
     }
 }

@@ -130,8 +130,9 @@ pub(crate) enum Command {
         after_help = "Example:  consortium rules try orders.toml --new order.json --signed bob"
     )]
     Rules(RulesCommand),
-    #[command(flatten)]
-    Agreements(agreements::AgreementCommand),
+    /// Propose, accept, reject or show a transaction that several parties must accept.
+    #[command(subcommand, after_help = "Example:  consortium agreement list bob")]
+    Agreement(agreements::AgreementCommand),
     #[command(flatten)]
     Confidential(confidential::ConfidentialCommand),
     #[command(flatten)]
@@ -353,7 +354,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
 
     cli.common.caller = key_option::chosen(&command, &matches);
     let mut notes = ignored_options::notes(&matches);
-    notes.extend(variables::notes(&command, &matches));
+    notes.extend(variables::check(&command, &matches)?);
     let files = NamedFiles::of(&command, &matches);
     Ok(Cli {
         notes,
@@ -378,21 +379,6 @@ pub(crate) fn requested_format(arguments: &[OsString]) -> Format {
         }
     }
     clap::ValueEnum::from_str(format, false).unwrap_or_default()
-}
-
-/// Returns the grammar and the values of the innermost command in `arguments`, if they are valid.
-pub(crate) fn innermost(arguments: &[OsString]) -> Option<(clap::Command, clap::ArgMatches)> {
-    let mut command = command_for(arguments);
-    let matches = command
-        .clone()
-        .try_get_matches_from(spread_urls(arguments.to_vec()));
-    let mut matches = matches.ok()?;
-
-    while let Some((name, inner)) = matches.remove_subcommand() {
-        command = command.find_subcommand(name)?.clone();
-        matches = inner;
-    }
-    Some((command, matches))
 }
 
 /// If `error` is about an unknown command that an optional feature provides, says which feature.
@@ -425,13 +411,13 @@ pub(crate) fn command() -> clap::Command {
 fn command_for(arguments: &[OsString]) -> clap::Command {
     let is_given = |name: &str| arguments.iter().any(|argument| argument == name);
     variables::attach_own(Cli::command(), "").mut_subcommands(|inner| {
-        if !is_given(inner.get_name()) && !inner.get_all_aliases().any(is_given) {
+        if !is_given(inner.get_name()) {
             return inner;
         }
 
         let name = inner.get_name().to_owned();
         let inner = key_option::add_option(inner, &format!("{name} "));
-        variables::attach(inner, &variables::full_name("", &name))
+        variables::attach(inner, &name)
     })
 }
 

@@ -165,14 +165,7 @@ pub(super) fn complete(arguments: &[OsString], grammar: fn() -> Command) -> Opti
         return None;
     }
 
-    let command = grammar().mut_subcommands(|subcommand| {
-        let subcommand = subcommand.help_template(None);
-        if subcommand.get_name() != "client" {
-            return subcommand;
-        }
-        // The options that set only a client's scopes or only its limit are otherwise hidden.
-        subcommand.mut_subcommands(|inner| inner.mut_args(|arg| arg.hide(false)))
-    });
+    let command = grammar().mut_subcommands(|subcommand| subcommand.help_template(None));
     let template = complete_template(&command).expect(INFALLIBLE);
     let parsed = command.help_template(template).try_get_matches_from(others);
     parsed
@@ -205,7 +198,7 @@ fn short_template(command: &Command) -> Result<String, fmt::Error> {
 fn short_inner_template(command: &Command, rare: &[&str]) -> Result<String, fmt::Error> {
     let mut rows = Vec::new();
     for inner in command.get_subcommands() {
-        if !inner.is_hide_set() && !rare.contains(&inner.get_name()) {
+        if !rare.contains(&inner.get_name()) {
             let about = inner.get_about().unwrap_or_default();
             rows.push((inner.get_name().to_owned(), about.to_string()));
         }
@@ -330,18 +323,6 @@ mod tests {
     }
 
     #[test]
-    fn the_separate_options_for_scopes_and_limits_are_listed_only_on_request() {
-        for line in ["client add --help", "client allow --help"] {
-            let short = said(line);
-            assert!(
-                short.contains("--reads") && !short.contains("--may"),
-                "{short}"
-            );
-            assert!(said(&format!("{line} --all")).contains("--may"), "{line}");
-        }
-    }
-
-    #[test]
     fn a_mistyped_rare_command_gets_a_suggestion() {
         for (line, meant) in [("rejion", "'rejoin'"), ("member convcit", "'convict'")] {
             assert!(said(line).contains(meant), "{}", said(line));
@@ -361,10 +342,7 @@ mod tests {
         let help = said("help --all");
         assert!(help.contains("--client-cert"), "{help}");
         assert!(help.contains("\n\nGetting started:\n  dev  "), "{help}");
-        for subcommand in command()
-            .get_subcommands()
-            .filter(|listed| !listed.is_hide_set())
-        {
+        for subcommand in command().get_subcommands() {
             let start = format!("  {}  ", subcommand.get_name());
             let lines: Vec<_> = help
                 .lines()

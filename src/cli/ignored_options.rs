@@ -1,13 +1,12 @@
 //! Points out options that were typed but have no effect in combination with the others.
 //!
-//! These are notes and not errors, because existing scripts may pass such options. Values from
-//! environment variables are not reported, since one environment serves many commands.
+//! Values from environment variables are not reported, since one environment serves many commands.
+//! That is why these are not conflicts in the grammar, where a variable counts like an argument.
 
 use std::path::PathBuf;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use consortium_admin::MEMBERS_DEFAULT;
 use consortium_datadir::member_dir::read_genesis;
 
 use crate::cli::commands::key::KeyAction;
@@ -51,19 +50,10 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
         "dev" => {
             let dir = value::<PathBuf>(given, "dir");
             let ledger = dir.and_then(|dir| read_genesis(&dir.join("genesis.json")).ok());
-            let options = "application format overlay tables rotation-blocks everyone-below \
+            let options = "name application format clients overlay tables rotation-blocks everyone-below \
                            checkpoint-blocks checkpoint-bytes segment-bytes";
             let why = "because the ledger in --dir already exists";
             ignore(options, ledger.is_some(), why);
-
-            // `dev` normally rejects a `--members` that differs from the existing ledger. If the
-            // value equals the default, `dev` ignores it instead, so the user needs a note.
-            let is_default =
-                value::<u16>(given, "members").map(usize::from) == Some(MEMBERS_DEFAULT);
-            let differs = ledger.is_some_and(|genesis| genesis.founders.len() != MEMBERS_DEFAULT);
-            let why =
-                "because the ledger in --dir already exists with a different number of members";
-            ignore("members", is_default && differs, why);
 
             let why = "because 'dev' chooses its own addresses and creates its own genesis file";
             ignore("api genesis", true, why);

@@ -25,7 +25,6 @@ mod help;
 mod ignored_options;
 mod key_option;
 mod manual;
-mod member_names;
 mod service_member;
 mod shared;
 mod shell;
@@ -60,16 +59,9 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
     output::set_format(cli.common.output);
 
-    let with_names = service_member::assume_service_user(&cli)
-        .and_then(|()| member_names::with_names(&cli.common, &arguments));
-    let cli = match with_names {
-        Ok(None) => cli,
-        Ok(Some(replaced)) => match args::parse(replaced) {
-            Ok(cli) => service_member::select(cli),
-            Err(error) => return explain(&error, &arguments),
-        },
-        Err(failure) => return failure.report(&cli.common),
-    };
+    if let Err(failure) = service_member::assume_service_user(&cli) {
+        return failure.report(&cli.common);
+    }
 
     cli.notes.iter().for_each(output::say);
     let is_listing = cli.is_listing();
@@ -155,7 +147,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Records(command) => on_runtime(records::run(common, command)),
         Command::Rulebook(command) => rulebook::run(common, command),
         Command::Rules(command) => rules::run(common, command),
-        Command::Agreements(command) => on_runtime(agreements::run(common, command)),
+        Command::Agreement(command) => on_runtime(agreements::run(common, command)),
         Command::Confidential(command) => on_runtime(confidential::run(common, command)),
         Command::Overlay(command) => on_runtime(overlay::run(common, command)),
         Command::Tables(command) => return tables::run(common, command),

@@ -98,7 +98,7 @@ fn role(cli: &Cli) -> Role {
         Command::Config(_) | Command::Deliver(_) | Command::Dev(_) | Command::Start(_) => {
             Role::Service
         }
-        // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
+        // With --dir, the command stays root, so that it can write an archive anywhere.
         Command::Archive(_) if cli.common.is_packaged || owner_of_archive(cli).is_some() => {
             Role::Service
         }

@@ -2,11 +2,9 @@
 //!
 //! One environment often serves several commands and a member's settings, so a variable must have
 //! one meaning. Most options use `CONSORTIUM_OPTION`. If an option's name means different things in
-//! different commands, its variable is `CONSORTIUM_COMMAND_OPTION`. Earlier releases used the short
-//! name for those too, so it remains a fallback, unless its value is meant for another option.
+//! different commands, its variable is `CONSORTIUM_COMMAND_OPTION`.
 
-use std::ffi::OsString;
-
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use consortium_datadir::config::VARIABLE_PREFIX;
@@ -14,11 +12,17 @@ use consortium_datadir::config::VARIABLE_PREFIX;
 /// The one option without a variable, which would let every later write undo an erasure.
 const ONLY_AS_ARGUMENT: &str = "rewrite-erased";
 
+/// The options whose variable includes the command's name in every command, so that nothing reads
+/// `CONSORTIUM_OPTION`.
+const ALWAYS_AMBIGUOUS: [&str; 9] = [
+    "again", "check", "clients", "for", "format", "from", "history", "rate", "schema",
+];
+
 /// Returns whether the variable of `command --option` includes the command's name.
 fn is_ambiguous(command: &str, option: &str) -> bool {
     match option {
-        "again" | "check" | "clients" | "for" | "format" | "from" | "history" | "rate"
-        | "schema" | "tables" => true,
+        // The short name is that of a member's setting.
+        "tables" => true,
         // A variable for `list` must not make a follower copy forgettable values.
         "reveal" => true,
         "may" => command == "client restore",
@@ -37,32 +41,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "revision" => command.starts_with("rules "),
         // In these commands it is the member's own name, like the setting.
         "name" => !matches!(command, "key" | "member join"),
-        _ => false,
-    }
-}
-
-/// Returns whether the short variable's `value` can be meant for `command --option`. This looks
-/// only at the kind of value, so that a mistyped duration, for example, is still an error.
-fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
-    let unsigned = value.trim_start_matches([' ', '+', '-']);
-    let is_numeric = unsigned.starts_with(|c: char| c.is_ascii_digit());
-    match (command, option) {
-        // Ignoring the readers would share the tables with every member.
-        ("share", "for") | ("list" | "diff", "from") => true,
-        // The signing key in a shell must not decide which file `key protect` changes.
-        ("key", "key") => false,
-        ("space close", "force") => false,
-        // These options never had the short variable.
-        ("history", "prefix") | ("disclose", "fields") | ("get", "totals") | ("import", "with") => {
-            false
-        }
-        (_, "dry-run" | "height" | "reads" | "reveal" | "revision" | "spaces" | "writes") => false,
-        ("tail", "format") | ("init", "clients") => !is_numeric,
-        (_, "for" | "format" | "from" | "clients") => is_numeric,
-        (_, "may") => value.contains('='),
-        (_, "schema") => value.contains('=') == (command == "apply"),
-        (_, "tables") => consortium_datadir::config::is_engine_name(value) != (command == "share"),
-        _ => true,
+        _ => ALWAYS_AMBIGUOUS.contains(&option),
     }
 }
 
@@ -71,43 +50,27 @@ fn variable(words: &str) -> String {
     format!("{VARIABLE_PREFIX}{name}")
 }
 
-/// Returns a variable's value. An empty variable counts as not set, because Docker Compose passes
-/// an unset variable as an empty one.
-fn value(name: &str) -> Option<OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
-}
-
-/// Returns the documented form of the command `name` within `parent`, such as `token add`.
-pub(super) fn full_name(parent: &str, name: &str) -> String {
-    match (parent, name) {
-        ("", "propose") => "agreement propose".into(),
-        ("", _) => name.into(),
-        _ => format!("{parent} {name}"),
-    }
+/// An empty variable counts as not set, because Docker Compose passes an unset variable as an empty
+/// one.
+fn is_set(name: &str) -> bool {
+    std::env::var_os(name).is_some_and(|value| !value.is_empty())
 }
 
 /// Returns the name of the variable from which `command --option` takes its value.
-fn choose(command: &str, option: &str, value: impl Fn(&str) -> Option<OsString>) -> String {
-    let short = variable(option);
-    if !is_ambiguous(command, option) {
-        return short;
-    }
-
-    let own = variable(&format!("{command} {option}"));
-    let fallback =
-        value(&short).filter(|text| can_be_meant(command, option, &text.to_string_lossy()));
-    if fallback.is_some() && value(&own).is_none() {
-        short
+fn variable_of(command: &str, option: &str) -> String {
+    if is_ambiguous(command, option) {
+        variable(&format!("{command} {option}"))
     } else {
-        own
+        variable(option)
     }
 }
 
-/// Adds the variables to `command` and its subcommands. `name` is empty for the whole program.
+/// Adds the variables to `command` and its subcommands. `name` is its full name, such as `token
+/// add`, and is empty for the whole program.
 pub(super) fn attach(command: Command, name: &str) -> Command {
     attach_own(command, name).mut_subcommands(|inner| {
-        let name = full_name(name, inner.get_name());
-        attach(inner, &name)
+        let name = format!("{name} {}", inner.get_name());
+        attach(inner, name.trim_start())
     })
 }
 
@@ -117,7 +80,7 @@ pub(super) fn attach_own(command: Command, name: &str) -> Command {
         let chosen = match (arg.get_env(), arg.get_long()) {
             (Some(declared), _) => declared.to_string_lossy().into_owned(),
             (None, Some(ONLY_AS_ARGUMENT) | None) => return arg,
-            (None, Some(option)) => choose(name, option, value),
+            (None, Some(option)) => variable_of(name, option),
         };
         if std::env::var_os(&chosen).is_some_and(|value| value.is_empty()) {
             arg.env(None)
@@ -127,40 +90,49 @@ pub(super) fn attach_own(command: Command, name: &str) -> Command {
     })
 }
 
-/// Returns a note for each ambiguous variable that the parsed command has used or ignored.
-pub(super) fn notes(mut command: &Command, mut matches: &ArgMatches) -> Vec<String> {
-    let mut name = String::new();
+/// Returns a note for each variable that is named after an option of the parsed command, but
+/// belongs to another command.
+///
+/// # Errors
+///
+/// Fails if no command reads such a variable. It was then meant for this one, and ignoring
+/// `CONSORTIUM_FOR`, for example, would make `share` publish its tables to every member.
+pub(super) fn check(
+    mut command: &Command,
+    mut matches: &ArgMatches,
+) -> Result<Vec<String>, clap::Error> {
+    let mut words = Vec::new();
     while let Some((inner, values)) = matches.subcommand()
         && let Some(found) = command.find_subcommand(inner)
     {
-        name = full_name(&name, inner);
+        words.push(inner);
         command = found;
         matches = values;
     }
+    let name = words.join(" ");
 
-    let note = |arg: &Arg| {
-        let option = arg
-            .get_long()
-            .filter(|option| is_ambiguous(&name, option))?;
+    let mut notes = Vec::new();
+    for arg in command.get_arguments() {
+        let Some(option) = arg.get_long().filter(|option| is_ambiguous(&name, option)) else {
+            continue;
+        };
         let short = variable(option);
-        let own = variable(&format!("{name} {option}"));
         let source = matches.value_source(arg.get_id().as_str());
-        let is_overridden = source == Some(ValueSource::CommandLine) || value(&own).is_some();
-
-        if value(&short).is_none() || is_overridden {
-            return None;
+        if !is_set(&short) || source > Some(ValueSource::DefaultValue) {
+            continue;
         }
 
-        let effect = if source == Some(ValueSource::EnvVariable) {
-            "is used, but other commands give it another meaning"
-        } else {
-            "is ignored, because its value is meant for another command"
-        };
-        Some(format!(
-            "note: {short} {effect}. The variable for --{option} is {own}"
-        ))
-    };
-    command.get_arguments().filter_map(note).collect()
+        let own = variable_of(&name, option);
+        if ALWAYS_AMBIGUOUS.contains(&option) {
+            let message = format!("{short} is set, but the variable for --{option} is {own}\n");
+            return Err(clap::Error::raw(ErrorKind::UnknownArgument, message));
+        }
+        notes.push(format!(
+            "note: {short} is ignored, because it is meant for another command. The variable for \
+             --{option} is {own}"
+        ));
+    }
+    Ok(notes)
 }
 
 #[cfg(test)]
@@ -210,47 +182,5 @@ mod tests {
             meanings.is_empty(),
             "add these options to `is_ambiguous` or to `SAME_MEANING`: {meanings:#?}"
         );
-    }
-
-    #[test]
-    fn the_short_variable_is_a_fallback_for_the_options_that_it_can_be_meant_for() {
-        for (command, option, given, is_used) in [
-            ("share", "tables", "invoice", true),
-            ("share", "tables", "sled", false),
-            ("dev", "tables", "invoice", false),
-            ("dev", "tables", "sled", true),
-            ("share", "for", "bob", true),
-            ("share", "for", "3m", true),
-            ("token add", "for", "bob", false),
-            ("token add", "for", "90days", true),
-            ("token add", "for", "90dyas", true),
-            ("share", "schema", "sales", true),
-            ("share", "schema", "bob=theirs", false),
-            ("apply", "schema", "sales", false),
-            ("apply", "schema", "bob=theirs", true),
-            ("init", "format", "2", true),
-            ("init", "format", "cloudevents", false),
-            ("tail", "format", "2", false),
-            ("tail", "format", "cloudevents", true),
-            ("list", "from", "orders/17", true),
-            ("tail", "from", "orders/17", false),
-            ("tail", "from", "17", true),
-            ("init", "clients", "membres", true),
-            ("init", "clients", "8", false),
-            ("bench", "clients", "members", false),
-            ("bench", "clients", "8", true),
-            ("status", "check", "true", true),
-        ] {
-            let (short, own) = (variable(option), variable(&format!("{command} {option}")));
-            let chosen = choose(command, option, |name| {
-                (name == short).then(|| given.into())
-            });
-            assert_eq!(
-                &chosen,
-                if is_used { &short } else { &own },
-                "{own}: {given}"
-            );
-            assert_eq!(choose(command, option, |_| Some(given.into())), own);
-        }
     }
 }

@@ -95,7 +95,7 @@ pub use {
     consortium_committee as committee, serde_json,
 };
 
-pub use self::compat::{Doors, NEAR_MISS_CODE, Rules};
+pub use self::compat::{Doors, Rules};
 pub use self::connect::credentials::{Credentials, CredentialsFile};
 pub use self::connect::discovery::Discovery;
 pub use self::connect::discovery::KEYS_DISABLED_CODE;

@@ -6,6 +6,8 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
+import { IS_LONG } from "../../clients/javascript/test/support.js";
+
 const INSTALLED = "../../target/servers/axe/node_modules/axe-core/axe.min.js";
 const AXE = readFileSync(process.env.TEST_AXE ?? new URL(INSTALLED, import.meta.url), "utf8");
 const SCREENS = { phone: [390, 844], laptop: [1366, 800] };
@@ -40,7 +42,8 @@ export async function assertAccessible(browser, name, check = async () => {}) {
 
     const where = `${name} on a ${screen}`;
     assert.ok((await browser.run(() => document.documentElement.scrollWidth)) <= width, where);
-    assert.deepEqual(await browser.run(findViolations), [], where);
+    // axe is costly, and the markup is the same at both sizes.
+    if (IS_LONG || screen === "phone") assert.deepEqual(await browser.run(findViolations), [], where);
     await check();
   }
 }

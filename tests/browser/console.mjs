@@ -393,10 +393,10 @@ test("a confidential space shows its readers, and only what is public of its val
 
 test("an agreement shows who has accepted it, and its version names all signers", async () => {
   const put = ["put", `deals/${HOSTILE}`, HOSTILE];
-  const said = await run("bob", "propose", "--with", "alice,carol", "--for", "7days", ...put);
+  const said = await run("bob", "agreement", "propose", "--with", "alice,carol", "--for", "7days", ...put);
   [agreement] = /[0-9a-f]{64}/.exec(said);
   await settle();
-  await run("carol", "accept", agreement);
+  await run("carol", "agreement", "accept", agreement);
   await settle();
   await visit("", /1 agreement waits for this member/);
   await visit("agreements", new RegExp(`Checked.*deals/.*bob\\s+alice\\s+${TIME}`, "s"));
@@ -412,7 +412,7 @@ test("an agreement shows who has accepted it, and its version names all signers"
   await browser.click("accept");
   await browser.sees(/Checked.*did not execute the agreement.*waiting for alice/s);
   await browser.picture("console-acceptance");
-  await run("alice", "accept", agreement);
+  await run("alice", "agreement", "accept", agreement);
   await settle();
   await visit("blocks", /accept deals.*accept deals/s);
   await browser.click("accept");
@@ -612,10 +612,13 @@ test("the page says when its member has lost the quorum", async () => {
 test("a ledger of format 2 has tables and spaces, and no rules or agreements", async (t) => {
   const old = await Ledger.start("--names", "alice", "--members", "1", "--format", "2");
   t.after(() => old.stop());
-  const client = await old.named(0, "share");
-  await client.createSpace("_tables/alice/", { writers: ["alice"] });
-  await client.createSpace("_private/alice/_tables/plain/", { writers: ["alice"] });
-  await share(client, "alice", { "schema/t": schema(INVOICE, ["id"]), "table/t/1": { id: "1" } });
+  for (const prefix of ["_tables/alice/", "_private/alice/_tables/plain/"]) {
+    await old.post({ create_space: { prefix, writers: ["alice"] } });
+  }
+  const signer = {
+    transact: (steps) => old.post({ transact: { do: steps.do.map((put) => ({ put })) } }),
+  };
+  await share(signer, "alice", { "schema/t": schema(INVOICE, ["id"]), "table/t/1": { id: "1" } });
   for (const [place, pattern] of Object.entries({
     tables: /^(?!.*encrypted).*t\s+alice\s+id, customer/s,
     "row/alice/t/1": /1 inserted/,

@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { end, says, until } from "../../clients/javascript/test/support.js";
+import { end, IS_LONG, says, until } from "../../clients/javascript/test/support.js";
 
 export const [TAB, ENTER, UP, DOWN] = ["\uE004", "\uE007", "\uE013", "\uE015"];
 
@@ -23,12 +23,8 @@ const SHELL = "/usr/lib/chromium/chromium-headless-shell";
 export class Browser {
   folder = mkdtempSync(join(tmpdir(), "consortium-browser-"));
   downloads = join(this.folder, "Downloads");
-  #isShell;
-
-  /** `isComplete` asks for the whole browser, which also decides whether a download is safe. */
-  constructor({ isComplete = process.env.TEST_LONG === "1" } = {}) {
-    this.#isShell = !isComplete && existsSync(SHELL);
-  }
+  /** The long run uses the whole browser, which also decides whether a download is safe. */
+  #isShell = !IS_LONG && existsSync(SHELL);
 
   async start(...flags) {
     mkdirSync(this.downloads);

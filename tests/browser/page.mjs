@@ -16,7 +16,7 @@ const CHECKED = /Checked in your browser/;
 const MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>';
 const TURNED = "pay \u202Eevil\u0007\u200B";
 
-const browser = new Browser({ isComplete: true });
+const browser = new Browser();
 let ledger, front, billing, paid, refused;
 
 before(async () => {
@@ -244,6 +244,8 @@ test("lists and histories come in pages, those of a list of one state", async ()
 
 test("a forgettable value is shown until it is forgotten", async () => {
   await billing.createSpace("people/", { writers: ["alice"], forgettable: true });
+  // With a forgettable space, the ledger is no scratch pad any more.
+  for (const prefix of ["x/", "tick"]) await billing.createSpace(prefix, { writers: ["alice"] });
   await shown(await billing.putForgettable("people/1", "Ann Example"));
   await until("the bytes", async () => /Ann Example/.test(await visit("key/people/1", CHECKED)));
   front.meddle = changing((body) => body.replace("Ann", "Eve"));

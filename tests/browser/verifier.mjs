@@ -28,6 +28,7 @@ edition = 2
 [spaces.markup]
 owner = "alice"
 prefix = "<img"
+fields.text = "text"
 
 [spaces.contracts]
 owner = "alice"
@@ -312,7 +313,9 @@ test("the page joins a record's parts as the program does", async () => {
   await browser.picture("verifier-moved");
 });
 
-test("a certificate of the building project meets its rules, or is in breach", async (t) => {
+const SECOND_BUSINESS = { skip: !IS_LONG };
+
+test("a building certificate meets its rules, or is in breach", SECOND_BUSINESS, async (t) => {
   await ledger.stop();
   ledger = await Ledger.start("--names", "mason,sparks,harbour,volt");
   write("rulebook.toml", source("examples/construction/rulebook.toml"));

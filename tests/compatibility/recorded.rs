@@ -1,15 +1,16 @@
 //! Checks a stored ledger against its file `expected.json`.
 //!
-//! From format 3, a script writes the stored ledgers. It knows the result of each operation and the
-//! output of each command in advance, and lists them in that file once the ledger has confirmed
-//! them. `format_3/script/recorder.py` does the recording for all formats.
+//! From format 3, a script wrote each stored ledger with the release of its format. It knew the
+//! result of each operation and the output of each command in advance, and listed them in that file
+//! once the ledger had confirmed them. The scripts are in commit 9f3af681.
 
 use std::fs;
 
+use consortium::blocks::GENESIS_VERSION;
 use serde_json::{Value, json};
 
 use crate::fixture::{founders, settle_ports, told, verifies, verify};
-use crate::support::{Dev, Place, code, err};
+use crate::support::{Dev, Place, assert_error, code, err};
 
 /// Verifies everything offline, and returns the events that executing the archive produces.
 pub(crate) fn replays_identically(place: &Place) -> Vec<Value> {
@@ -46,9 +47,8 @@ pub(crate) fn resume(place: &Place) -> (Dev, Value) {
     fs::remove_dir_all(place.path("ledger/bob/data/tables")).expect("a database");
     let (dev, expected) = (Dev::start(place, &[]), told(place, "expected"));
     place.agree(&["--dir", "ledger"], founders(place).len());
-    for read in expected["reads"].as_array().expect("a list") {
-        let command = read["command"].as_str().expect("a command");
-        match read["output"].as_str() {
+    for (command, output) in reads(&expected) {
+        match output {
             Some(output) => assert_eq!(run(place, command).trim_end(), output, "{command}"),
             None => fails(place, command, ""),
         }
@@ -56,18 +56,41 @@ pub(crate) fn resume(place: &Place) -> (Dev, Value) {
     (dev, expected)
 }
 
+/// Returns the stored commands that only read, each with its output unless it fails.
+fn reads(expected: &Value) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let all = expected["reads"].as_array().expect("a list").iter();
+    let all = all.map(|read| (read["command"].as_str().expect("a command"), read["output"].as_str()));
+    all.filter(|(command, _)| !command.starts_with("submit"))
+}
+
 /// Repeats the `expected` reads once the members agree, and returns each with its exit code and
 /// output.
-pub(crate) fn read_all(place: &Place, expected: &Value) -> Vec<(String, i32, Vec<u8>)> {
+fn read_all(place: &Place, expected: &Value) -> Vec<(String, i32, Vec<u8>)> {
     place.agree(&["--dir", "ledger"], founders(place).len());
 
     let mut results = Vec::new();
-    for read in expected["reads"].as_array().expect("a list") {
-        let command = read["command"].as_str().expect("a command");
+    for (command, _) in reads(expected) {
         let output = place.run(&words(&format!("{command} --dir ledger")));
         results.push((command.to_owned(), code(&output), output.stdout));
     }
     results
+}
+
+/// Moves the ledger to the newest format, and checks that the `expected` reads do not notice.
+pub(crate) fn upgrade(place: &Place, expected: &Value) {
+    // The first new block expires old history in any format, so the comparison starts after it.
+    place.run(&words("submit --as bob del bob/nothing --dir ledger"));
+    let before = read_all(place, expected);
+
+    let status = place.json(&words("upgrade consent --dir ledger"));
+    assert_eq!(status["rules"], json!({"format": GENESIS_VERSION, "revision": 0}));
+    assert_eq!(read_all(place, expected), before);
+}
+
+/// Runs a write that the client must refuse, because it cannot protect it on this ledger.
+pub(crate) fn needs_upgrade(place: &Place, line: &str) {
+    let output = place.run(&words(&format!("{line} --dir ledger")));
+    assert_error(&err(&output), "needs_upgrade");
 }
 
 /// Stops the members once they agree, and replays the old and the new blocks of one of them.

@@ -8,7 +8,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::fixture::{settle_ports, told, unpack, verifies};
+use consortium::blocks::{GENESIS_VERSION, Genesis};
+
+use crate::fixture::{settle_ports, told, unpack, verifies, verify};
+use crate::recorded::{fails, needs_upgrade, run, words};
 use crate::support::{Dev, Place};
 use serde_json::{Value, json};
 
@@ -28,74 +31,44 @@ fn a_ledger_of_the_first_release_goes_on_with_its_tables_in_sled() {
 }
 
 #[test]
-fn a_ledger_of_format_2_goes_on_with_its_names_spaces_and_history() {
-    let place = goes_on("format-2");
-    let genesis = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
-    for proof in ["list.proof", "history.proof"] {
-        place.done(&[&genesis[..], &[proof]].concat());
-    }
+fn a_ledger_of_format_2_is_upgraded_with_its_names_spaces_history_and_proofs() {
+    let place = unpack("format-2.tar");
+    settle_ports(&place);
+    let dev = Dev::start(&place, &[]);
+    stands_where_it_stood(&place);
+    says_what_it_said(&place);
+    repeats_its_answers(&place);
+    let put = |key: &str| format!("submit --key {key} put invoices/20 due");
+    needs_upgrade(&place, &put("billing"));
+
+    let upgraded = place.json(&["upgrade", "consent", "--dir", "ledger"]);
+    assert_eq!(upgraded["rules"], json!({"format": GENESIS_VERSION, "revision": 0}));
+    repeats_its_answers(&place);
+    repeats_its_id(&place);
+    fails(&place, &put("former"), "writer");
+    run(&place, &put("billing"));
+    place.agree(&["--dir", "ledger"], MEMBERS);
+    place.done(&["archive", "archive", "--dir", "ledger/member-0"]);
+    assert_eq!(dev.0.end("INT"), Some(0));
+
     // The rows of `records` have moved into the page file, without a rebuild from the checkpoint.
     for number in 0..MEMBERS {
         let tables = place.path(&format!("ledger/member-{number}/data/tables"));
         let pages = fs::metadata(tables.join("pages")).expect("is there");
         assert!(pages.len() > 0 && !tables.join("REMADE").exists());
     }
-    // One member makes its tables anew, and so executes the blocks above the checkpoint again.
-    fs::remove_dir_all(place.path("ledger/member-3/data/tables")).expect("is there");
-    let _dev = Dev::start(&place, &[]);
-    place.agree(&["--dir", "ledger"], MEMBERS);
-    repeats_its_answers(&place);
-    let put = |key| {
-        [
-            "submit",
-            "--dir",
-            "ledger",
-            "--key",
-            key,
-            "put",
-            "invoices/20",
-            "due 1",
-        ]
-    };
-    assert_eq!(
-        crate::support::code(&place.run(&put("former"))),
-        1,
-        "it is no writer"
-    );
-    place.done(&put("billing"));
-}
 
-#[test]
-fn a_ledger_of_format_2_is_upgraded_with_its_history_and_proofs() {
-    let place = unpack("format-2.tar");
-    settle_ports(&place);
-    let dev = Dev::start(&place, &[]);
-    let upgraded = place.json(&["upgrade", "consent", "--format", "3", "--dir", "ledger"]);
-    assert_eq!(upgraded["rules"], json!({"format": 3, "revision": 0}));
-    let put = "submit --dir ledger --key billing put invoices/20 due";
-    says_what_it_said(&place);
-    repeats_its_answers(&place);
-    place.done(&put.split(' ').collect::<Vec<_>>());
-    place.agree(&["--dir", "ledger"], MEMBERS);
-    place.done(&["archive", "archive", "--dir", "ledger/member-0"]);
-    assert_eq!(dev.0.end("INT"), Some(0));
-
-    // This replays each member's log, and the archive from genesis, across the switch.
+    // This replays each member's log, and the archive from genesis, across the switches.
     verifies(&place);
     for proof in ["list.proof", "history.proof"] {
-        place.done(&[
-            "verify",
-            "--genesis",
-            "ledger/genesis.json",
-            "--proof",
-            proof,
-        ]);
+        verify(&place, "--proof", proof);
     }
-    let restore = "restore --archive archive --genesis ledger/genesis.json --dir successor";
-    place.done(&restore.split(' ').collect::<Vec<_>>());
-    assert_eq!(told(&place, "successor/genesis")["version"], 3);
+    place.done(&words("restore --archive archive --genesis ledger/genesis.json --dir successor"));
+    let successor = fs::read(place.path("successor/genesis.json")).expect("a genesis file");
+    let successor: Genesis = serde_json::from_slice(&successor).expect("a genesis file");
+    assert_eq!(successor.version, GENESIS_VERSION);
 
-    // One member starts from its database, and another crosses the switch from a checkpoint.
+    // One member starts from its database, and another crosses the switches from a checkpoint.
     fs::remove_dir_all(place.path("ledger/member-3/data/tables")).expect("is there");
     let _dev = Dev::start(&place, &[]);
     place.agree(&["--dir", "ledger"], MEMBERS);
@@ -155,13 +128,14 @@ fn an_application_of_the_first_release_runs_unchanged() {
 }
 
 /// Opens the ledger in the archive `name`, holds it against what was true then, and stops it.
-fn goes_on(name: &str) -> Place {
+fn goes_on(name: &str) {
     let place = unpack(&format!("{name}.tar"));
     verifies(&place);
     settle_ports(&place);
     let dev = Dev::start(&place, &[]);
     stands_where_it_stood(&place);
     says_what_it_said(&place);
+    repeats_its_id(&place);
     for number in 0..ROTATION_BLOCKS {
         let key = format!("later-{number}");
         place.done(&["submit", "--dir", "ledger", "put", &key, "value"]);
@@ -172,7 +146,6 @@ fn goes_on(name: &str) -> Place {
     assert!(view(&now) > view(&before), "keys of today: {now:#}");
     assert_eq!(dev.0.end("INT"), Some(0));
     verifies(&place);
-    place
 }
 
 /// Every member is who it was, at its height or above.
@@ -200,7 +173,7 @@ fn stands_where_it_stood(place: &Place) {
     assert_eq!(ids(&listed), ids(&told(place, "members")));
 }
 
-/// Keys, events and the place of an id are those of then.
+/// Checks that the keys and the events are the stored ones.
 fn says_what_it_said(place: &Place) {
     let operations = fs::read_to_string(place.path("ops")).expect("is there");
     for operation in operations.lines() {
@@ -229,6 +202,10 @@ fn says_what_it_said(place: &Place) {
             assert!(still_says(&now[field], value), "{field} of {event}: {now}");
         }
     }
+}
+
+/// Checks that the stored id still refers to the transaction that has executed.
+fn repeats_its_id(place: &Place) {
     let id = ["submit", "--id", "order-17", "put", "greeting", "hello"];
     let (again, before) = (
         place.json(&[&id[..], &["--dir", "ledger"]].concat()),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use consortium::api::Wait;
 use consortium::application::records::{Operation, Transaction};
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 
 use super::front::Front;
 use super::postgres::run;
@@ -79,8 +79,8 @@ impl Rig {
         let operation = Operation::Transact(put).to_bytes().expect("an operation");
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let submitted = runtime.block_on(async {
-            let (doors, options) = (Arc::new(Doors(vec![api])), Options::default());
-            let rules = Rules::of(&genesis).expect("rules");
+            let (doors, options) = (Arc::new(HttpTransport(vec![api])), Options::default());
+            let rules = TrustRoot::of(&genesis).expect("rules");
             let client = Client::new(doors, rules, &genesis.parameters, key, options);
             client.submit(operation.into(), Wait::Durable).await
         });
@@ -154,7 +154,9 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     let both_follow = |rig: &mut Rig, customer: &str, note: &str| {
         let bobs = format!("SELECT id, amount, {note} FROM invoice WHERE {customer} = 'bob'");
         rig.copies("bob", "TABLE alice_for_bob.invoice", &bobs);
-        let carols = format!("SELECT * FROM invoice WHERE {customer} = 'carol'");
+        let rest = if note == "note" { "margin, note" } else { "note, remark" };
+        let carols =
+            format!("SELECT id, {customer}, amount, {rest} FROM invoice WHERE {customer} = 'carol'");
         rig.copies("carol", "TABLE alice_for_carol.invoice", &carols);
     };
     both_follow(&mut rig, "customer", "note");

@@ -14,9 +14,9 @@ fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
         return;
     };
     rig.alter(
-        "CREATE TABLE locked (id int PRIMARY KEY) PARTITION BY LIST (id);
+        "CREATE TABLE locked (id int PRIMARY KEY, a int DEFAULT 0) PARTITION BY LIST (id);
         CREATE TABLE part PARTITION OF locked DEFAULT; INSERT INTO locked VALUES (1);
-        CREATE TABLE free (id int PRIMARY KEY); INSERT INTO free VALUES (1);
+        CREATE TABLE free (id int PRIMARY KEY, a int DEFAULT 0); INSERT INTO free VALUES (1);
         CREATE SCHEMA later; CREATE TABLE later.written (id int PRIMARY KEY)",
     );
     rig.share(&["--schema", "public"]);
@@ -25,9 +25,11 @@ fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
     let _elsewhere = Session::open(&rig, "postgres", "BEGIN; CREATE TABLE batch ()");
     // The stream will omit this row, because its table is not published yet.
     let mut writer = Session::open(&rig, "alice", "BEGIN; INSERT INTO later.written VALUES (1)");
-    rig.alter("ALTER TABLE locked ADD a int DEFAULT 1; ALTER TABLE free ADD a int DEFAULT 1");
-    let mut migration = Session::open(&rig, "alice", "BEGIN; ALTER TABLE locked ADD b int");
-    rig.share(&["--schema", "public,later"]);
+    let rewrite = |table: &str| format!("ALTER TABLE {table} ALTER a TYPE int USING a + 1;");
+    rig.alter(&(rewrite("locked") + &rewrite("free")));
+    let mut migration = Session::open(&rig, "alice", "BEGIN; ALTER TABLE locked RENAME a TO b");
+    let choice = ["--schema", "public", "--tables", "later.written"];
+    rig.share(&choice);
     rig.shares("free");
     rig.status_says("the comparison of written is waiting for the open transaction");
     rig.alter("INSERT INTO free VALUES (2)");
@@ -39,11 +41,11 @@ fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
 
     // A comparison yields to a migration that is still waiting for its lock.
     rig.kill("share");
-    rig.alter("ALTER TABLE free ADD b int DEFAULT 2");
+    rig.alter(&rewrite("free"));
     let mut reader = Session::open(&rig, "alice", "BEGIN; TABLE free");
-    migration.send("ALTER TABLE free ADD c int");
+    migration.send("ALTER TABLE free RENAME a TO b");
     rig.holds("EXISTS (SELECT FROM pg_locks WHERE NOT granted)");
-    rig.share(&["--schema", "public,later"]);
+    rig.share(&choice);
     rig.status_says("the comparison of free is waiting for a lock");
     rig.holds(&format!("NOT {IS_IN_THE_WAY}"));
     reader.run("COMMIT");
@@ -56,7 +58,7 @@ fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
     let Some(mut rig) = source_of(&["alice", "bob"]) else {
         return;
     };
-    rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)");
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (0)");
     rig.share(&["--tables", "t"]);
     rig.wait_for_log("share", "alice shares");
     // Without these members, the ledger has no quorum.
@@ -67,7 +69,7 @@ fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
     // More transactions than `share` keeps in flight, so that it stops reading the stream.
     let insert = |id| format!("INSERT INTO t VALUES ({id});");
     rig.alter(&(1..600).map(insert).collect::<String>());
-    rig.alter("ALTER TABLE t ADD a int DEFAULT 1; ALTER TABLE t DROP CONSTRAINT t_pkey");
+    rig.alter("ALTER TABLE t ALTER a TYPE int USING 1; ALTER TABLE t DROP CONSTRAINT t_pkey");
     rig.until("an update of a table that lost its key", |rig| {
         let update = "UPDATE t SET a = 2 WHERE id = 0";
         rig.alice.try_sql("alice", update).is_ok()
@@ -159,7 +161,7 @@ fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
             INSERT INTO busy.log VALUES ('equal'); COMMIT; PERFORM pg_sleep(0.2);
         END LOOP; END $$",
     );
-    rig.share(&["--tables", "other", "--schema", "busy"]);
+    rig.share(&["--tables", "other,busy.doc,busy.log"]);
     rig.wait_for_log("share", "alice shares: doc, log, other");
     let (checked, code) = rig.check_source();
     assert_eq!(code, Some(0), "{checked}");

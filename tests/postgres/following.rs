@@ -81,7 +81,16 @@ fn migrations_reach_the_copy_and_a_newcomer_with_history() {
     rig.equal("t0");
     for step in [0, 1] {
         rig.alter(&for_all_tables(|n| MIGRATIONS[n][step]));
-        for n in 0..MIGRATIONS.len() {
+        // The other tables follow without a restart of `share`.
+        let (adding, others): (Vec<_>, Vec<_>) = (0..MIGRATIONS.len()).partition(|n| {
+            let migration = MIGRATIONS[*n][step];
+            migration.starts_with("ALTER TABLE @ ADD") && !migration.contains("KEY")
+        });
+        for n in others {
+            same_as_source(&mut rig, &format!("t{n}"), &format!("alice.t{n}"));
+        }
+        rig.confirm_all();
+        for n in adding {
             same_as_source(&mut rig, &format!("t{n}"), &format!("alice.t{n}"));
         }
     }
@@ -146,8 +155,8 @@ fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
         // not delay its migration.
         (
             "BEGIN; ALTER TABLE late RENAME a TO x; ALTER TABLE late RENAME b TO a;
-            ALTER TABLE late RENAME x TO b; ALTER TABLE early ADD c int; COMMIT",
-            "(SELECT min(a) = 3 AND count(c) = 0 FROM alice.late, alice.early)",
+            ALTER TABLE late RENAME x TO b; ALTER TABLE early RENAME id TO c; COMMIT",
+            "(SELECT min(a) = 3 AND min(c) = 1 FROM alice.late, alice.early)",
         ),
     ] {
         let mut gate = Session::open_at(&rig.bob, "bob", "BEGIN; LOCK alice.gate");

@@ -1,8 +1,7 @@
-//! `share`, `apply` and `row` with real servers and real members, as their users meet them.
+//! Tests `share`, `apply` and `row` with real PostgreSQL servers and real members.
 //!
-//! Source: `docs/use/postgres.md`. In: SQL, words. Out: what stands in the copies, what is said.
-//! Elsewhere: half an hour of faults, and figures (`examples/campaign`); the README's walk
-//! (`tests/system/docs/`).
+//! `docs/use/postgres.md` describes the behaviour. Longer runs with faults are in
+//! `examples/campaign`.
 #![cfg(feature = "postgres")]
 
 use std::path::Path;
@@ -17,6 +16,7 @@ mod applying;
 mod audiences;
 mod coexisting;
 mod connecting;
+mod consent;
 mod credentials;
 mod delivering;
 mod destination;

@@ -15,15 +15,15 @@ use super::{assert_says, source_of};
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9));
     INSERT INTO @ VALUES (1, 10, 'one'), (2, 20, '2');";
 
-/// Migrations of a table `@`, each with whether it may start a comparison.
+/// Migrations of a table `@`, each with whether it, or its confirmation, may start a comparison.
 const MIGRATIONS: [(&str, bool); 23] = [
-    ("ALTER TABLE @ ADD c date", false),
+    ("ALTER TABLE @ ADD c date", true),
     (
         "ALTER TABLE @ RENAME a TO c; ALTER TABLE @ RENAME id TO key",
         false,
     ),
     ("ALTER TABLE @ DROP a", false),
-    ("ALTER TABLE @ DROP b, ADD b int", false),
+    ("ALTER TABLE @ DROP b, ADD b int", true),
     (
         "ALTER TABLE @ ALTER b TYPE text, ALTER a SET DEFAULT 5, ALTER a SET NOT NULL",
         false,
@@ -40,7 +40,7 @@ const MIGRATIONS: [(&str, bool); 23] = [
     (
         "BEGIN; ALTER TABLE @ ADD c text; UPDATE @ SET c = a; ALTER TABLE @ DROP a;
          ALTER TABLE @ RENAME c TO a; COMMIT",
-        false,
+        true,
     ),
     (
         "ALTER TABLE @ RENAME a TO c; ALTER TABLE @ RENAME b TO a; ALTER TABLE @ RENAME c TO b;
@@ -108,11 +108,22 @@ fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison(
     rig.share(&["--schema", "public"]);
     rig.wait_for_log("share", "alice shares");
     rig.alter(&script("live", |n| MIGRATIONS[n].0));
-    for prefix in ["late", "live"] {
+    let adds_data = |migration: &str| {
+        let words = ["ADD b", "ADD c", "CREATE TABLE"];
+        words.iter().any(|words| migration.contains(words))
+    };
+    for is_confirmed in [false, true] {
+        if is_confirmed {
+            rig.confirm_all();
+        }
         for (n, (migration, may_compare)) in MIGRATIONS.into_iter().enumerate().rev() {
-            let table = format!("{prefix}{n}");
-            rig.shares(&table);
-            assert!(may_compare || rig.comparisons(&table) == 1, "{migration}");
+            if adds_data(migration) != is_confirmed {
+                continue;
+            }
+            for table in [format!("late{n}"), format!("live{n}")] {
+                rig.shares(&table);
+                assert!(may_compare || rig.comparisons(&table) == 1, "{migration}");
+            }
         }
     }
     assert_eq!(rig.check_source().1, Some(0));
@@ -229,9 +240,11 @@ fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() 
     rig.alice.stop("KILL");
     rig.alice.start();
     rig.share(&["--schema", "public", "--compare-every", "0"]);
-    for table in ["diary", "hourly", "visitor", "plain", "log"] {
+    for table in ["diary", "hourly", "visitor", "log"] {
         rig.shares(table);
     }
+    rig.confirm(&["the column \"a\" of public.plain"]);
+    rig.shares("plain");
 }
 
 #[test]
@@ -342,15 +355,15 @@ fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
     for table in ["coded", "log", "scratch", "mother"] {
         rig.shares(table);
     }
-    rig.shares_as("fresh", "TABLE eu.fresh");
     assert_eq!(rig.ends("parent"), "it was renamed to public.mother");
     assert_eq!(rig.ends("us.orders"), "it was dropped");
 
-    rig.share(&choice);
-    rig.wait_for_log("share", "alice shares");
+    rig.confirm(&["the table eu.fresh"]);
+    rig.shares_as("fresh", "TABLE eu.fresh");
     rig.alter("CREATE TABLE us.orders (id int PRIMARY KEY); INSERT INTO us.orders VALUES (2)");
     rig.shares("us.orders");
     rig.share(&["--all-tables"]);
+    rig.confirm(&["the table us.child"]);
     rig.shares_as("child", "TABLE us.child");
     assert_eq!(rig.check_source().1, Some(0));
 }

@@ -21,7 +21,7 @@ fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
     let vote = |rig: &super::Rig, account: &str, share: &str| {
         for member in rig.members_among(&["alice", "bob", "carol"]) {
             rig.done(&[
-                "usage",
+                "quota",
                 "share",
                 account,
                 "--stored-bytes",

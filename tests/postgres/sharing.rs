@@ -282,16 +282,15 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
 fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     let Some(mut rig) = alone() else { return };
     rig.alice
-        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text)");
+        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text, dictionary regdictionary)");
     rig.share(&["--tables", "t"]);
     rig.apply(&[]);
     rig.equal("t");
-    // The stream stops half way, because the server needs a locked catalog to print the new column.
+    // The stream stops half way, because the server needs a locked catalog to print a dictionary.
     let mut writer = Session::open(
         &rig,
         "alice",
         "BEGIN; INSERT INTO t SELECT id, repeat('x', 100) FROM generate_series(1, 3000) id;
-        ALTER TABLE t ADD dictionary regdictionary;
         INSERT INTO t SELECT generate_series(3001, 3100), '', 'simple'",
     );
     let mut holder = Session::open(&rig, "alice", "BEGIN; LOCK pg_ts_dict");

@@ -32,10 +32,10 @@ const WRITES: &str = r"\set id random(2, 199)
 const MIGRATIONS: [&str; 5] = [
     "ALTER TABLE deal RENAME price TO was; ALTER TABLE deal RENAME cost TO price;
         ALTER TABLE deal RENAME was TO cost",
-    "ALTER TABLE open.event ADD extra int DEFAULT 7",
-    "ALTER TABLE open.event ALTER extra TYPE text USING extra || '!'",
+    "ALTER TABLE open.event ALTER n TYPE bigint USING n::bigint + 1",
+    "ALTER TABLE open.event ALTER n TYPE text",
     "ALTER TABLE deal ADD note text DEFAULT 'secret'",
-    "ALTER TABLE deal DROP note; ALTER TABLE open.event DROP extra",
+    "ALTER TABLE deal DROP note",
 ];
 
 /// The application, which writes until it is dropped.

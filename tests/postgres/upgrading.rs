@@ -13,13 +13,23 @@ use std::path::Path;
 use std::process::Command;
 
 use super::postgres::run;
-use super::{Rig, servers};
+use super::{Rig, assert_says, servers};
+
+impl Rig {
+    /// Moves a ledger whose only member is `member` to the newest format.
+    pub(crate) fn upgrade_ledger(&mut self, member: &str) {
+        let consent = ["upgrade", "consent", "--dir", member];
+        self.until("an upgrade", |rig| run(&mut rig.command(&consent)).is_ok());
+        let write = ["submit", "--dir", member, "--as", member, "put", "upgraded", "1"];
+        self.until("the new format", |rig| run(&mut rig.command(&write)).is_ok());
+    }
+}
 
 /// Restores the ledger and both databases from `fixture`, and starts the member.
 fn restore(fixture: &str) -> Option<Rig> {
     let mut rig = servers()?;
     // The archive replaces everything but the member's settings, which have free ports.
-    rig.done(&["init", "--members", "1", "--names", "alice", "--dir", "."]);
+    rig.done(&["dev", "--no-start", "--names", "alice", "--dir", "."]);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture);
     let mut tar = Command::new("tar");
     run(tar.arg("xzf").arg(archive).current_dir(rig.path(""))).expect("the archive is unpacked");
@@ -56,6 +66,7 @@ fn an_audience_of_the_second_release_continues_only_with_the_same_rows() {
             rows,
         ]
     };
+    rig.upgrade_ledger("alice");
     rig.asks(&share("--where=buyer <> ''"), "are lost");
     rig.share(&share("--where=buyer = 'bob'"));
     rig.wait_for_log("share", "alice/bob shares");
@@ -98,8 +109,13 @@ fn copies_and_positions_of_the_first_release_continue() {
 
     // A dump does not contain the replication slot.
     rig.share(&["--tables", "item", "--again"]);
+    assert_says(&rig.stopped("share"), "consortium upgrade consent");
+    rig.upgrade_ledger("alice");
+    rig.alter("ALTER TABLE item ADD margin text DEFAULT 'secret'");
+    rig.share(&["--tables", "item", "--again"]);
+    rig.code_of("the column \"margin\"");
     rig.wait_for_log("share", "alice shares");
-    rig.alter("ALTER TABLE item RENAME name TO title; DELETE FROM item WHERE id = 2");
+    rig.alter("ALTER TABLE item DROP margin; ALTER TABLE item RENAME name TO title; DELETE FROM item WHERE id = 2");
     rig.equal("item");
     rig.copy_is(
         &format!("(SELECT title, price FROM consortium.as_of(null::alice.item, {old_height}))"),

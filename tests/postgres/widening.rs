@@ -120,7 +120,7 @@ fn wider_options_and_other_readers_need_a_confirmation() {
             &[tables, bob, columns, "--where=buyer <> 'carol'"],
             "(buyer <> 'carol')",
         ),
-        (&[tables, bob, rows, "--again"], "all future columns"),
+        (&[tables, bob, rows, "--again"], "shared with --columns before"),
     ] {
         rig.asks(arguments, addition);
     }
@@ -216,7 +216,7 @@ fn a_condition_keeps_its_time_zone() {
     rig.share(&same);
     rig.copy_is(ids, "(1)");
 
-    // Release ecc340d7 stored only the printed condition and its inputs.
+    // A stored filter can have only the printed condition and its inputs.
     rig.kill("share");
     let downgrade = rig.alter(
         "SELECT format('COMMENT ON PUBLICATION %I IS %L', pubname, jsonb_build_object(key,
@@ -250,7 +250,8 @@ fn neither_another_role_nor_a_move_into_a_shared_schema_discloses_rows() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
     rig.alter(
-        "CREATE SCHEMA open; CREATE ROLE other SUPERUSER LOGIN; CREATE SCHEMA other;
+        "CREATE SCHEMA open; CREATE TABLE open.news (id int);
+        CREATE ROLE other SUPERUSER LOGIN; CREATE SCHEMA other;
         CREATE FUNCTION public.is_his(text) RETURNS bool IMMUTABLE RETURN $1 = 'bob';
         CREATE FUNCTION other.is_his(text) RETURNS bool IMMUTABLE RETURN $1 <> ''",
     );
@@ -275,10 +276,11 @@ fn neither_another_role_nor_a_move_into_a_shared_schema_discloses_rows() {
     rig.share_as("open", &["--schema=open"]);
     rig.wait_for_log("open", "alice shares");
     rig.alter("ALTER TABLE deal SET SCHEMA open");
-    rig.wait_for_log("open", "open.deal is not shared: its readers could get");
-    rig.alter("UPDATE open.deal SET rival = ''; CREATE TABLE open.news AS SELECT 1 AS id");
+    rig.wait_for_log("open", "the table open.deal, with the columns id");
+    rig.alter("UPDATE open.deal SET rival = ''; INSERT INTO open.news VALUES (1)");
     rig.copy_is("alice.news", "(1)");
     assert!(!rig.seen_by("bob").contains("secret"));
-    rig.widen_as("open", &["--schema=open"], "alice/bob gets only some rows");
+    let both = ["--schema=open", "--tables=open.deal"];
+    rig.widen_as("open", &both, "alice/bob gets only some rows");
     rig.arrives("(SELECT count(*) FROM alice.deal) = 2");
 }

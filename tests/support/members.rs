@@ -50,12 +50,12 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Creates the directories of `count` members in `dir`, unless `dir` already has a ledger.
+    /// Founds a scratch pad of `count` members in `dir`, unless `dir` already has a ledger.
     pub(crate) fn make(program: &Path, dir: &Path, count: usize, log_file_mib: u32) -> Self {
         Self::make_with(program, dir, count, log_file_mib, &[])
     }
 
-    /// Like [`Members::make`], with more arguments for `init`.
+    /// Like [`Members::make`], with more arguments for `dev --no-start`.
     pub(crate) fn make_with(
         program: &Path,
         dir: &Path,
@@ -65,8 +65,8 @@ impl Members {
     ) -> Self {
         let mut made = command(program);
         let count = count.to_string();
-        made.args(["init", "--members", &count, "--dir"]).arg(dir);
-        made.args(more);
+        made.args(["dev", "--no-start", "--members", &count, "--dir"]);
+        made.arg(dir).args(more);
         if !dir.join("genesis.json").exists() {
             done(&mut made);
         }
@@ -94,6 +94,11 @@ impl Members {
         made.args(["key", "generate", "--dir"])
             .arg(self.folder(number));
         done(&mut made);
+
+        // The members of a scratch pad serve plain HTTP, and so does this one.
+        let path = self.folder(number).join("member.toml");
+        let text = fs::read_to_string(&path).expect("the member's settings");
+        fs::write(&path, text.replace("api_ledger_keys = true", "")).expect("written");
         let member = self.member(number);
         self.all.push(member);
     }

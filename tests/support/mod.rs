@@ -15,7 +15,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use consortium::client::Api;
 use consortium::storage::write_sealed;
+use consortium_admin::LocalAccess;
 use serde_json::Value;
 
 pub(crate) use self::errors::assert_error;
@@ -114,6 +116,25 @@ impl Place {
         let output = self.run(args);
         assert_eq!(code(&output), exit, "{args:?}: {}", err(&output));
         assert_error(&err(&output), expected);
+    }
+
+    /// Founds a scratch pad in the directory `ledger` with the options `more`, and leaves it stopped.
+    pub(crate) fn found(&self, more: &[&str]) {
+        self.done(&[&["dev", "--no-start", "--dir", "ledger"], more].concat());
+    }
+
+    /// Makes the member in `dir` serve plain HTTP without a credential. It must never have started.
+    pub(crate) fn open_api(&self, dir: &str) {
+        let path = self.path(dir).join("member.toml");
+        let settings = fs::read_to_string(&path).expect("a member");
+        fs::write(&path, settings.replace("api_ledger_keys = true", "")).expect("written");
+    }
+
+    /// Returns a client with the operator's credentials for the running member in `dir`.
+    pub(crate) fn api(&self, dir: &str) -> Api {
+        let access = LocalAccess::new(&self.path(dir), &self.api_address(dir));
+        let credentials = access.credentials().expect("the operator's credentials");
+        Api::with_credentials(&access.url, &credentials).expect("an address")
     }
 
     /// Returns the host and port of the API of the member in `dir`.

@@ -24,15 +24,12 @@ impl Ledger {
         let place = Place::new();
         let rotation_blocks = rotation_blocks.to_string();
         let args = [
-            "init",
             "--members",
             &count.to_string(),
-            "--dir",
-            "ledger",
             "--rotation-blocks",
             &rotation_blocks,
         ];
-        place.done(&args);
+        place.found(&args);
         let names = (0..count).map(|number| format!("ledger/member-{number}"));
         let running = names
             .map(|name| (name.clone(), place.start(&name)))
@@ -101,11 +98,11 @@ impl Ledger {
             .into()
     }
 
-    /// Runs `member VERB ID` for one member after another, until the ballot passes.
+    /// Runs `ballot VERB ID` for one member after another, until the ballot passes.
     pub(crate) fn vote(&self, verb: &str, id: &str) {
         // The first member usually opened the ballot and has already voted, so start at the end.
         for (name, _) in self.running.iter().rev() {
-            let response = self.done(&["member", verb, id, "--dir", name]);
+            let response = self.done(&["ballot", verb, id, "--dir", name]);
             if response["result"] == "done" {
                 return;
             }

@@ -59,8 +59,8 @@ impl Rig {
         self.kill_all();
         self.folder = tempfile::tempdir().expect("a temporary directory");
         self.members = members.iter().map(ToString::to_string).collect();
-        let (count, names) = (members.len().to_string(), members.join(","));
-        let args = ["init", "--members", &count, "--names", &names, "--dir", "."];
+        let names = members.join(",");
+        let args = ["dev", "--no-start", "--names", &names, "--dir", "."];
         self.done(&[&args, init].concat());
         for member in members {
             self.start(member, &["start", "--dir", member]);
@@ -68,7 +68,8 @@ impl Rig {
         for member in members {
             let request = ["submit", "--dir", member, "put", "ready", member];
             self.until("a member that orders", |rig| {
-                run(&mut rig.command(&request)).is_ok()
+                let done = run(&mut rig.command(&request));
+                done.map_or_else(|why| why.contains("consortium upgrade"), |_| true)
             });
         }
     }
@@ -137,6 +138,45 @@ impl Rig {
             "share",
             &[&["share", &url, "--dir", "alice"], more].concat(),
         );
+    }
+
+    /// Waits until `share` holds back an item whose description starts with `what`, and returns its
+    /// code.
+    pub(crate) fn code_of(&mut self, what: &str) -> String {
+        let mut code = None;
+        self.until(what, |rig| {
+            code = rig.held_codes(what).pop();
+            code.is_some()
+        });
+        code.expect("it was waited for")
+    }
+
+    fn held_codes(&self, what: &str) -> Vec<String> {
+        let start = format!("note: {what}");
+        let log = self.log("share");
+        let lines = log.split_inclusive('\n');
+        let lines = lines.filter(|line| line.starts_with(&start) && line.ends_with('\n'));
+        let codes = lines.filter_map(|line| line.split_once("share it with --widen "));
+        codes.map(|(_, code)| code.trim().to_owned()).collect()
+    }
+
+    /// Restarts `share` with the codes of the items that it holds back, which start with `items`.
+    pub(crate) fn confirm(&mut self, items: &[&str]) {
+        let codes = Vec::from_iter(items.iter().map(|what| self.code_of(what)));
+        self.restart_with_codes(&codes);
+    }
+
+    /// Restarts `share`, so that it shares all tables and columns that it would hold back now.
+    pub(crate) fn confirm_all(&mut self) {
+        self.restart("share");
+        self.wait_for_log("share", " shares: ");
+        self.restart_with_codes(&self.held_codes(""));
+    }
+
+    fn restart_with_codes(&mut self, codes: &[String]) {
+        let mut args = self.kill("share");
+        args.extend(codes.iter().map(|code| format!("--widen={code}")));
+        self.start("share", &Vec::from_iter(args.iter().map(String::as_str)));
     }
 
     pub(crate) fn apply(&mut self, more: &[&str]) {

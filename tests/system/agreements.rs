@@ -26,7 +26,7 @@ fn done(place: &Place, line: &str) -> String {
 }
 
 fn propose(place: &Place, line: &str) -> String {
-    done(place, &format!("propose {line}")).trim().to_owned()
+    done(place, &format!("agreement propose {line}")).trim().to_owned()
 }
 
 #[track_caller]
@@ -71,28 +71,28 @@ fn three_parties(place: &Place) {
     assert_eq!(unconcerned["agreements"], json!([]));
     assert_fails(
         place,
-        &format!("accept {id} --as dave"),
+        &format!("agreement accept {id} --as dave"),
         1,
         "denied: not a party",
     );
     assert_fails(
         place,
-        &format!("accept {id} --as alice"),
+        &format!("agreement accept {id} --as alice"),
         1,
         "denied: already accepted it",
     );
 
-    let first = done(place, &format!("accept {id} --as bob"));
+    let first = done(place, &format!("agreement accept {id} --as bob"));
     assert!(first.contains(r#""orders/17" "chairs""#), "{first}");
     assert!(first.contains("still waits for carol"), "{first}");
     assert_fails(place, "history orders/17", 1, "no_version");
-    let last = place.json(&words(&format!("accept {id} --as carol")));
+    let last = place.json(&words(&format!("agreement accept {id} --as carol")));
     assert_eq!(last["state"], "executed");
     let history = place.json(&words("history orders/17"));
     assert_eq!(history["entries"][0]["signer"], "alice,bob,carol");
     assert_fails(
         place,
-        &format!("accept {id} --as bob"),
+        &format!("agreement accept {id} --as bob"),
         1,
         "agreement_not_open",
     );
@@ -129,12 +129,12 @@ fn rejections(place: &Place) {
     let id = propose(place, "--as alice --with dave cas --absent orders/17 desks");
     assert_fails(
         place,
-        &format!("accept {id} --as dave"),
+        &format!("agreement accept {id} --as dave"),
         1,
         "unmet: still open",
     );
-    assert_fails(place, &format!("reject {id} --as bob"), 1, "denied");
-    done(place, &format!("reject {id} --as dave"));
+    assert_fails(place, &format!("agreement reject {id} --as bob"), 1, "denied");
+    done(place, &format!("agreement reject {id} --as dave"));
     let shown = place.json(&words(&format!("agreement show {id}")));
     assert_eq!(shown["state"], "rejected");
     assert_eq!(shown["closed_by"]["signer"], "dave");
@@ -144,6 +144,7 @@ fn rejections(place: &Place) {
     let want = ["accepted", "executed", "proposed", "rejected"];
     assert!(names.eq(want), "{followed:?}");
 
+    done(place, "space create rust/ --writers alice --as alice");
     done(
         place,
         "space create f/ --writers alice --forgettable --as alice",
@@ -155,7 +156,7 @@ fn rejections(place: &Place) {
             "unsupported: nothing was sent",
         ),
         (
-            "--with alice put a b",
+            "--with alice put rust/a b",
             1,
             "agreement: alice is the proposer",
         ),
@@ -175,7 +176,7 @@ fn rejections(place: &Place) {
             "invalid_operation: only put and delete",
         ),
     ] {
-        assert_fails(place, &format!("propose --as alice {rest}"), exit, want);
+        assert_fails(place, &format!("agreement propose --as alice {rest}"), exit, want);
     }
 }
 
@@ -190,7 +191,7 @@ fn confidential(place: &Place) {
     let public = done(place, &format!("agreement show {id} -o json"));
     let is_leaked = public.contains("price-120") || public.contains(&hex::encode("price-120"));
     assert!(!is_leaked, "{public}");
-    let accepted = done(place, &format!("accept {id} --as bob"));
+    let accepted = done(place, &format!("agreement accept {id} --as bob"));
     assert!(accepted.contains(r#"deals/17" "price-120""#), "{accepted}");
     assert_eq!(
         done(place, &format!("get {space}17 --as bob")),
@@ -201,7 +202,7 @@ fn confidential(place: &Place) {
         place,
         &format!("--as alice --with carol put {space}18 blind"),
     );
-    assert_fails(place, &format!("accept {id} --as carol"), 1, "not_a_reader");
+    assert_fails(place, &format!("agreement accept {id} --as carol"), 1, "not_a_reader");
 }
 
 async fn rust_client(place: &Place) {

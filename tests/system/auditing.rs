@@ -80,14 +80,10 @@ fn members_are_named_in_commands_ballots_and_the_log() {
     let unknown = place.run(&words("member weight erin 2 --dir ledger/bob"));
     assert_eq!(code(&unknown), 1);
     assert_error(&err(&unknown), "no_member: no member is named 'erin'");
-    let (alice, bob) = (&id("alice")[..12], &id("bob")[..12]);
-    let space = json(&format!(
-        "space create s/ --writers {bob} --as {alice} --dir ledger"
-    ));
-    assert_eq!(
-        (&space["owner"], &space["writers"]),
-        (&json!("alice"), &json!(["bob"]))
-    );
+    let create = format!("space create s/ --dir ledger --as {} --writers", &id("alice")[..12]);
+    let by_id = format!("{create} {}", id("bob"));
+    place.fails(&words(&by_id), 2, "invalid_name: bob");
+    assert_eq!(json(&format!("{create} bob"))["owner"], "alice");
 
     let put = json!({ "do": [{ "put": { "key": "deal", "value": "yes" } }] });
     let propose =
@@ -113,7 +109,7 @@ fn members_are_named_in_commands_ballots_and_the_log() {
     assert_eq!(open["ballots"][0]["id"], *ballot);
     done("ballot approve dave --dir ledger/bob");
     done(&format!(
-        "member approve {} --dir ledger/carol",
+        "ballot approve {} --dir ledger/carol",
         &ballot[..12]
     ));
     let log = place.until("dave is off the list", || {
@@ -138,6 +134,9 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
     let dev = Dev::start(&place, &["--names", "alice"]);
     let done = |line: &str| place.done(&words(&format!("{line} {ONLINE}")));
     done("space create people/ --writers alice --forgettable");
+    for prefix in ["invoices/", "bulk/", "last"] {
+        done(&format!("space create {prefix} --writers everybody"));
+    }
     for line in ["people/1 Ada", "people/2 Bea", "invoices/17 open"] {
         done(&format!("submit --as alice put {line}"));
     }
@@ -207,8 +206,6 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
     );
     assert_eq!(code(&place.run(&words("status -o csv --dir ledger"))), 2);
 
-    let members = place.json(&words("member list --dir ledger"));
-    let alice = members["members"][0]["id"].as_str().expect("an id");
     let mut get = place.program(&words("get invoices/17 --dir ledger"));
     let output = get.env("CONSORTIUM_ARCHIVE", "elsewhere").output();
     assert_eq!(output.expect("it runs").stdout, b"=paid\n");
@@ -222,9 +219,7 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
         );
     }
     check_offline_proofs(&place);
-    let by_id = format!("tail --from 0 --signer {} -o csv {OFFLINE}", &alice[..8]);
-    let output = place.run(&words(&by_id));
-    assert_eq!(String::from_utf8_lossy(&output.stdout), answers[6]);
+    let output = place.run(&words(&format!("tail --from 0 {OFFLINE}")));
     assert_has(&err(&output), "the archive ends at block");
     check_damage(&place);
 }
@@ -259,7 +254,7 @@ fn check_offline_proofs(place: &Place) {
             "more follow that this file does not show",
         ),
         (
-            "tail --from 0 --prefix invoices/",
+            "tail --from 4 --prefix invoices/",
             r#"alice signed a transaction to set "invoices/17" to "open""#,
         ),
         (

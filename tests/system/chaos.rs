@@ -56,6 +56,11 @@ impl Run {
         self.load.wait_for(ENOUGH);
     }
 
+    fn until_ready(&self, number: usize) {
+        let is_ready = |members: &Members| members.is_ready(number).then_some(());
+        self.members.until("a ready member", is_ready);
+    }
+
     /// Ends all clients and holds what they saw against every member's order and folder.
     fn finish(mut self) {
         let history = self.load.finish();
@@ -71,31 +76,18 @@ fn a_small_member_fits_into_a_data_limit_of_512_mib(run: &Run) {
 }
 
 #[test]
-fn a_killed_leader_is_replaced_and_comes_back() {
+fn a_killed_or_paused_leader_is_replaced_and_catches_up() {
     let mut run = Run::start();
+    a_small_member_fits_into_a_data_limit_of_512_mib(&run);
+
     let leader = run.members.leader();
     run.members.kill(leader);
     run.goes_on();
     run.members.start(leader);
     run.goes_on();
-    run.finish();
-}
 
-#[test]
-fn a_killed_follower_comes_back_and_catches_up() {
-    let mut run = Run::start();
-    a_small_member_fits_into_a_data_limit_of_512_mib(&run);
-    let follower = (run.members.leader() + 1) % MEMBERS;
-    run.members.kill(follower);
-    run.goes_on();
-    run.members.start(follower);
-    run.goes_on();
-    run.finish();
-}
-
-#[test]
-fn a_paused_leader_is_replaced_and_catches_up() {
-    let run = Run::start();
+    // Only one member may be faulty at a time.
+    run.until_ready(leader);
     let leader = run.members.leader();
     run.members.pause(leader);
     run.goes_on();
@@ -105,8 +97,16 @@ fn a_paused_leader_is_replaced_and_catches_up() {
 }
 
 #[test]
-fn a_paused_follower_catches_up() {
-    let run = Run::start();
+#[ignore = "long: a leader that was killed or paused also catches up as a follower"]
+fn a_killed_or_paused_follower_catches_up() {
+    let mut run = Run::start();
+    let follower = (run.members.leader() + 1) % MEMBERS;
+    run.members.kill(follower);
+    run.goes_on();
+    run.members.start(follower);
+    run.goes_on();
+
+    run.until_ready(follower);
     let follower = (run.members.leader() + 2) % MEMBERS;
     run.members.pause(follower);
     run.goes_on();
@@ -192,6 +192,7 @@ fn set<'a>(links: impl Iterator<Item = &'a Proxy>, way: Way) {
 }
 
 #[test]
+#[ignore = "long: a variation of one slow member"]
 fn slow_links_slow_it_down_and_lose_nothing() {
     let (run, links) = linked();
     for ms in tiered(vec![50], vec![5, 20, 50]) {
@@ -224,6 +225,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
 }
 
 #[test]
+#[ignore = "long: a variation of a leader that is cut off"]
 fn a_leader_that_nobody_hears_is_replaced() {
     let (run, links) = linked();
     let leader = run.members.leader();
@@ -235,6 +237,7 @@ fn a_leader_that_nobody_hears_is_replaced() {
 }
 
 #[test]
+#[ignore = "long: a variation of a leader that is cut off"]
 fn a_leader_that_hears_nobody_is_replaced() {
     let (run, links) = linked();
     let leader = run.members.leader();

@@ -29,17 +29,14 @@ const VALUE: usize = 90 << 10;
 /// A `dev` of four members with frequent checkpoints, small segments and small log files.
 fn start(place: &Place) -> Dev {
     let words = [
-        "init",
         "--members",
         "4",
-        "--dir",
-        "ledger",
         "--checkpoint-blocks",
         "16",
         "--segment-bytes",
         "4096",
     ];
-    place.done(&words);
+    place.found(&words);
     let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
     let genesis: Value = serde_json::from_str(&genesis).expect("JSON");
     let rules = &genesis["parameters"]["checkpoints"];
@@ -380,7 +377,7 @@ fn members_checkpoint_prune_and_start_behind_it() {
     let _dev = start(&place);
     place.done(&["member", "weight", "member-1", "2", "--dir", MEMBERS[0]]);
     place.agree(&["--dir", "ledger"], 4);
-    place.done(&["member", "reject", "member-1", "--dir", "ledger"]);
+    place.done(&["ballot", "reject", "member-1", "--dir", "ledger"]);
     pruned(&place);
     asked_for(&place);
     place.until("that all are equal", || {
@@ -467,7 +464,7 @@ fn door_of_a_start(place: &Place, member: &str) {
 #[test]
 fn a_member_that_bootstraps_says_how_far_it_is_and_ends_when_told() {
     let place = Place::new();
-    place.done(&["init", "--members", "4", "--dir", "ledger"]);
+    place.found(&["--members", "4"]);
     let member = MEMBERS[3];
     want_checkpoint(&place, member, 0);
     for name in ["TERM", "INT"] {
@@ -577,9 +574,10 @@ fn wipe(place: &Place, member: &str, doors: &str) {
 }
 
 #[test]
+#[ignore = "long: the bootstrap and the simulator also test a kill while gathering"]
 fn a_wiped_member_that_is_killed_while_it_gathers_goes_on_with_what_it_has() {
     let place = Place::new();
-    place.done(&["init", "--members", "4", "--dir", "ledger"]);
+    place.found(&["--members", "4"]);
     set(&place, "keep_checkpoints", 1);
     set(&place, "log_file_mib", 8);
     // A few seconds for a state of some MiB.
@@ -624,7 +622,7 @@ fn a_wiped_member_that_is_killed_while_it_gathers_goes_on_with_what_it_has() {
 #[test]
 fn a_parent_that_goes_ends_a_member_that_bootstraps() {
     let place = Place::new();
-    place.done(&["init", "--members", "4", "--dir", "ledger"]);
+    place.found(&["--members", "4"]);
     want_checkpoint(&place, MEMBERS[3], 0);
     let words = ["start", "--dir", MEMBERS[3], "--until-input-ends"];
     let mut command = place.program(&words);

@@ -611,15 +611,15 @@ fn bench_makes_concurrent_transfers_without_a_conflict() {
 fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().expect("a directory");
-    // Like an earlier release, this program creates format 3 and starts members of no other.
+    // Like the previous release, this program creates format 6 and starts members of no other.
     let (program, earlier) = (
         env!("CARGO_BIN_EXE_consortium"),
         home.path().join("earlier"),
     );
     let script = format!(
         "#!/bin/sh\nfor dir; do :; done\n\
-         [ $1 = init ] || grep -q '\"version\": 3' \"$dir/genesis.json\" || exit 1\n\
-         CONSORTIUM_INIT_FORMAT=3 exec '{program}' \"$@\"\n"
+         [ $1 != init ] || {{ shift; exec '{program}' dev --no-start --format 6 \"$@\"; }}\n\
+         grep -q format-6/ \"$dir/genesis.json\" && exec '{program}' \"$@\"\n"
     );
     fs::write(&earlier, script).expect("written");
     fs::set_permissions(&earlier, fs::Permissions::from_mode(0o700)).expect("it is ours");

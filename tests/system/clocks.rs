@@ -27,7 +27,7 @@ fn a_ledger_that_was_off_for_years_resumes_when_the_date_is_confirmed() {
         code(&check) == 1 && printed.contains("member confirm-date"),
         "{printed}"
     );
-    assert_eq!(code(&run("submit put a 1 --timeout 1")), 3);
+    assert_eq!(code(&run("space create a/ --writers alpha --as alpha --timeout 1")), 3);
     assert_error(
         &err(&run("member confirm-date 2016-01-03")),
         "not_confirmed",
@@ -36,7 +36,7 @@ fn a_ledger_that_was_off_for_years_resumes_when_the_date_is_confirmed() {
 
     let now = time::write(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() * 1_000_000);
     assert_eq!(code(&run(&format!("member confirm-date {now:.10}"))), 0);
-    place.done(&["submit", "put", "a", "2", "--dir", "alpha"]);
+    assert_eq!(code(&run("space create b/ --writers alpha --as alpha")), 0);
     place.until("the warning ends", || {
         (code(&run("status --check")) == 0).then_some(())
     });

@@ -38,7 +38,7 @@ fn warnings(place: &Place, member: usize) -> String {
 #[test]
 fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     let place = &Place::new();
-    place.done(&words("init --members 4 --dir ledger"));
+    place.found(&["--members", "4"]);
     fs::create_dir(place.path("empty")).expect("created");
     for (member, archive) in [(1, "one"), (3, "empty")] {
         let settings = place.path(&format!("ledger/member-{member}/member.toml"));

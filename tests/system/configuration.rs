@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use serde_json::Value;
 
-use crate::support::{Place, code, err, with_changed};
+use crate::support::{Place, assert_error, code, err, with_changed};
 
 /// Creates the member `alice`, with timeouts that a busy machine meets.
 fn founded() -> Place {
@@ -70,7 +70,7 @@ fn config_check_rejects_the_settings_that_start_rejects() {
 fn config_check_accepts_a_running_member_and_rejects_data_that_does_not_fit() {
     let place = founded();
     let member = place.start("alice");
-    place.done(&["submit", "--dir", "alice", "put", "key", "value"]);
+    place.done(&["space", "create", "a/", "--writers=alice", "--dir=alice"]);
     place.done(&["config", "check", "--dir", "alice"]);
     assert_eq!(member.end("INT"), Some(0));
 
@@ -93,7 +93,7 @@ fn config_check_accepts_a_running_member_and_rejects_data_that_does_not_fit() {
 }
 
 #[test]
-fn variables_for_share_do_not_disturb_other_commands() {
+fn a_variable_without_its_command_is_never_ignored_in_silence() {
     let place = founded();
     let run = |line: &str, variables: &[(&str, &str)]| {
         let mut command = place.program(&["--dir", "alice", "-o", "json"]);
@@ -109,12 +109,9 @@ fn variables_for_share_do_not_disturb_other_commands() {
     assert!(notes.contains("CONSORTIUM_TABLES is ignored"), "{notes}");
 
     let readers = ("CONSORTIUM_FOR", "bob");
-    let (token, notes) = run("token add a --may read", &[readers]);
-    assert!(token["expires"].is_null(), "{token}");
-    assert!(notes.contains("CONSORTIUM_FOR is ignored"), "{notes}");
-    let (token, notes) = run("token add b --may read", &[("CONSORTIUM_FOR", "1h")]);
-    assert!(token["expires"].is_string(), "{token}");
-    assert!(notes.contains("is CONSORTIUM_TOKEN_ADD_FOR"), "{notes}");
+    let mut add = place.program(&["token", "add", "a", "--may=read", "--dir=alice"]);
+    let refused = add.envs([readers]).output().expect("the program runs");
+    assert_error(&err(&refused), "invalid_arguments: CONSORTIUM_TOKEN_ADD_FOR");
     let (token, notes) = run(
         "token add c --may read",
         &[readers, ("CONSORTIUM_TOKEN_ADD_FOR", "1h")],

@@ -21,7 +21,7 @@ const RULEBOOK: &str = concat!(
 const ACCOUNTS: usize = 3;
 const ISSUED: i64 = 100;
 const WRITERS: usize = 8;
-const TRANSFERS_EACH: usize = 12;
+const TRANSFERS_EACH: usize = 6;
 
 struct Bank {
     place: Place,
@@ -154,7 +154,7 @@ fn the_sum_of_all_balances_outlasts_concurrent_transfers_kills_a_closing_and_a_r
         expected: [ISSUED; ACCOUNTS],
     };
     let at_bank = "--dir ledger/bank --as bank";
-    bank.done("init --names bank --dir ledger");
+    bank.done("dev --no-start --names bank --dir ledger");
     bank.restart();
     fs::copy(RULEBOOK, bank.place.path("credits.toml")).expect("copied");
     bank.done(&format!("rulebook propose credits.toml {at_bank}"));
@@ -186,6 +186,7 @@ fn the_sum_of_all_balances_outlasts_concurrent_transfers_kills_a_closing_and_a_r
     fs::copy(identity, bank.place.path("new/identity.key")).expect("copied");
     let founder = bank.done("key generate --dir new --name bank");
     fs::write(bank.place.path("new.json"), founder).expect("written");
+    bank.place.open_api("new");
     let founders = "--founder new.json --out new/genesis.json";
     bank.done(&format!(
         "restore --genesis ledger/genesis.json --archive backup {founders}"

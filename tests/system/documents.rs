@@ -214,6 +214,7 @@ fn a_document_of_several_pieces_comes_back_from_object_stores() {
 }
 
 const RULEBOOK: &str = "\
+edition = 2
 [spaces.packs]
 owner = 'alice'
 writers = ['alice', 'bob']
@@ -418,25 +419,21 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
         governed.contains("declares for the documents of packs"),
         "{governed}"
     );
-    ledger.done("space change alice/_documents/packs/ --add-writers everybody");
-    let plan = unsigned("rulebook plan rulebook.toml");
-    assert!(
-        plan.contains("Change the space for the documents of packs"),
-        "{plan}"
-    );
-    ledger.done("rulebook propose rulebook.toml");
+    ledger.write("wider.toml", rulebook.replace("['alice']", "['everybody']"));
+    let plan = unsigned("rulebook plan wider.toml");
+    assert!(plan.contains("Change the space for the documents of packs"), "{plan}");
 
     // Documents are never closed before their records, even if those lie just above the prefix.
     let early = "space close alice/_documents/packs/2027/1/ --archive books";
     ledger.fails(early, 1, "not_closed: packs/2027/1/ is not closed");
-    let below = "space close packs/2027/1/ --with-documents --archive books --as alice";
+    let below = "space close packs/2027/1/ --archive books --as alice";
     let notes = ledger.notes(below);
     assert!(notes.contains("packs/2027/1, which stays open"), "{notes}");
     ledger.fails(early, 1, "not_closed: packs/2027/1 is not closed");
     ledger.gives("packs/2027/1", &log);
 
     let close = "space close packs/2026/ --archive books --as alice";
-    let effects = ledger.json(&format!("{close} --with-documents --dry-run"));
+    let effects = ledger.json(&format!("{close} --dry-run"));
     assert!(effects["documents"]["effect"].is_object(), "{effects}");
     let closed = ledger.json(close);
     assert_eq!(closed["phase"], "closed");
@@ -494,6 +491,7 @@ fn forgetting_a_record_erases_its_own_documents_and_no_others() {
 #[test]
 fn only_the_parties_can_read_a_document_in_a_private_field() {
     let rulebook = "\
+edition = 2
 [spaces.invoices]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol']

@@ -1,8 +1,6 @@
-//! Forgettable values of the built program, with real processes: put, fetched, archived, erased.
+//! Forgettable values with real processes, as `docs/use/forgetting.md` describes them.
 //!
-//! Source: `docs/use/forgetting.md`. In: words, requests. Out: what is read, and what files hold.
-//! Holds: erasure is judged by searching every file for the value and its salt.
-//! Elsewhere: one member's files and whom it asks (`node::forgettable`).
+//! Erasure is judged by searching every file for the value and its salt.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +14,8 @@ use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::application::records::{digest_in, stand_in};
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Forgettable, Keystore, Options, Rules};
+use consortium::client::entries::{Content, Error};
+use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
 use consortium_datadir::keys;
 use serde_json::{Value, json};
 
@@ -59,9 +58,7 @@ fn gives(place: &Place, dir: &str, key: &str, value: &str) {
 /// Starts `count` members with frequent checkpoints and the forgettable space `people/`.
 fn start(count: usize) -> Ledger {
     let place = Place::new();
-    let words = ["init", "--members", &count.to_string(), "--dir", "ledger"];
-    let more = ["--application", "records", "--checkpoint-blocks", "8"];
-    place.done(&[&words[..], &more].concat());
+    place.found(&["--members", &count.to_string(), "--checkpoint-blocks", "8"]);
     let names = (0..count).map(|number| format!("ledger/member-{number}"));
     let running = names.map(|name| (name.clone(), place.start(&name)));
     let running = running.collect();
@@ -89,7 +86,9 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
     let get = ["get", "people/17", "--dir", "ledger/member-0"];
     let proved = ledger.place.done(&[&get[..], &["--proof", "17"]].concat());
     assert_eq!(proved, format!("{SECRET}\n"));
-    ledger.write(20);
+    let plain = ["space", "create", "k", "--writers", "everybody"];
+    ledger.place.done(&[&plain[..], &OWNER].concat());
+    ledger.write(8);
     ledger.place.until("a checkpoint", || {
         let snapshots = ledger.place.path("ledger/member-0/data/snapshots");
         holding(&snapshots, b"people/17").pop()
@@ -196,6 +195,8 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
         "no block is made to look: {block}"
     );
     create(&place, "people/", &["--keep-versions", "2"]);
+    let plain = ["space", "create", "open/", "--writers", "everybody"];
+    place.done(&[&plain[..], &OWNER].concat());
     let cas = ["--id", "x", "cas", "people/1", "hush-1", "hush-2"];
     for (words, exit) in [
         (&["cas", "--absent", "people/1", "hush-1"][..], 0),
@@ -209,13 +210,13 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
     }
     gives(&place, "ledger", "people/1", "hush-2");
     let lines = "put people/3 hush-4\nput people/3 hush-5\nput people/3 hush-6\n\
-                 cas people/3 hush-6 hush-7\nput people/4 hush-8\nput open plain\n";
+                 cas people/3 hush-6 hush-7\nput people/4 hush-8\nput open/1 plain\n";
     fs::write(place.path("lines"), lines).expect("written");
     let mut submit = place.program(&["submit", "--dir", "ledger", "-"]);
     let input = fs::File::open(place.path("lines")).expect("a file");
     let output = submit.stdin(input).output().expect("it runs");
     assert_eq!(code(&output), 0, "{}", err(&output));
-    for (key, value) in [("people/3", "hush-7"), ("open", "plain")] {
+    for (key, value) in [("people/3", "hush-7"), ("open/1", "plain")] {
         gives(&place, "ledger", key, value);
     }
     let height = place
@@ -240,18 +241,18 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
 }
 
 #[test]
-fn programs_put_read_and_forget_and_mend_what_was_left_half_done() {
+fn a_program_completes_an_interrupted_write_by_repeating_it() {
     let ledger = start(4);
     let place = &ledger.place;
     create(place, "deeds/", &["--once"]);
     let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
     let genesis = Genesis::from_json(&genesis).expect("a document");
-    let doors: Vec<String> = ledger.apis().split(',').map(str::to_owned).collect();
+    let urls: Vec<String> = ledger.apis().split(',').map(str::to_owned).collect();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let _inside = runtime.enter();
     let client = Client::new(
-        Arc::new(Doors(doors.iter().flat_map(|it| Api::new(it)).collect())),
-        Rules::of(&genesis).expect("rules"),
+        Arc::new(HttpTransport(urls.iter().flat_map(|it| Api::new(it)).collect())),
+        TrustRoot::of(&genesis).expect("a valid genesis file"),
         &genesis.parameters,
         keys::identity(&place.path("ledger/member-0")).expect("a key"),
         Options::default(),
@@ -265,49 +266,41 @@ fn programs_put_read_and_forget_and_mend_what_was_left_half_done() {
             fs::remove_file(file).expect("as if it had never come");
         }
     };
-    // On a task of its own, as programs have it.
-    let (own, ids) = (client.clone(), keystore.clone());
-    let put = async move {
-        own.put_forgettable_named(&ids, "id", b"people/1", b"\0hush")
-            .await
-    };
-    let first = runtime.block_on(runtime.spawn(put)).expect("a task");
-    runtime.block_on(async {
-        let read = async |key: &[u8]| client.get_forgettable(key).await.expect("read");
-        lose(b"\0hush");
-        assert!(client.get_forgettable(b"people/1").await.is_err());
-        let again = client.put_forgettable_named(&keystore, "id", b"people/1", b"\0hush");
-        assert_eq!(again.await.expect("put").height, first.expect("put").height);
-        assert_eq!(read(b"people/1").await, Forgettable::Value("\0hush".into()));
+    let entries = client.entries().with_keystore(keystore);
+    let put = || entries.write("people/1", b"\0hush").with_id("id").into_future();
 
-        let once = async || {
-            let put = client.put_forgettable(b"deeds/1", b"hush-deed").await;
-            put.expect("answered").result.expect("executed").code
-        };
-        assert_eq!(once().await, 0);
+    // Programs run their writes on tasks of their own.
+    let first = runtime.block_on(runtime.spawn(put())).expect("a task");
+    runtime.block_on(async {
+        let read = async |key: &str| entries.read(key).await.expect("an entry").content;
+        lose(b"\0hush");
+        let lost = entries.read("people/1").await;
+        assert!(!lost.is_ok_and(|entry| entry.value().is_ok()));
+        assert_eq!(put().await.expect("put").height, first.expect("put").height);
+        assert_eq!(read("people/1").await, Content::Value("\0hush".into()));
+
+        let once = async || entries.write("deeds/1", "hush-deed").await;
+        let is_rejected = |result| matches!(result, Err(Error::Rejected { .. }));
+        once().await.expect("the first write");
         lose(b"hush-deed");
-        assert_ne!(once().await, 0);
-        assert_eq!(
-            read(b"deeds/1").await,
-            Forgettable::Value("hush-deed".into())
-        );
-        client.forget(b"deeds/1").await.expect("forgotten");
-        assert_ne!(once().await, 0);
-        assert_eq!(read(b"deeds/1").await, Forgettable::Forgotten);
-        assert_eq!(read(b"deeds/2").await, Forgettable::Absent);
-        assert!(client.put_forgettable(b"open", b"hush").await.is_err());
-        by_http(&client, &doors[0]).await;
+        assert!(is_rejected(once().await));
+        assert_eq!(read("deeds/1").await, Content::Value("hush-deed".into()));
+        entries.forget("deeds/1").await.expect("an erasure");
+        assert!(is_rejected(once().await));
+        assert_eq!(read("deeds/1").await, Content::Forgotten);
+        assert_eq!(read("deeds/2").await, Content::Absent);
+        by_http(&client, &urls[0]).await;
     });
     // The client reached one member alone.
     gives(place, "ledger/member-3", "people/9", "by hand");
 }
 
 /// What a program in another language does, and what it is told when it goes wrong.
-async fn by_http(client: &Client, door: &str) {
+async fn by_http(client: &Client, member: &str) {
     let http = reqwest::Client::builder().no_proxy().build().expect("HTTP");
     let (key, salt, value) = (b"people/9", [7; 32], b"by hand");
     let (url, held) = (
-        format!("{door}/v1/forgettable?key=people/9"),
+        format!("{member}/v1/forgettable?key=people/9"),
         stand_in(key, &salt, value),
     );
     let put = async |body: Vec<u8>| {

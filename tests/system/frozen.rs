@@ -8,6 +8,7 @@
 use std::thread;
 
 use crate::support::{Dev, Frozen, Place};
+use consortium_testing::tiered;
 use serde_json::Value;
 
 /// Submits by a process of its own, which must be answered.
@@ -32,7 +33,7 @@ fn a_submission_is_answered_whichever_follower_is_frozen() {
             continue;
         }
         let _frozen = Frozen::new(pid);
-        for wait in ["ordered", "executed", "durable"] {
+        for &wait in tiered(&["durable"][..], &["ordered", "executed", "durable"]) {
             submit(&place, &["--dir", "ledger", "--wait", wait]);
         }
     }

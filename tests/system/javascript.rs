@@ -70,7 +70,7 @@ fn it_uses_the_same_calls_for_entries_in_every_kind_of_space() {
 }
 
 #[test]
-fn it_writes_plain_values_under_private_only_before_format_3() {
+fn it_reads_plain_values_under_private_from_format_2() {
     if has_node("an upgrade in the JavaScript client") {
         run(&[], "clients/javascript/test/upgrade.js");
     }

@@ -99,6 +99,7 @@ fn a_book_in_a_directory_is_repaired_and_erased() {
 }
 
 #[test]
+#[ignore = "long: the next test covers S3, and the previous one these steps"]
 fn a_book_in_s3_is_repaired_and_erased() {
     if let Some(store) = Store::s3_without_versions() {
         walk_through_loss_repair_and_erasure(store.url, &store.settings, |_, it| store.empty(it));
@@ -264,6 +265,7 @@ fn a_following_job_finishes_a_closing_and_a_lost_value_is_reported_until_it_is_b
 fn a_successor_erases_its_own_copy_and_not_that_of_its_predecessor() {
     let (scene, _dev) = Scene::start(&[]);
     let place = &scene.place;
+    scene.done(&format!("space create up/ --writers everybody {MEMBER}"));
     scene.done(&format!("space close p/ --archive kept {MEMBER}"));
     scene.done(&format!("archive kept {MEMBER}"));
 
@@ -275,7 +277,7 @@ fn a_successor_erases_its_own_copy_and_not_that_of_its_predecessor() {
     scene.done("restore --archive kept --genesis ledger/genesis.json --dir new");
     let _successor = place.start("new");
     place.until("a successor that works", || {
-        (code(&scene.run("submit put up yes --dir new")) == 0).then_some(())
+        (code(&scene.run("submit put up/1 yes --as member-0 --dir new")) == 0).then_some(())
     });
 
     let inherited = |name: &str| format!("get p/{name} --archive kept --genesis new/genesis.json");

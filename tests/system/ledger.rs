@@ -24,8 +24,9 @@ fn four_organisations_order_with_three_and_the_fourth_catches_up() {
         fs::copy(place.path("genesis.json"), to).expect("copied");
     }
     let mut running: Vec<_> = names[..3].iter().map(|name| place.start(name)).collect();
-    let submit = ["submit", "--dir", "alpha", "--proof", "p.proof"];
-    place.done(&[&submit[..], &["put", "key", "value"]].concat());
+    let alpha = |line: &str| place.done(&Vec::from_iter(line.split(' ').chain(["--dir", "alpha"])));
+    alpha("space create key --writers alpha");
+    alpha("submit --as alpha --proof p.proof put key value");
     running.push(place.start("delta"));
     place.until("the fourth catches up", || {
         let got = place.run(&["get", "key", "--dir", "delta"]);
@@ -49,7 +50,7 @@ fn four_organisations_order_with_three_and_the_fourth_catches_up() {
 #[test]
 fn no_byte_of_a_proof_can_change() {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "one"]);
+    place.done(&["dev", "--no-start", "--members", "1", "--dir", "one"]);
     let member = place.start("one/member-0");
     let submit = ["submit", "--dir", "one/member-0", "--proof", "p.proof"];
     place.done(&[&submit[..], &["put", "key", "value"]].concat());

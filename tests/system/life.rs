@@ -20,9 +20,15 @@ fn live(options: &str, variables: &Settings) {
 #[test]
 #[ignore = "long: it combines procedures that have tests of their own"]
 fn a_business_survives_the_procedures_of_the_manual() {
-    // The seed 3 founds a ledger of format 3.
-    let steps = "switch replace-identity replace-key lose-disk";
-    live(&format!("--seed 3 --only {steps}"), &[]);
+    let steps = "replace-identity replace-key lose-disk";
+    live(&format!("--only {steps}"), &[]);
+}
+
+#[test]
+#[ignore = "long: it combines procedures that have tests of their own"]
+fn a_business_with_a_rulebook_survives_the_procedures_of_the_manual() {
+    let steps = "join replace-identity close-sales leave lose-disk";
+    live(&format!("--rulebook --only {steps}"), &[]);
 }
 
 #[test]

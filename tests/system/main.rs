@@ -27,6 +27,7 @@ mod engines;
 mod entries;
 mod forgetting;
 mod forks;
+mod founding;
 mod frozen;
 mod generated;
 mod http;

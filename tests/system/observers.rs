@@ -31,7 +31,7 @@ fn observers_follow_over_a_tree_and_name_one_another() {
 fn a_member_that_is_gone_is_excluded_with_evidence_and_one_that_lives_is_not() {
     let place = Place::new();
     place.done(&words(
-        "init --members 4 --overlay swim:period_ms=200 --dir ledger",
+        "dev --no-start --members 4 --overlay swim:period_ms=200 --dir ledger",
     ));
     let _dev = Dev::start(&place, &[]);
     let status = place.json(&words("status --dir ledger/member-3"));

@@ -65,7 +65,7 @@ async fn counts(api: &Api, name: &str) {
 async fn members_on_swim_know_each_other_and_order_with_one_on_full_gossip() {
     let place = Place::new();
     let names = ["alice", "bob", "carol", "dave"];
-    place.done(&words("init --names alice,bob,carol,dave --dir l"));
+    place.done(&words("dev --no-start --names alice,bob,carol,dave --dir l"));
     let swim = "overlay = \"swim:period_ms=200\"";
     settle(&place, "alice", &format!("{swim}\nstatistics_seconds = 1"));
     settle(
@@ -213,7 +213,7 @@ async fn keyring(place: &Place, alice: &Api) {
 #[tokio::test]
 async fn what_an_overlay_keeps_is_written_at_the_end_and_damage_to_it_stops_no_start() {
     let place = Place::new();
-    let init = "init --names alice,bob --overlay brahms:period_ms=100 --dir l";
+    let init = "dev --no-start --names alice,bob --overlay brahms:period_ms=100 --dir l";
     place.done(&words(init));
     let start = |name: &str| place.launch(&format!("l/{name}"), &[]);
     let [alice, _bob] = ["alice", "bob"].map(start);
@@ -232,7 +232,7 @@ async fn what_an_overlay_keeps_is_written_at_the_end_and_damage_to_it_stops_no_s
 #[tokio::test]
 async fn a_member_that_fetches_a_checkpoint_is_on_the_overlay_meanwhile() {
     let place = Place::new();
-    let init = "init --names alice,bob,carol,dave --overlay swim:period_ms=200 --dir l";
+    let init = "dev --no-start --names alice,bob,carol,dave --overlay swim:period_ms=200 --dir l";
     place.done(&words(init));
     place.done(&words("tags zone=north --dir l/dave"));
     want_checkpoint(&place, "l/dave", 0);
@@ -267,7 +267,7 @@ async fn a_member_that_fetches_a_checkpoint_is_on_the_overlay_meanwhile() {
 #[test]
 fn what_cannot_work_is_refused_with_what_can() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir l"));
+    place.done(&words("dev --no-start --names alice --dir l"));
     for (overlay, says) in [
         ("swam", "invalid_plugin: full-gossip"),
         ("swim:perod_ms=1", "invalid_plugin: known: period_ms"),

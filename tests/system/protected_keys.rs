@@ -57,7 +57,7 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
          pkcs11-tool --module /usr/lib/softhsm/libsofthsm2.so --token-label consortium --pin 1234 \
              --keypairgen --key-type rsa:2048 --id 01",
     );
-    place.done(&["init", "--members", "1", "--dir", "ledger"]);
+    place.done(&["dev", "--no-start", "--members", "1", "--dir", "ledger"]);
     let read = || fs::read_to_string(place.path(IDENTITY)).expect("a key");
     let plain = read();
 

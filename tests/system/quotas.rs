@@ -86,7 +86,7 @@ fn create_spaces(place: &Place, count: u64) {
 #[test]
 fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "ledger"]);
+    place.done(&["dev", "--no-start", "--members", "1", "--dir", "ledger"]);
     let now_us = std::time::UNIX_EPOCH
         .elapsed()
         .expect("a clock")

@@ -14,17 +14,7 @@ const NAMES: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
 
 /// Four founders on free ports, all running.
 fn four(place: &Place) -> Vec<Running> {
-    let mut words = vec!["init", "--founder"];
-    for name in NAMES {
-        let founder = place.done(&["key", "generate", "--dir", name]);
-        fs::write(place.path(&format!("{name}.json")), founder).expect("written");
-    }
-    words.extend(["alpha.json", "beta.json", "gamma.json", "delta.json"]);
-    place.done(&words);
-    for name in NAMES {
-        let to = place.path(&format!("{name}/genesis.json"));
-        fs::copy(place.path("genesis.json"), to).expect("copied");
-    }
+    place.done(&["dev", "--no-start", "--dir", ".", "--names", &NAMES.join(",")]);
     NAMES.iter().map(|name| place.start(name)).collect()
 }
 

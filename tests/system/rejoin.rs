@@ -17,7 +17,7 @@ fn waiting(api: &str) -> Option<u64> {
 #[test]
 fn a_second_run_succeeds_if_the_request_of_the_first_executes_meanwhile() {
     let place = Place::new();
-    place.done(&["init", "--names", "a,b,c,d", "--dir", "ledger"]);
+    place.found(&["--names", "a,b,c,d"]);
     let [_a, _b, c, d] = ["a", "b", "c", "d"].map(|name| place.start(&format!("ledger/{name}")));
     place.done(&["submit", "put", "key", "value", "--dir", "ledger/a"]);
     d.kill();

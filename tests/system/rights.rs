@@ -27,7 +27,7 @@ struct Owned {
 impl Owned {
     fn new() -> Self {
         let place = Place::new();
-        place.done(&["init", "--members", "1", "--dir", "my ledger"]);
+        place.done(&["dev", "--no-start", "--members", "1", "--dir", "my ledger"]);
         let member = place.start(MEMBER);
         place.done(&["submit", "--dir", MEMBER, "put", "key", "value"]);
         assert_eq!(member.end("INT"), Some(0));

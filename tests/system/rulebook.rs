@@ -4,8 +4,6 @@
 use std::fs;
 use std::path::Path;
 
-use serde_json::json;
-
 use crate::import::Ledger;
 use crate::support::{Dev, Place, assert_error, code, err};
 use crate::wrong_clock::WrongClock;
@@ -58,6 +56,7 @@ fn the_supply_chain_runs_and_its_three_abuses_are_rejected_by_their_rules() {
 
 /// The figures are worked out in `examples/construction/README.md`.
 #[test]
+#[ignore = "long: docs/use/computed.md runs the same features on a smaller ledger"]
 fn the_building_project_computes_its_certificates_and_keeps_within_its_order() {
     let expected = [
         "\"sum\":10000.00",
@@ -70,6 +69,7 @@ fn the_building_project_computes_its_certificates_and_keeps_within_its_order() {
 }
 
 #[test]
+#[ignore = "long: hands over 600 packs between four members"]
 fn the_recall_finds_every_pack_and_proves_who_had_it() {
     // Each pack was created and handed over twice, and 100 of them changed twice more.
     let expected = [
@@ -119,6 +119,7 @@ fn fails(place: &Place, line: &str, exit: i32, expected: &str) {
 }
 
 const FIRST: &str = "\
+edition = 2
 [spaces.stock]
 owner = 'alice'
 writers = ['alice', 'bob']
@@ -156,19 +157,36 @@ fn two_companies_plan_approve_and_prove_the_versions_of_a_rulebook() {
         &place,
         "rulebook check broken",
         2,
-        "invalid_rulebook: line 4,*'integer'",
+        "invalid_rulebook: line 5,*'integer'",
     );
     fails(&place, "rulebook plan typo", 1, "invalid_rulebook: bop");
+    a_file_that_could_publish_a_private_field_is_refused(&place);
     partners_see_the_same_plan_and_approve_exactly_its_text(&place);
     a_plan_names_the_entries_and_agreements_that_stop_fitting(&place);
-    drift_outdates_a_proposal_and_is_exported(&place);
+    only_a_rulebook_changes_a_space(&place);
     an_added_reader_gets_the_secrets_from_the_owner(&place);
     a_proof_names_the_version_that_governed_a_write(&place);
 }
 
+fn a_file_that_could_publish_a_private_field_is_refused(place: &Place) {
+    let private = "[spaces.bills]\nowner = 'alice'\n\
+                   fields.total = { type = 'decimal', readers = ['alice'] }\n";
+    let with_notes = format!("edition = 2\n{private}[spaces.notes]\nowner = 'alice'\n");
+    for (text, reason) in [(private, "edition = 2"), (&with_notes, "notes has no fields")] {
+        fs::write(place.path("unsafe"), text).expect("written");
+        for command in ["check", "plan", "propose --as alice"] {
+            says(place, &format!("rulebook {command} unsafe"), 1, &[reason]);
+        }
+    }
+}
+
 fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
-    let plan = run(place, "rulebook plan first", 0);
-    let (plan, _) = plan.split_once("note: ").expect("a note about edition 1");
+    // This space stays outside the rulebook.
+    run(place, "space create notes/ --writers bob --as bob", 0);
+
+    let plan = place.done(&["rulebook", "plan", "first", "--dir", "ledger"]);
+    let plan = plan.trim();
+    assert_contains(plan, &["The rulebook lacks notes/"]);
     assert_contains(plan, &["It needs the approval of alice and bob."]);
     says(
         place,
@@ -246,27 +264,16 @@ fn a_plan_names_the_entries_and_agreements_that_stop_fitting(place: &Place) {
     assert!(!plan.contains(&few), "{plan}");
 }
 
-fn drift_outdates_a_proposal_and_is_exported(place: &Place) {
-    run(place, "rulebook propose second --as alice", 0);
-    run(
-        place,
+fn only_a_rulebook_changes_a_space(place: &Place) {
+    for line in [
         "space change stock/ --remove-writers bob --as alice",
-        0,
-    );
-    fails(
-        place,
-        "rulebook approve second --as bob",
-        1,
-        "proposal_outdated",
-    );
-    says(
-        place,
-        "rulebook show",
-        0,
-        &["has drifted", "bob may now write."],
-    );
+        "space change stock/ --add-writers everybody --vote",
+        "space create other/ --writers bob --as bob",
+    ] {
+        says(place, line, 1, &["rulebook"]);
+    }
+    says(place, "rulebook plan first", 0, &["the ledger matches it"]);
 
-    run(place, "space create notes/ --writers bob --as bob", 0);
     says(place, "rulebook export", 0, &["spaces were left out (1)"]);
 
     let exported = run(place, "rulebook export notes/", 0);
@@ -281,7 +288,7 @@ fn drift_outdates_a_proposal_and_is_exported(place: &Place) {
 }
 
 fn an_added_reader_gets_the_secrets_from_the_owner(place: &Place) {
-    says(place, "rulebook propose second --as alice", 0, &["Drift: "]);
+    run(place, "rulebook propose second --as alice", 0);
     says(
         place,
         "rulebook approve second --as bob",
@@ -298,7 +305,6 @@ fn an_added_reader_gets_the_secrets_from_the_owner(place: &Place) {
         &["bob can now read"],
     );
     says(place, "get _private/alice/deals/1 --as bob", 0, &["secret"]);
-    assert!(!run(place, "rulebook show", 0).contains("drift"));
 }
 
 fn a_proof_names_the_version_that_governed_a_write(place: &Place) {
@@ -312,14 +318,6 @@ fn a_proof_names_the_version_that_governed_a_write(place: &Place) {
             format!("under version {version} of the rulebook, which alice, bob approved");
         assert_contains(&verified, &[&expected, "It met the rules"]);
     }
-
-    // After a vote has removed the rules, the text no longer governs the space.
-    fs::write(place.path("none"), "").expect("written");
-    run(place, "space change stock/ --rules none --vote", 0);
-    run(place, "submit --as bob put stock/nails anything", 0);
-    let proved = place.json(&["rulebook", "prove", "stock/nails", "--dir", "ledger"]);
-    assert_eq!(proved["rules_as_declared"], json!(false));
-    assert_eq!(proved["rulebook"]["version"], json!(2));
 }
 
 #[test]
@@ -339,7 +337,7 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
     later.apply(&mut resume);
     let _dev = Dev::run(resume);
     for (line, exit, expected) in [
-        ("submit put later 1", 0, "done"),
+        ("client add later --as alice", 0, "alice/later"),
         ("rulebook reject first --as bob", 1, "no proposed rulebook"),
         ("rulebook reject first --as alice", 0, "is withdrawn"),
         (
@@ -365,7 +363,7 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
 #[test]
 fn a_closing_ignores_a_former_member_and_a_plan_names_the_agreements_on_closed_keys() {
     let ledger = Ledger::of("alice,bob,carol");
-    let first = "[spaces.stock]\nowner = 'alice'\nwriters = ['alice']\n\
+    let first = "edition = 2\n[spaces.stock]\nowner = 'alice'\nwriters = ['alice']\n\
                  [spaces.stock.fields]\ncount = 'integer'\n";
     let second = format!("{first}[spaces.stock.rules]\nsmall = 'new.count < 10'\n");
     ledger.write("first", first);

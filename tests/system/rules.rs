@@ -48,6 +48,8 @@ fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
     }
     run(&place, "space create n/ --writers alice --rules two", 0);
     run(&place, "submit --as alice put n/1 5", 0);
+    // A scratch pad takes this key only until it has a protected space.
+    run(&place, "submit put c/1 junk", 0);
     dry_runs_change_nothing(&place);
     a_sole_owner_is_told_how_to_start_the_vote(&place);
     joint_owners_weaken_rules_together(&place);
@@ -80,31 +82,7 @@ fn only_a_vote_erases_against_a_rule(place: &Place) {
     says(place, "get f/1", 1, "forgotten");
 }
 
-#[test]
-fn a_ledger_of_format_3_explains_what_its_revision_lacks() {
-    let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice", "--format", "3"]);
-    fs::write(place.path("old"), "same = 'old == null || new == old'").expect("written");
-    fs::write(place.path("new"), "half = 'new > 0.5'").expect("written");
-    let create = "space create n/ --writers alice --rules";
-    says(
-        &place,
-        &format!("{create} new"),
-        2,
-        "needs_newer_format: a ledger of format 4",
-    );
-    run(&place, &format!("{create} old"), 0);
-    says(
-        &place,
-        "submit --as alice put n/1 500.0",
-        0,
-        "\"same\" fails",
-    );
-    assert!(!run(&place, "submit --as alice put n/2 500", 0).contains("warning"));
-}
-
 fn a_claimed_space_gets_its_writers_after_its_rules(place: &Place) {
-    run(place, "submit put c/1 junk", 0);
     let create = "space create c/ --writers bob --evict --rules one --as alice --dir ledger";
     let space = place.json(&Vec::from_iter(create.split(' ')));
     assert_eq!(space["writers"], json!(["bob"]));

@@ -89,12 +89,12 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
             ["alice", "alice/billing", "bob", "bob/shop", "carol", "dave"]
         );
     }
-    let approve = |member: &str| json(&format!("member approve {ballot} --dir ledger/{member}"));
+    let approve = |member: &str| json(&format!("ballot approve {ballot} --dir ledger/{member}"));
     assert_eq!(approve("bob")["approvals"], 2);
     assert_ne!(submit(&place, "--key billing put i/1 eleven"), 0);
     assert_eq!(approve("carol")["result"], "done");
     assert_eq!(submit(&place, "--key billing put i/1 eleven"), 0);
-    json("client strike billing --dir ledger/alice");
+    json("client revoke billing --dir ledger/alice");
     assert_eq!(submit(&place, "--key billing put i/1 twelve"), DENIED);
     let in_vain = "space change i/ --add-writers nobody --vote --dir ledger";
     refused(&place, in_vain, "bad_rules");
@@ -109,7 +109,7 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
 }
 
 #[test]
-fn format_1_founds_what_older_members_run_and_its_successor_stays_so() {
+fn format_1_has_no_named_clients_and_its_successor_stays_so() {
     let place = Place::new();
     let dev = Dev::start(&place, &words("--format 1 --members 1"));
     assert_eq!(genesis(&place, "ledger"), (json!(1), json!("kv")));
@@ -153,7 +153,6 @@ fn members_are_called_as_asked_or_nothing_is_made() {
             "--names alice,bob --members 3",
             "conflicting_options: --names has 2",
         ),
-        ("--names alice --format 200", "invalid_arguments: --format"),
     ] {
         refused(&place, &format!("init --dir ledger {flags}"), says);
         assert!(!place.path("ledger").exists(), "{flags}");

@@ -21,9 +21,7 @@ impl Ledger {
     /// Starts the founders, and also returns what `init` printed on standard error.
     fn found(names: &str) -> (Self, String) {
         let (place, running) = (Place::new(), BTreeMap::new());
-        let init = place.run(&words(&format!(
-            "init --dir . --clients members --names {names}"
-        )));
+        let init = place.run(&words(&format!("init --dir . --names {names}")));
         assert_eq!(code(&init), 0, "{}", err(&init));
         let mut ledger = Self { running, place };
         names.split(',').for_each(|name| ledger.start(name));
@@ -31,6 +29,7 @@ impl Ledger {
     }
 
     fn start(&mut self, name: &str) {
+        self.place.open_api(name);
         self.running.insert(name.into(), self.place.start(name));
     }
 
@@ -172,6 +171,7 @@ fn a_ledger_outlives_the_keys_and_addresses_of_all_its_founders() {
     let (mut ledger, said) = Ledger::found("alice,bob");
     assert!(said.contains("warning: with two members"), "{said}");
     ledger.run("alice", "client add shop");
+    ledger.run("alice", "space create first --writers alice");
     for name in ["alice", "bob"] {
         let (before, settings) = (ledger.status(name), ledger.run(name, "config print").0);
         ledger.finishes(name, "member identity");
@@ -243,6 +243,7 @@ fn a_ledger_outlives_the_keys_and_addresses_of_all_its_founders() {
 fn four_members_survive_what_ends_a_ledger_of_three() {
     let (mut ledger, said) = Ledger::found("north,north-2,south,south-2");
     assert!(!said.contains("warning"), "{said}");
+    ledger.run("north", "space create first --writers north");
     ledger.run("north", "submit put first 1 --as north");
     ledger.restore(&ledger.leader());
     ledger.is_whole();

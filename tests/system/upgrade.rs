@@ -1,20 +1,22 @@
 //! Upgrades by consent and closed ledgers, with real members.
 //!
 //! The rules are tested in detail in `consortium::ledger`, continuing after a pause in the
-//! simulator, and the program of an earlier release in `campaign upgrade`.
+//! simulator, and the program of the previous release in `campaign upgrade`.
 
 use std::fs;
 use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::thread;
 
 use consortium::api::Wait;
 use consortium::blocks::{GENESIS_VERSION, Genesis, LedgerRules};
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::committee::MemberId;
 use consortium::membership::register::Register;
 use consortium::membership::register::upgrade::{Payload, Upgrade};
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, assert_error, code, err};
+use crate::support::{Dev, Place, assert_error, check_history, code, err};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -37,11 +39,11 @@ fn until_waiting(place: &Place, name: &str, expected: &Value) {
 
 /// Asserts that only a named client may write, and only until its name is revoked.
 fn assert_closed(place: &Place) {
-    let put = "submit --dir ledger/alice --key billing put greeting hello";
+    let put = "submit --dir ledger/alice --key billing put notes/1 hello";
     assert_refused(place, put, "not_listed: client add NAME");
     place.done(&words("client add billing --dir ledger/alice"));
     place.done(&words(put));
-    place.done(&words("client strike billing --dir ledger/alice"));
+    place.done(&words("client revoke billing --dir ledger/alice"));
     assert_refused(
         place,
         put,
@@ -53,7 +55,7 @@ fn assert_closed(place: &Place) {
 fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     let place = Place::new();
     let json = |line: &str| place.json(&words(line));
-    let dev = Dev::start(&place, &words("--names alice,bob --format 2"));
+    let dev = Dev::start(&place, &words("--names alice,bob --format 2 --application kv"));
     let close = "member client admit members --dir ledger";
     assert_refused(&place, close, "needs_newer_format: needs format 3");
     let too_new = "upgrade consent --format 200 --dir ledger/alice";
@@ -107,19 +109,16 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
 }
 
 #[test]
-fn a_ledger_can_be_founded_for_members_and_their_clients() {
+fn a_new_ledger_admits_only_members_and_their_clients() {
     let place = Place::new();
-    let init = "init --dir ledger --names alice --clients members";
-    assert_refused(
-        &place,
-        &format!("{init} --format 2"),
-        "needs_newer_format: needs format 3",
-    );
-    place.done(&words(init));
+    place.done(&words("init --dir ledger --names alice"));
+    place.open_api("ledger/alice");
     let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
     let genesis: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(genesis["parameters"]["clients"], "members");
     let _member = place.start("ledger/alice");
+    let create = "space create notes/ --writers everybody --as alice --dir ledger/alice";
+    place.done(&words(create));
     assert_closed(&place);
 
     // A stranger needs an invitation, which fixes its name.
@@ -134,6 +133,51 @@ fn a_ledger_can_be_founded_for_members_and_their_clients() {
     place.done(&words(&format!("{invite} dave")));
     assert_refused(&place, &join, "invited_under_other_name");
     place.done(&words(&format!("{join} --name dave")));
+}
+
+#[test]
+fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
+    let place = &Place::new();
+    let json = |line: &str| place.json(&words(line));
+    let _dev = Dev::start(place, &words("--members 2 --format 6"));
+    for space in ["orders/", "people/ --forgettable"] {
+        json(&format!("space create {space} --writers everybody --dir ledger"));
+    }
+    let erasable = "submit put people/1 Ann --dir ledger";
+    assert_refused(place, erasable, "needs_upgrade");
+
+    let mut results = Vec::new();
+    let since = thread::scope(|scope| {
+        let (sender, written) = sync_channel(1_000);
+        scope.spawn(move || {
+            for number in 0.. {
+                let result = json(&format!("submit put orders/{number} due --dir ledger"));
+                if sender.send(result).is_err() {
+                    break;
+                }
+            }
+        });
+
+        results.push(written.recv().expect("a write in format 6"));
+        json("upgrade consent --dir ledger/member-0 --format 7");
+        let done = json("upgrade consent --dir ledger/member-1 --format 7");
+        assert_eq!(done["rules"]["format"], 7);
+        let since = done["since"].as_u64().expect("a height");
+        while results.last().is_some_and(|last| last["height"].as_u64() < Some(since)) {
+            results.push(written.recv().expect("every write succeeds"));
+        }
+        since
+    });
+    assert!(results[0]["height"].as_u64() < Some(since));
+
+    json(erasable);
+    assert_refused(place, "submit put stray 1 --dir ledger", "undeclared");
+    let stray = json!({"operation": {"put": {"key": "stray", "value": "1"}}});
+    let (status, problem) = place.post("ledger/member-0", &stray);
+    assert_eq!((status, &problem["code"]), (422, &json!("undeclared")));
+
+    place.agree(&["--dir", "ledger"], 2);
+    check_history(place, 2, &results);
 }
 
 /// Submits a switch to the next format, signed as a future release of the only member would sign.
@@ -153,8 +197,8 @@ async fn submit_future_switch(place: &Place) {
 
     let api = place.json(&words("status --dir ledger"))["members"][0]["api"].clone();
     let api = Api::new(api.as_str().expect("an address")).expect("a valid address");
-    let rules = Rules::of(&genesis).expect("a valid genesis file");
-    let (doors, options) = (Arc::new(Doors(vec![api])), Options::default());
+    let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
+    let (doors, options) = (Arc::new(HttpTransport(vec![api])), Options::default());
     let client = Client::new(doors, rules, &genesis.parameters, identity, options);
     let submitted = client.submit(switch.to_operation().to_bytes().into(), Wait::Durable);
     let result = submitted.await.expect("its block is certified").result;

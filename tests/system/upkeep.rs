@@ -39,7 +39,7 @@ fn files(place: &Place, extension: &str) -> Vec<PathBuf> {
 #[test]
 fn a_damaged_segment_is_replaced_and_a_failing_snapshot_is_reported() {
     let place = Place::new();
-    let init = "init --members 1 --dir ledger --checkpoint-blocks 8 --segment-bytes 4096";
+    let init = "dev --no-start --members 1 --dir ledger --checkpoint-blocks 8 --segment-bytes 4096";
     place.done(&init.split(' ').collect::<Vec<_>>());
     let _member = place.start(DIR);
     // The values on both sides keep the marked one out of the segments that change.

@@ -14,8 +14,8 @@ use std::process::Stdio;
 use crate::rotating::{Ledger, is_seated};
 use crate::support::{Dev, Place, Running, assert_error, code, err};
 use consortium::blocks::Step;
-use consortium::storage::write_sealed;
-use serde_json::Value;
+use consortium_storage::write_sealed;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512};
 
 /// The secret in the key file of a member; none while a hand-over changes the file.
@@ -160,10 +160,13 @@ fn the_command_line_resumes_from_remembered_views_and_still_saves_complete_proof
     };
     place.until("a file that no longer starts at view 1", || {
         run("key rotate --dir ledger/member-0");
-        run("submit --dir ledger put order due");
+        let put = json!({"operation": {"put": {"key": "order", "value": "due"}}});
+        assert_eq!(place.post("ledger/member-0", &put).0, 200);
+        run("get order --dir ledger");
         remembered().filter(|steps| steps[0].body.next.0 > 1)
     });
     assert_eq!(run("get order --dir ledger")["certified"], true);
+    run("upgrade consent --dir ledger/member-0");
     for command in [
         "get order",
         "list order",
@@ -201,6 +204,7 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
         "nobody is seated before it caught up"
     );
     let joined = secret(&ledger.place.path(&key("delta")));
+    ledger.place.open_api("delta");
     ledger
         .running
         .push(("delta".into(), ledger.place.start("delta")));
@@ -215,7 +219,11 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     // A member that has a seat goes.
     let delta = ledger.id("delta");
     let mut gone = ledger.stop("delta");
-    ledger.vote("remove", &delta);
+    for (name, _) in &ledger.running {
+        if ledger.done(&["member", "remove", &delta, "--dir", name])["result"] == "done" {
+            break;
+        }
+    }
     ledger.write_until("the end of its seat", |members| {
         !is_seated(members, "delta")
     });
@@ -439,7 +447,7 @@ fn a_pin_settles_which_chain_a_newcomer_follows() {
 #[test]
 fn what_is_no_pin_is_refused_with_the_form_of_one() {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "ledger"]);
+    place.found(&["--members", "1"]);
     let refused = place.run(&["start", "--dir", "ledger/member-0", "--pin", "7"]);
     assert_eq!(code(&refused), 2);
     assert_error(

@@ -1,5 +1,4 @@
-// The encryption of confidential spaces, against RFC 9180 and the vectors that all clients share,
-// and the search for mistyped keys that would publish a secret.
+// The encryption of confidential spaces, against RFC 9180 and the vectors that all clients share.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -9,10 +8,7 @@ import { bytes, hex, join, text, unhex } from "../bytes.js";
 import { EpochKeys, ReadingSecret, readReadingKey } from "../confidential.js";
 import { CONTENT_BYTES_MAX, verifyDisclosure } from "../disclosure.js";
 import * as hpke from "../hpke.js";
-import { matches } from "../near-miss.js";
 import { fileOf, Pins } from "../pins.js";
-import { looksLikeRecord } from "../first-edition.js";
-import { Spaces } from "../space-search.js";
 
 const vectors = JSON.parse(
   readFileSync(new URL("../../../tests/golden/confidential.json", import.meta.url), "utf8"),
@@ -162,46 +158,5 @@ test("an accepted key, or the client's own new one, explains no other change", a
     const advanced = pins.advance(next, signedBy ? keyOf(signedBy) : undefined, keyOf(9), true);
     if (refusal) await assert.rejects(advanced, refusal);
     else assert.ok(await advanced.then(() => pins.has(next, keyOf(9))));
-  }
-});
-
-/** Returns the keys that `key` may stand for if the only space is at `prefix`. */
-async function corrections(prefix, key, writers = ["#private-fields"]) {
-  const space = { prefix: bytes(prefix), mode: "change", forgettable: true, writers };
-  // This connection cannot read pages, so a request would fail the test.
-  const spaces = new Spaces({ isScoped: () => false }, { spaces: [space], next: null });
-  const meant = [];
-  for await (const found of matches(spaces, bytes(key))) meant.push(text(found.meant));
-  return meant;
-}
-
-test("a missing slash or one wrong letter is a near miss only of private fields", async () => {
-  const withoutSlash = ["invoices1", "invoices-1", "/Invoices_1"];
-  const misspelt = ["invoice/1", "invioces/1", "invoicess/1", "Invoises/1", "nvoices/1"];
-  for (const key of [...withoutSlash, ...misspelt]) {
-    assert.deepEqual(await corrections("invoices/", key), ["invoices/1"], key);
-    assert.deepEqual(await corrections("invoices/", key, []), [], key);
-  }
-  assert.deepEqual(await corrections("eu/bills/", "eu/bils/1/2"), ["eu/bills/1/2"]);
-  assert.deepEqual(await corrections("invoices/", "in_voices/1"), ["invoices/1"]);
-});
-
-test("two wrong letters, or one in a short prefix, make another word", async () => {
-  for (const key of ["invoices/1", "involves/1", "invoic/1", "ivnoicse/1", "invoice"]) {
-    assert.deepEqual(await corrections("invoices/", key), [], key);
-  }
-  assert.deepEqual(await corrections("tax/", "fax/1"), []);
-});
-
-test("a record has a public field and another one, but an update needs only the other", () => {
-  const cases = [
-    ['{"status":"due","price":1}', true, true],
-    ['{"price":1}', false, true],
-    ['{"status":"due"}', false, false],
-    ["text", false, false],
-  ];
-  for (const [value, asPut, asUpdate] of cases) {
-    assert.equal(looksLikeRecord(bytes(value), ["status"], false), asPut, value);
-    assert.equal(looksLikeRecord(bytes(value), ["status"], true), asUpdate, value);
   }
 });

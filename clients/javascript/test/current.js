@@ -8,7 +8,7 @@ import { bytes, hex } from "../bytes.js";
 import { Key, text, Verifier } from "../index.js";
 import { viewChainOf } from "../proofs.js";
 import { GRACE_MS, Round } from "../read-round.js";
-import { Front, Ledger, older, unchallenged, until } from "./support.js";
+import { Front, Ledger, unchallenged, until } from "./support.js";
 
 const NONCE = new Uint8Array(32).fill(7);
 const HEIGHT = 10;
@@ -99,14 +99,14 @@ test("a sole founder needs a witness if the client lists one", () => {
   assert.ok(roundOf(count, 1, 1).isCurrent);
   for (const listed of [2, 3, 4]) {
     const alone = roundOf(count, listed, 1);
-    assert.deepEqual([alone.isCurrent, alone.lacksOnlyWitness], [false, true]);
+    assert.deepEqual([alone.isCurrent, alone.isAttested], [false, true]);
     assert.ok(roundOf(count, listed, 2).isCurrent);
   }
 });
 
 test("members that deny access do not count as listed", () => {
   const round = Object.assign(roundOf({ confirmed: 1, quorum: 3, seats: 4 }, 4, 1), { denied: 3 });
-  assert.match(round.shortfall, /could not get it confirmed by others/);
+  assert.equal(round.serving, 1);
 });
 
 test("a write waits briefly once a correct member has denied access", () => {
@@ -160,25 +160,6 @@ test("two addresses of one member are one seat", async () => {
   await assertSignsNothing(members);
 });
 
-test("older members mark a read, but stop no write", async () => {
-  const old = [];
-  for (const place of ledger.apis.keys()) old.push(await proxy(place, older()));
-  const newer = [await notRelaying(2), await notRelaying(3)];
-  for (const others of [old.slice(2), newer, [await mute(), await mute()]]) {
-    const client = await ledger.client({ members: [...old.slice(0, 2), ...others] });
-    await client.put("older", "1");
-    assert.match((await client.get("older")).stale, /older release/);
-  }
-});
-
-test("one member gains nothing by posing as an older one", async () => {
-  const poser = await proxy(0, older());
-  const client = await ledger.client({ members: [poser, ...ledger.apis.slice(1)] });
-  await client.put("poser", "1");
-  assert.equal((await client.get("poser")).stale, undefined);
-  await assertSignsNothing([poser, await notRelaying(1), await mute(), await mute()]);
-});
-
 test("attestations of a newer view count once its step is verified", async () => {
   const earlier = await writer.get("huge");
   const rotate = () => ledger.run("key", "rotate", "--dir", ledger.members[1].dir);
@@ -199,7 +180,7 @@ test("attestations of a newer view count once its step is verified", async () =>
   };
   const prove = (asking) => asking("v1/kv?key=00&views=false").then(() => earlier);
   await until("the step", async () => {
-    tally.add((await tally.fetch(new URL(ledger.apis[0]), ask, true, prove)).attestations);
+    tally.add((await tally.fetch(ask, true, prove)).attestations);
     return viewChainOf(verifier).newest === 1;
   });
   const counts = [height - 1, height, certified.height].map((at) => tally.count(at).confirmed);

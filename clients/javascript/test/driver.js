@@ -104,12 +104,12 @@ const CALLS = {
       closed: closed.map(({ prefix }) => Buffer.from(prefix).toString()),
     }));
   },
-  async connect({ members, seconds, home, signer, allow_near_miss: allowNearMiss }) {
+  async connect({ members, seconds, home, signer }) {
     const key = await Key.fromText(readFileSync(`${home}/${signer}.key`, "utf8"));
     const timeoutMs = 1000 * seconds;
     const pins = pinFiles(home);
     const open = members[0].startsWith("https:") ? connect : Client.connect;
-    client = await open({ members, genesis, key, timeoutMs, pins, allowNearMiss });
+    client = await open({ members, genesis, key, timeoutMs, pins });
   },
   async create_space({ prefix, writers, mode, forgettable, rules, readers, hide_keys: hideKeys }) {
     await client.createSpace(prefix, { writers, mode, forgettable, rules, readers, hideKeys });

@@ -293,7 +293,7 @@ test("readers are added with or without the past, and removed", async () => {
 
   await named("dave/gone").then(async (gone) => sync(await gone.put("sync", ""), maker));
   await confidential.changeReaders(space, { add: ["dave/gone"] });
-  await ledger.run("--dir", "ledger/dave", "client", "strike", "gone");
+  await ledger.run("--dir", "ledger/dave", "client", "revoke", "gone");
   await maker.put("sync", "");
   await assert.rejects(maker.put(`${space}d`, "d"), { code: "revoked_reader" });
   await confidential.changeReaders(space, { remove: ["dave/gone"] });

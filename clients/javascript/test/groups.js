@@ -130,32 +130,6 @@ test("one member's page of spaces does not stand for the height", async () => {
   assert.ok(!seen.some(({ url }) => url.startsWith(SUBMIT)));
 });
 
-test("a put that fails does not fail its neighbours", async () => {
-  const writers = ["alice"];
-  await owner.createSpace("mixed/once", { writers, mode: "once" });
-  await owner.createSpace("mixed/people", { writers, forgettable: true });
-  await owner.createSpace("_private/alice/mixed/", { writers, readers: [] });
-  await owner.put("mixed/once", "first");
-  const cases = [
-    ["mixed/1", "1", 0],
-    ["mixed/once", "second", "fixed"],
-    ["mixed/large", "v".repeat(131070), "too_large"],
-    ["mixed/people1", "Ann", "forgettable"],
-    ["mixed/People1", "Ann", "near_miss"],
-    ["_private/alice/mixed/1", "Ann", 0],
-    ["mixed/2", "1", 0],
-  ];
-  const entries = cases.map(([key, value]) => [key, value]);
-  for (const [i, outcome] of (await outcomesOf(owner, entries)).entries()) {
-    assert.equal(outcome.code, cases[i][2]);
-    assert.ok(!outcome.proof?.includes(hex(bytes("Ann"))));
-  }
-  assert.equal(text((await owner.get("_private/alice/mixed/1")).value), "Ann");
-  await assert.rejects(owner.putMany(entriesOf(["a", bytes("a")])), /twice/);
-  await assert.rejects(owner.putMany(["ab"]), TypeError);
-  assert.deepEqual(await owner.putMany(new Map()), []);
-});
-
 test("a group that members refuse is split until the cause is alone", async () => {
   for (const [status, code] of [
     [422, "invalid"],
@@ -276,4 +250,32 @@ test("results that a response does not prove are fetched or sent again", async (
   await (await behind(1, submissions(postpone))).client.putMany(entriesOf(keys));
   assert.deepEqual(postponements, []);
   await assertWrittenOnce(keys);
+});
+
+// This comes last, because the other tests need a scratch pad, which has no protected space.
+test("a put that fails does not fail its neighbours", async () => {
+  const writers = ["alice"];
+  await owner.createSpace("mixed/n", { writers });
+  await owner.createSpace("mixed/once", { writers, mode: "once" });
+  await owner.createSpace("mixed/people", { writers, forgettable: true });
+  await owner.createSpace("_private/alice/mixed/", { writers, readers: [] });
+  await owner.put("mixed/once", "first");
+  const cases = [
+    ["mixed/n1", "1", 0],
+    ["mixed/once", "second", "fixed"],
+    ["mixed/n3", "v".repeat(131070), "too_large"],
+    ["mixed/people1", "Ann", "forgettable"],
+    ["mixed/People1", "Ann", "undeclared"],
+    ["_private/alice/mixed/1", "Ann", 0],
+    ["mixed/n2", "1", 0],
+  ];
+  const entries = cases.map(([key, value]) => [key, value]);
+  for (const [i, outcome] of (await outcomesOf(owner, entries)).entries()) {
+    assert.equal(outcome.code, cases[i][2]);
+    assert.ok(!outcome.proof?.includes(hex(bytes("Ann"))));
+  }
+  assert.equal(text((await owner.get("_private/alice/mixed/1")).value), "Ann");
+  await assert.rejects(owner.putMany(entriesOf(["a", bytes("a")])), /twice/);
+  await assert.rejects(owner.putMany(["ab"]), TypeError);
+  assert.deepEqual(await owner.putMany(new Map()), []);
 });

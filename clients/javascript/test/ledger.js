@@ -320,26 +320,6 @@ test("one member's refusal of a write does not stand", async () => {
   assert.equal((await writer.put("r", "1")).code, 0);
 });
 
-test("old proofs of one member bring no plain value into a forgettable space", async () => {
-  const old = new Map();
-  const replay = (path, forward) => {
-    if (!path.includes("certified=")) return forward();
-    if (!old.has(unchallenged(path))) old.set(unchallenged(path), forward());
-    return old.get(unchallenged(path));
-  };
-  const early = await (await meddled(replay)).sign(put("late/1", "Ann"));
-  await billing.createSpace("late/", { writers: ["alice"], forgettable: true });
-  const others = ledger.apis.slice(1);
-  for (const members of others) await reaches(members);
-  const writer = await meddled(replay, others);
-  await assert.rejects(writer.put("late/1", "Ann"), { code: "forgettable", proved: undefined });
-  await assert.rejects(writer.send(early), { code: "forgettable", proved: undefined });
-  // Nor where it is the only one that answers.
-  const members = [front.url, `${front.url}/nothing`];
-  const alone = await ledger.client({ members, timeoutMs: 1000 });
-  await assert.rejects(alone.sign(put("late/1", "Ann")), { code: "timed_out" });
-});
-
 test("one member's height does not move the expiry", async (t) => {
   const expiryOf = (signed) => Number(Buffer.from(signed).readBigUInt64LE(56));
   const telling = (height) =>
@@ -418,65 +398,6 @@ test("an id means the same here and on the command line", async () => {
   await assert.rejects(same.put("order", "void", { id: "order-17" }), { code: "conflict" });
 });
 
-test("a forgettable value is read until its owner has it erased", async () => {
-  await billing.createSpace("people/", { writers: ["alice"], forgettable: true });
-  const both = { do: ["open", "people/1"].map((key) => ({ key, value: "Ann" })) };
-  const unsent = { code: "forgettable", proved: undefined };
-  await assert.rejects(billing.put("people/1", "Ann"), unsent);
-  await client.put("open", "fresh");
-  await assert.rejects(client.transact(both), unsent);
-  await assert.rejects(billing.putForgettable("open", "Ann"), { code: "no_space" });
-  const options = { id: "ann", salt: randomBytes(32) };
-  assert.ok((await billing.putForgettable("people/1", "Ann", options)).holders >= 2);
-  await billing.putForgettable("people/1", "Ann", options);
-  const { entry, proof } = await billing.record("people/1");
-  assert.deepEqual([entry.version, text(await client.reveal(entry))], [1, "Ann"]);
-  const liar = await meddled(changing((body) => body.replace("Ann", "Eve")));
-  await until(
-    "the first member",
-    async () =>
-      (
-        await fetch(
-          `${ledger.apis[0]}/v1/forgettable?key=people/1&digest=${text(entry.value).slice(12)}`,
-        )
-      ).ok,
-  );
-  await assert.rejects(liar.reveal(entry), ProofError);
-  await billing.forget("people/1");
-  await assert.rejects(billing.reveal((await billing.record("people/1")).entry), {
-    code: "forgotten",
-  });
-  await until("the erasure", () =>
-    client.reveal(entry).then(
-      () => false,
-      ({ code }) => code === "forgotten",
-    ),
-  );
-  await verify({ proof });
-});
-
-test("events are chosen by prefix and by signer, and lead to proofs", async () => {
-  const first = async (following) => {
-    for await (const event of client.events(following)) return event;
-  };
-  const event = await first({ prefix: "t/b" });
-  assert.ok(event.operation.transact && Date.parse(event.time) > 0);
-  assert.equal((await client.transaction(event)).sequence, event.sequence);
-  assert.equal((await first({ signer: "alice/billing" })).operation.create_space.prefix, "in/");
-  const names = new Set();
-  const { sequence: end } = (await client.get("b")).certified;
-  for await (const { sequence, operation } of client.events()) {
-    names.add(Object.keys(operation)[0]);
-    if (sequence === end - 1) break;
-  }
-  for (const name of ["cas", "del", "change_space", "forget"]) assert.ok(names.has(name), name);
-  await assert.rejects(first({ signer: "" }), { code: "malformed" });
-  assert.deepEqual(
-    await all(client.events({ prefix: "none", signal: AbortSignal.timeout(200) })),
-    [],
-  );
-});
-
 test("a put under another member's prefix is rejected with the reason", async () => {
   const refusal = await billing.put("bob/1", "mine").catch((error) => error);
   assert.equal(refusal.code, "reserved");
@@ -542,4 +463,85 @@ test("proofs hold after views have rotated", async () => {
     assert.ok(new Verifier(ledger.genesis).check(proved.proof).certified.view >= 2);
     await verify(proved);
   }
+});
+
+// These come last, because the tests above need a scratch pad, which has no forgettable space.
+test("old proofs of one member bring no plain value into a forgettable space", async () => {
+  const old = new Map();
+  const replay = (path, forward) => {
+    if (!path.includes("certified=")) return forward();
+    if (!old.has(unchallenged(path))) old.set(unchallenged(path), forward());
+    return old.get(unchallenged(path));
+  };
+  const early = await (await meddled(replay)).sign(put("late/1", "Ann"));
+  await billing.createSpace("late/", { writers: ["alice"], forgettable: true });
+  const others = ledger.apis.slice(1);
+  for (const members of others) await reaches(members);
+  const writer = await meddled(replay, others);
+  await assert.rejects(writer.put("late/1", "Ann"), { code: "forgettable", proved: undefined });
+  await assert.rejects(writer.send(early), { code: "forgettable", proved: undefined });
+  // Nor where it is the only one that answers.
+  const members = [front.url, `${front.url}/nothing`];
+  const alone = await ledger.client({ members, timeoutMs: 1000 });
+  await assert.rejects(alone.sign(put("late/1", "Ann")), { code: "timed_out" });
+});
+
+test("a forgettable value is read until its owner has it erased", async () => {
+  await billing.createSpace("people/", { writers: ["alice"], forgettable: true });
+  await billing.createSpace("open", { writers: ["everybody"] });
+  const both = { do: ["open", "people/1"].map((key) => ({ key, value: "Ann" })) };
+  const unsent = { code: "forgettable", proved: undefined };
+  await assert.rejects(billing.put("people/1", "Ann"), unsent);
+  await client.put("open", "fresh");
+  await assert.rejects(client.transact(both), unsent);
+  await assert.rejects(billing.putForgettable("open", "Ann"), { code: "no_space" });
+  const options = { id: "ann", salt: randomBytes(32) };
+  assert.ok((await billing.putForgettable("people/1", "Ann", options)).holders >= 2);
+  await billing.putForgettable("people/1", "Ann", options);
+  const { entry, proof } = await billing.record("people/1");
+  assert.deepEqual([entry.version, text(await client.reveal(entry))], [1, "Ann"]);
+  const liar = await meddled(changing((body) => body.replace("Ann", "Eve")));
+  await until(
+    "the first member",
+    async () =>
+      (
+        await fetch(
+          `${ledger.apis[0]}/v1/forgettable?key=people/1&digest=${text(entry.value).slice(12)}`,
+        )
+      ).ok,
+  );
+  await assert.rejects(liar.reveal(entry), ProofError);
+  await billing.forget("people/1");
+  await assert.rejects(billing.reveal((await billing.record("people/1")).entry), {
+    code: "forgotten",
+  });
+  await until("the erasure", () =>
+    client.reveal(entry).then(
+      () => false,
+      ({ code }) => code === "forgotten",
+    ),
+  );
+  await verify({ proof });
+});
+
+test("events are chosen by prefix and by signer, and lead to proofs", async () => {
+  const first = async (following) => {
+    for await (const event of client.events(following)) return event;
+  };
+  const event = await first({ prefix: "t/b" });
+  assert.ok(event.operation.transact && Date.parse(event.time) > 0);
+  assert.equal((await client.transaction(event)).sequence, event.sequence);
+  assert.equal((await first({ signer: "alice/billing" })).operation.create_space.prefix, "in/");
+  const names = new Set();
+  const { sequence: end } = (await client.get("b")).certified;
+  for await (const { sequence, operation } of client.events()) {
+    names.add(Object.keys(operation)[0]);
+    if (sequence === end - 1) break;
+  }
+  for (const name of ["cas", "del", "change_space", "forget"]) assert.ok(names.has(name), name);
+  await assert.rejects(first({ signer: "" }), { code: "malformed" });
+  assert.deepEqual(
+    await all(client.events({ prefix: "none", signal: AbortSignal.timeout(200) })),
+    [],
+  );
 });

@@ -18,6 +18,9 @@ const PROGRAM = process.env.PROGRAM ?? "consortium";
 /** Generous: other tests run beside these. */
 export const PATIENCE_MS = 60000;
 
+/** Whether this is `./test --long`, which adds variations and larger sizes. */
+export const IS_LONG = process.env.TEST_LONG === "1";
+
 export const exec = promisify(execFile);
 
 /** What `look` gives, once that is something. */
@@ -92,6 +95,14 @@ export class Ledger {
   /** What the program prints. */
   async run(...words) {
     return (await exec(PROGRAM, words, this.#options)).stdout;
+  }
+
+  /** Has the first member sign a JSON operation, which works even in formats that clients refuse. */
+  async post(operation) {
+    const headers = { "content-type": "application/json" };
+    const init = { method: "POST", headers, body: JSON.stringify({ operation }) };
+    const told = await (await fetch(`${this.apis[0]}/v1/transactions`, init)).json();
+    if (told.result?.code !== 0) throw new Error(JSON.stringify(told));
   }
 
   /** A client with a new key, unless `options` have one. */
@@ -206,12 +217,6 @@ export const changing = (change) => async (path, forward) => {
 
 /** Returns `path` without the parameters that differ from one read to the next. */
 export const unchallenged = (path) => path.replace(/&(current|nonce|relay)=[^&]*/g, "");
-
-/** Wraps a `meddle`, so that the member refuses to attest a read, as earlier releases do. */
-export const older = (meddle) => (path, forward) => {
-  if (path.includes("current=")) return { status: 400, body: '{"status":400,"code":"malformed"}' };
-  return meddle ? meddle(path, forward) : forward();
-};
 
 /** Numbers below a bound, the same for one seed. */
 export function chance(seed) {

@@ -7,7 +7,6 @@
 'paid'
 """
 
-from . import format3 as format3  # Programs may use it after a plain `import consortium`.
 from .answers import (
     Agreement,
     Closing,
@@ -23,7 +22,7 @@ from .async_entries import AsyncEntries
 from .asynchronous import AsyncClient, AsyncEvents, AsyncFeed, AsyncListing, PendingListing
 from .attachment import Attachment
 from .business_rules import DryRun
-from .client import Client, Listing
+from .client import Client
 from .credentials import Credentials
 from .disclosure import ConfidentialError
 from .effects import Change
@@ -46,6 +45,7 @@ from .events import Events
 from .feed import Feed
 from .invisible import printable
 from .keys import Key
+from .listing import Listing
 from .opening import ConfidentialEntry
 from .pages_file import WholeAnswer
 from .proofs import Disclosed, Genesis, Page, Pages, Result, Value

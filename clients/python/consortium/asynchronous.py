@@ -19,7 +19,7 @@ from . import sealing
 from .async_entries import AsyncEntries
 from .async_stream import CLOSED, AsyncStream, in_thread
 from .cancellation import Scope
-from .client import Client, Listing
+from .client import Client
 from .credentials import Credentials, File
 from .effects import Change
 from .encoding import Text, raw
@@ -28,10 +28,11 @@ from .event_proofs import Event
 from .events import Events
 from .feed import Feed
 from .keys import Key
+from .listing import Listing
 from .operations import encode_put
 from .outcome import Outcome, after_ends
 from .proofs import Genesis, Page, Result
-from .put_queue import Grouping, PutQueue, check_grouping
+from .put_queue import Grouping, PutQueue
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -132,11 +133,10 @@ class AsyncClient:
         timeout: float = 30.0,
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
-        allow_near_miss: bool = False,
         grouping: Grouping | None = None,
     ) -> None:
         self._client = Client.__new__(Client)
-        self._client._configure(urls, key, timeout, tls, credentials, allow_near_miss, grouping)
+        self._client._configure(urls, key, timeout, tls, credentials, grouping)
         # Fetching the genesis document would block, so it waits until the first call.
         self._chain = None if isinstance(genesis, Genesis) else genesis
         if isinstance(genesis, Genesis):
@@ -159,12 +159,10 @@ class AsyncClient:
         timeout: float = 30.0,
         discover: bool = True,
         tls: ssl.SSLContext | None = None,
-        allow_near_miss: bool = False,
         grouping: Grouping | None = None,
     ) -> Self:
         """Like `Client.connect`."""
-        client = cls(urls, genesis, key, timeout=timeout, tls=tls, allow_near_miss=allow_near_miss)
-        client._client._grouping = check_grouping(grouping)
+        client = cls(urls, genesis, key, timeout=timeout, tls=tls, grouping=grouping)
         await client._run(lambda: client._client._discover(genesis, key, tls, discover))
         return client
 

@@ -17,8 +17,8 @@ from .interface import ClientInterface
 from .listing import Listing
 from .member import Member
 from .operations import STAND_IN
-from .proofs import Result, code_name
 from .records import Moment, Query, stand_in
+from .results import Result, code_name
 from .sealing import Blanker
 from .terms import Step, Transaction
 
@@ -104,19 +104,15 @@ def dry_run(
     operation = Blanker(self).seal(hidden.to_bytes()).hex()
     body = json.dumps({"signer": signer or self._own_key().public, "operation": operation}).encode()
 
-    # The failed key is not part of the verdict, because members of earlier releases omit it.
-    keys: dict[tuple[int, bytes], set[bytes | None]] = {}
-
-    def ask(member: Member, seconds: float) -> tuple[tuple[int, bytes], int]:
+    def ask(member: Member, seconds: float) -> tuple[tuple[int, bytes, bytes | None], int]:
         told = member.ask("/v1/dry-run", seconds, "POST", body, "application/json")
         code, height = told["result"]["code"], told["height"]
         is_typed = type(code) is int and type(height) is int
         need(is_typed and code >= 0, "the result of the dry run is malformed")
         reason = decode(told["result"]["value"], told["result"]["encoding"])
         found, named = suspects(given, code_name(code), reason), told.get("failed", {}).get("index")
-        keys.setdefault((code, reason), set()).add(choose(given, found, [named]))
-        return (code, reason), height
+        return (code, reason, choose(given, found, [named])), height
 
     needed = self._members.convincing(self.genesis.seats)
-    verdict, height = agreed(self._members, needed, self._seen, ask)
-    return DryRun(*verdict, height, keys[verdict].pop() if len(keys[verdict]) == 1 else None)
+    (code, reason, key), height = agreed(self._members, needed, self._seen, ask)
+    return DryRun(code, reason, height, key)

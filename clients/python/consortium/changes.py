@@ -17,8 +17,8 @@ from .event_proofs import INVALID, AgreementStep, Event
 from .keyring import member_prefix
 from .opening import Opener
 from .operations import Operation, read_operation, to_json
-from .proofs import CODES
 from .records import Query
+from .results import CODES
 
 BYTE_FIELDS = ("key", "prefix", "value", "old", "new")
 

@@ -42,7 +42,6 @@ from .errors import (
     maybe_executed,
     need,
 )
-from .event_proofs import Event as Event
 from .events import Events
 from .failed_key import naming_the_key
 from .feed import Feed
@@ -56,21 +55,20 @@ from .first_attempt import (
 )
 from .former_keys import attempt_of_former_key, listing_former_keys, refresh_former_keys
 from .guard import Guard
-from .keyring import Cache
 from .keys import Key, Unsigned
-from .listing import Listing as Listing
+from .listing import Listing
 from .many_puts import put_many
 from .member import Member
 from .members import FAILURES, PAUSE, Members
 from .opening import Opener
-from .operations import FORGETTABLE_BYTES_MAX as FORGETTABLE_BYTES_MAX
-from .operations import STAND_IN, encode_put, encode_sized_put
+from .operations import FORGETTABLE_BYTES_MAX, STAND_IN, encode_put, encode_sized_put
 from .proofs import Genesis, Json, Page, Result, Value, read_group, value_in
 from .put_queue import Grouping, PutQueue, check_grouping, waiting_for
 from .readers import create_confidential
 from .reads import Read
 from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
 from .slots import Table
+from .space_cache import Cache
 from .survey import Surveyor
 from .view_chain import ask_without_steps, verify_response
 
@@ -91,7 +89,6 @@ class Client:
 
     `credentials` are the members' `Credentials`, or the path of a credentials file. If `urls` is
     None, they also list the members. `tls` applies to members without their own CA or certificate.
-    `allow_near_miss` permits keys that nearly match a confidential or forgettable space.
     `grouping` signs concurrent puts together: those of one `directory`, or `any`. The proof of such
     a put shows the keys and values of its whole group. Without it, they only share requests.
     """
@@ -105,10 +102,9 @@ class Client:
         timeout: float = 30.0,
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
-        allow_near_miss: bool = False,
         grouping: Grouping | None = None,
     ) -> None:
-        self._configure(urls, key, timeout, tls, credentials, allow_near_miss, grouping)
+        self._configure(urls, key, timeout, tls, credentials, grouping)
         self.genesis = genesis if isinstance(genesis, Genesis) else self._fetch(genesis)
 
     @classmethod
@@ -121,7 +117,6 @@ class Client:
         timeout: float = 30.0,
         discover: bool = True,
         tls: ssl.SSLContext | None = None,
-        allow_near_miss: bool = False,
         grouping: Grouping | None = None,
     ) -> Self:
         """Returns a client that authenticates with `key`, and needs no token or certificate.
@@ -129,8 +124,7 @@ class Client:
         It finds the other members through one of `urls`, unless `discover` is False. `tls` applies
         only to members with `api_proxy_certificate = "ca"`.
         """
-        client = cls(urls, genesis, key, timeout=timeout, tls=tls, allow_near_miss=allow_near_miss)
-        client._grouping = check_grouping(grouping)
+        client = cls(urls, genesis, key, timeout=timeout, tls=tls, grouping=grouping)
         client._discover(genesis, key, tls, discover)
         return client
 
@@ -149,7 +143,6 @@ class Client:
         timeout: float,
         tls: ssl.SSLContext | None,
         credentials: Credentials | Iterable[Credentials] | File,
-        allow_near_miss: bool,
         grouping: Grouping | None,
     ) -> None:
         """The part of the constructor that uses no network, which `AsyncClient` shares."""
@@ -164,15 +157,13 @@ class Client:
         self._seen = 0
         # Whether the members have said that the credentials may not read every key.
         self._is_scoped = False
-        self._allows_near_misses = allow_near_miss
         self._grouping: str | None = check_grouping(grouping)
         self._puts = PutQueue(self)
         # Until when this client expects each forgettable space that it has asked for.
         self._creations: dict[bytes, float] = {}
-        # The forgettable prefixes for which the entries have salted a value, oldest first.
-        self._salted_prefixes: tuple[bytes, ...] = ()
         self._declarations: Declarations | None = None
-        self._has_format_4 = False
+        # The format that the members have last reported.
+        self._known_format = 0
         self._caches: dict[str | None, Cache] = {}
         # For each signing key, until when its former keys are cached, and those keys.
         self._former_keys: dict[str, tuple[float, dict[tuple[str, int], bool]]] = {}
@@ -345,8 +336,7 @@ class Client:
         if salt_id is not None:
             salt = signer.derive_salt(self.genesis.chain, salt_id, key, value)
         held = stand_in(key, salt, value)
-        plain = encode_put(key, held)
-        sized = encode_sized_put(key, held, len(value)) if guard.has_format_4() else plain
+        sized = encode_sized_put(key, held, len(value))
         # `put` would seal the stand-in if the key is confidential after all, and succeed.
         outcome = outcome_of(lambda: self._submit(sized, id, guard))
         if id is not None and has_code(outcome, "conflict"):
@@ -642,7 +632,7 @@ class Client:
                 # The map also proves a closed key absent, but the ordered tree cannot.
                 if found.value is None and self.genesis.parameters["application"] == "records":
                     confirmed = value_in(record or self.page(Query("record", key)))
-                    # Older verifiers expect the map's proof of an absence.
+                    # Before format 4, a proof file shows an absence with the map.
                     if confirmed.value is not None or self.genesis.format >= 4:
                         return confirmed
                 return found

@@ -1,4 +1,4 @@
-"""Refuses a value that a rulebook of edition 2 does not declare (docs/reference/records.md).
+"""Refuses a value that the rulebook does not declare (docs/reference/records.md).
 
 A client keeps the declarations for a second. That cannot publish a secret, because they list only
 what was public a moment ago, and members repeat the check with their own.
@@ -20,15 +20,18 @@ from .proofs import Page
 from .records import Query
 
 DECLARATIONS = b"_tables/rulebook,terms"
+RULEBOOK_PARTIES = b"_tables/rulebook,agreed"
+"""A short entry that exists if a rulebook of any edition is in effect."""
 AGE_SECONDS_MAX = 1
 SHARED_TABLES = re.compile(rb"(_private/[^/]+/)?_tables/")
 
 Fields = dict[str, "Fields"]
 """The fields of an object, each with those inside it. A simple value has none."""
+ReadPage = Callable[[Query], Page[Any] | None]
 
 
 class Reservation(NamedTuple):
-    """The new prefixes of an open first rulebook of edition 2."""
+    """The new prefixes of an open first rulebook."""
 
     proposer: str
     deadline_us: int
@@ -42,8 +45,12 @@ class Declarations:
     asked_at: float
     answered_at: float = 0.0
     in_effect: dict[bytes, Fields] | None = None
-    """The public fields of each space by its prefix, if the rulebook has edition 2."""
+    """The public fields of each space by its prefix, if a rulebook declares them."""
     reservations: list[Reservation] = field(default_factory=list)
+    has_edition_1: bool = False
+    """Whether a rulebook is in effect that declares nothing."""
+    lacks_rulebook: bool = False
+    """Whether it is proved that no rulebook is in effect."""
 
     def is_recent(self) -> bool:
         return time.monotonic() - self.answered_at < AGE_SECONDS_MAX
@@ -55,7 +62,9 @@ class Declarations:
                 return fields
         return None
 
-    def refusal(self, key: bytes, value: bytes, *, has_space: bool) -> Refused | None:
+    def refusal(
+        self, key: bytes, value: bytes, *, has_space: bool, is_forgettable: bool
+    ) -> Refused | None:
         """Returns why the plain `value` must not be written to `key` or compared with it."""
         if self.in_effect is None:
             # A proposal must not block a space that has been created since.
@@ -67,8 +76,16 @@ class Declarations:
         if fields is None or not has_space:
             advice = "correct the key, or add its space to the rulebook"
             return undeclared(key, "it lies in no space of the rulebook in effect", advice)
-        if not fields or key.startswith(PRIVATE) or admits(fields, value):
+        if key.startswith(PRIVATE) or (fields and admits(fields, value)):
             return None
+
+        if not fields:
+            # Such a space would publish a private record that gets this key by mistake.
+            declared = self.in_effect.values()
+            if is_forgettable or all(private_fields.PARTS_FIELD not in other for other in declared):
+                return None
+            why = "its space declares no fields, although the rulebook has private ones"
+            return undeclared(key, why, "correct the key, or declare the fields of its space")
 
         advice = f"correct the key, or use only the fields {printable(', '.join(fields))}"
         if private_fields.PARTS_FIELD in fields:
@@ -127,14 +144,29 @@ def fits(fields: Fields, value: object) -> bool:
     return True
 
 
-def read_declarations(read_page: Callable[[Query], Page[Any] | None]) -> Declarations:
-    """Lists the declarations. If the token may not read a page, only the members can check."""
+def read_declarations(read_page: ReadPage, *, may_have_edition_1: bool) -> Declarations:
+    """Returns what the rulebook allows. If the token may not read that, only members can check."""
+    found = list_declarations(read_page)
+    if not (found.lacks_rulebook and may_have_edition_1):
+        return found
+
+    parties = read_page(Query("record", RULEBOOK_PARTIES))
+    if parties and parties.items:
+        # The first rulebook may have taken effect between the two reads.
+        found = list_declarations(read_page)
+        found.has_edition_1 = found.lacks_rulebook
+        found.lacks_rulebook = False
+    return found
+
+
+def list_declarations(read_page: ReadPage) -> Declarations:
     found = Declarations(time.monotonic())
     query = Query("list", DECLARATIONS)
     while page := read_page(query):
         for entry in page.items:
             found.add(entry.key, entry.value)
         if page.next is None or found.in_effect is not None:
+            found.lacks_rulebook = found.in_effect is None
             break
         query = replace(query, start=page.next)
 

@@ -106,8 +106,7 @@ class Entries:
 
         It fails with the code `unmet` unless the record exists and has the `expected` values, whose
         numbers are compared digit by digit. Either argument can be JSON text or hold a `Decimal`.
-        The members set the fields, which needs format 5, unless the record is confidential or
-        forgettable.
+        The members set the fields, unless the record is confidential or forgettable.
         """
         self._require("records")
         texts = (it if isinstance(it, str) else compact_json(dict(it)) for it in (fields, expected))

@@ -5,10 +5,10 @@ choice therefore fails the write, but never publishes a secret.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from . import sealing
 from .closed import closing_at
-from .disclosure import sealed_epoch
 from .encoding import part, u
 from .entry import OwnValueMissing, Written
 from .entry_lookup import read
@@ -20,36 +20,31 @@ from .guard import Guard, NeedsSalt
 from .interface import ClientInterface
 from .invisible import quoted
 from .opening import Opener, may_hide
-from .operations import FORGET, STAND_IN
+from .operations import FORGET, STAND_IN, encode_put
 from .records import Query
 from .results import Result
 from .space_search import Found
 from .terms import Step, Transaction
 
-SALTED_PREFIXES_MAX = 1024
-"""The most forgettable prefixes that a client remembers. Beyond that, it drops the oldest."""
-
 
 def write(client: ClientInterface, key: bytes, value: bytes, id: str | None) -> Written:
     steps = (Step(key, value),)
-    guard = Guard(client)
-    if is_lookalike(client, steps[0]):
-        forgettable_spaces(client, steps, guard)
+    plain = encode_put(key, value)
 
     def put() -> Result:
-        # The ordinary put would publish the value if its forgettable space has been removed.
-        if key.startswith(client._salted_prefixes):
-            with listing_former_keys(client, id):
-                spaces = forgettable_spaces(client, steps, guard)
-            if spaces:
-                return client._put_forgettable(key, value, id, guard)
+        # Trying the ordinary put first lets concurrent writes share their requests. It would take a
+        # lookalike for a digest, however, and refuse a value that fits only when it is salted.
+        fits = len(plain) <= client.genesis.parameters["transaction_bytes_max"]
+        if id is None and fits and not STAND_IN.fullmatch(value):
+            with suppress(NeedsSalt):
+                return client.put(key, value)
 
-        # Trying the ordinary put first lets concurrent writes share their requests.
-        try:
-            return client.put(key, value, id=id)
-        except NeedsSalt as error:
-            remember_salted(client, error.prefix)
-        return client._put_forgettable(key, value, id, Guard(client))
+        guard = Guard(client)
+        with listing_former_keys(client, id):
+            spaces = forgettable_spaces(client, steps, guard)
+        if spaces:
+            return client._put_forgettable(key, value, id, guard)
+        return sealing.submit(client, plain, id, guard=guard)
 
     return once(client, put, steps, id)
 
@@ -105,49 +100,23 @@ def once(
     return Written(None)
 
 
-def is_lookalike(client: ClientInterface, step: Step) -> bool:
-    """Returns whether the guard would take a value for one that is salted or encrypted already."""
-    if STAND_IN.fullmatch(step.value or b""):
-        return True
-    return Opener(client).is_needed(step.key) and sealed_epoch(step.value) is not None
-
-
 def forgettable_spaces(
     client: ClientInterface, steps: tuple[Step, ...], guard: Guard
 ) -> dict[bytes, Found]:
     """Returns the spaces of the keys whose values must be salted, but not encrypted."""
     opener, spaces = Opener(client), {}
     for step in steps:
-        if step.value is None or opener.is_confidential(step.key):
+        if step.value is None or opener.is_needed(step.key):
             continue
 
-        # Near misses are left to the check before signing, which would otherwise warn twice.
+        # Whether the value is declared is left to the check before signing.
         for space in guard.inspect((Step(step.key, b""),), is_published=True):
-            if is_lookalike(client, step):
-                what = f"the value for {quoted(step.key)} has the form of a salted digest or of "
-                what += "ciphertext, which a forgettable space cannot store, so nothing was sent"
+            if STAND_IN.fullmatch(step.value):
+                what = f"the value for {quoted(step.key)} has the form of a salted digest, "
+                what += "which a forgettable space cannot store, so nothing was sent"
                 raise Refused(422, "invalid", what)
             spaces[step.key] = space
-            remember_salted(client, space.prefix)
-        if step.key not in spaces:
-            refuse_removed_space(client, step.key)
     return spaces
-
-
-def remember_salted(client: ClientInterface, prefix: bytes) -> None:
-    with client._lock:
-        if prefix not in client._salted_prefixes:
-            client._salted_prefixes = (*client._salted_prefixes, prefix)[-SALTED_PREFIXES_MAX:]
-
-
-def refuse_removed_space(client: ClientInterface, key: bytes) -> None:
-    """Raises if `key`, which has no forgettable space, had one when this client wrote there."""
-    for prefix in client._salted_prefixes:
-        if key.startswith(prefix):
-            what = f"the forgettable space {quoted(prefix)} has been removed, and a value there "
-            what += "would now be plain and permanent, so nothing was sent"
-            advice = "create the space again, or write plain values with a new client"
-            raise Refused(422, "no_space", f"{what}: {advice}")
 
 
 def key_to_forget(client: ClientInterface, key: bytes) -> bytes:

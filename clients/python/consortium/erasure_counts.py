@@ -1,6 +1,6 @@
 """States how often a key has been erased, in a write that is meant to follow those erasures.
 
-If the rulebook has edition 2, the ledger rejects any other write that could restore the value.
+The ledger rejects any other write that could restore the value.
 """
 
 import hashlib

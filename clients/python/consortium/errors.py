@@ -105,7 +105,7 @@ class Forgotten(Error):
 
 
 class UnusableHome(Error, OSError):
-    """The client cannot keep its files. Programs for earlier releases catch this as `OSError`."""
+    """The client cannot keep its files."""
 
 
 class StaleWarning(UserWarning):

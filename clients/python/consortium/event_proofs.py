@@ -4,10 +4,6 @@ A streamed event is only a claim. Its receipt in the certified receipt log binds
 client key, its operation and its result, and the chain of headers binds its time. A few details are
 in no proof: the signer's name, and the JSON form of an operation that this client cannot decode.
 Those are compared with the blocks of other members, called witnesses here.
-
-A member of an earlier release has no `/v1/receipts`. Its events are accepted if enough witnesses
-agree, or else if the transaction's offline proof is valid. There is no unverified mode, so a member
-gains nothing by pretending to be old.
 """
 
 import json
@@ -21,14 +17,15 @@ from .answers import Unreadable
 from .cancellation import sleep
 from .crypto import digest
 from .encoding import decode, fixed, parse_json, time_of, u
-from .errors import AccessError, ProofError, Refused, Unreachable, need
+from .errors import AccessError, Refused, Unreachable, need
 from .event_stream import batches
 from .member import Member, read
 from .members import FAILURES, PATIENCE, PAUSE, Denials, Members, denial
 from .operations import Operation, keys_of, read_operation, to_json
-from .proofs import CODES, Genesis, Header, Json, Result, header_of, linked_headers, read_group
+from .proofs import Genesis, Json, linked_headers, read_group
 from .receipt_log import RECEIPT, check_receipts
-from .view_chain import fetch_proof, learn_views
+from .results import CODES
+from .view_chain import learn_views
 
 T = TypeVar("T")
 
@@ -36,14 +33,14 @@ CLAIMS_MAX = 256
 """The most events that one request to `/v1/receipts` may name."""
 PROOF_PATIENCE = 12.0
 """Seconds to wait for a proof. The member itself waits up to 5 for the block's certificate."""
-CERTIFICATE_PATIENCE = 5.0
-"""Seconds to wait until a member of an earlier release has certified what it streamed."""
+WITNESS_PATIENCE = 5.0
+"""Seconds to wait until the witnesses have executed what a member has skipped."""
 WITNESS_REST = 10.0
 """Seconds for which a witness that failed is left out, so that it does not delay every event."""
 NAME_SECONDS = 60
 """Seconds of block time for which a confirmed signer name is not compared again."""
 CACHE_MAX = 4096
-"""The most names, and the most headers, that are cached. A full cache is emptied."""
+"""The most names that are cached. A full cache is emptied."""
 INVALID = 256
 """The result code of an operation that was ordered although it is invalid, from format 3."""
 LEDGER_FIELDS = {"ledger", "bytes", "name", "client", "moved", "member", "accusers"}
@@ -125,7 +122,6 @@ class EventVerifier:
         self._members, self._genesis, self._prefix, self._signer = members, genesis, prefix, signer
         self._application = genesis.parameters["application"]
         self._witnesses = Witnesses(members, genesis)
-        self._headers: dict[int, Header] = {}
         self._names: dict[str, Event] = {}
         # The number of events that a certified header has shown to exist.
         self._size = 0
@@ -140,22 +136,14 @@ class EventVerifier:
             except Refused as refusal:
                 if refusal.code == "pruned":
                     raise
-                for claim in claims:
-                    yield self._without_receipts(member, claim, refusal)
-                return
+                why = f"the member cannot prove event {claims[0].sequence}: {refusal}"
+                raise Unreachable(why) from refusal
             for claim, receipt in zip(claims, receipts, strict=False):
                 yield self._compare(member, claim, receipt)
             claims = claims[len(receipts) :]
 
     def verify_exists(self, member: Member, sequence: int) -> None:
         """Checks that an event exists, so that a member cannot skip a reader into the future."""
-
-        def read_size() -> bool:
-            path = "/v1/kv/00?certified=true&encoding=hex"
-            proof = fetch_proof(member, PROOF_PATIENCE, self._genesis, path).proof
-            self._size = max(self._size, proof["header"]["receipts"]["size"])
-            return sequence < self._size
-
         try:
             if sequence >= self._size and member not in self._withholding:
                 self._receipts(member, [sequence])
@@ -164,13 +152,6 @@ class EventVerifier:
                 raise
             # The receipt of a skipped event is usually outside a narrow scope.
             self._withholding.add(member)
-        except Refused as refusal:
-            if refusal.code != "unknown_path":
-                raise
-            # A member of an earlier release proves its newest header only along with a value.
-            if self._application in ("kv", "records") and not eventually(read_size):
-                why = f"the member skipped to event {sequence}, which it cannot prove"
-                raise Unreachable(why) from None
         is_unproved = sequence >= self._size and member in self._withholding
         if is_unproved and not eventually(lambda: self._witnesses.have(member, sequence)):
             raise Unreachable(f"the member skipped to event {sequence}, which the others lack")
@@ -201,42 +182,6 @@ class EventVerifier:
             who = client.hex(), client_sequence
             receipts.append(Receipt(sequence, height, *who, outcome, operation, times[height]))
         return receipts
-
-    def _without_receipts(self, member: Member, claim: Event, refusal: Refused) -> Event:
-        if self._witnesses.compare(member, claim).is_confirmed:
-            return self._matching(claim, [])
-
-        def prove() -> object:
-            path = f"/v1/transactions/{fixed(claim.client).hex()}/{claim.client_sequence}"
-            try:
-                return fetch_proof(member, PROOF_PATIENCE, self._genesis, f"{path}?proof=true")
-            except Refused as error:
-                if error.code != "not_found":
-                    raise
-                return None
-
-        result = eventually(prove)
-        if not result and refusal.code != "unknown_path":
-            raise Unreachable(f"the member cannot prove event {claim.sequence}: {refusal}")
-        advice = "list more members, or upgrade this one"
-        if not isinstance(result, Result):
-            raise ProofError(f"the member cannot prove event {claim.sequence}: {advice}")
-        header = header_of(result.proof["header"])
-        when = time_of(self._header_below(member, header, result.height).time_us)
-        where = result.event, result.height, result.client, result.sequence
-        outcome = digest("outcome", u(16, result.code) + result.value)
-        return self._compare(member, claim, Receipt(*where, outcome, result.operation, when))
-
-    def _header_below(self, member: Member, header: Header, height: int) -> Header:
-        """Follows the hash chain from a certified header down to `height`."""
-        while height not in self._headers and header.height > height:
-            told = member.ask(f"/v1/blocks/{header.height - 1}?limit=0", PROOF_PATIENCE)
-            before = header_of(told)
-            need(before.digest == header.previous, "the headers of the events are not a chain")
-            if len(self._headers) >= CACHE_MAX:
-                self._headers.clear()
-            header = self._headers[before.height] = before
-        return self._headers.get(height, header)
 
     def _compare(self, member: Member, claim: Event, receipt: Receipt) -> Event:
         """Returns the event if `claim` says the same as `receipt` and no witness disproves it."""
@@ -412,8 +357,8 @@ class Witnesses:
 
 
 def eventually(attempt: Callable[[], T]) -> T:
-    """Repeats `attempt` until its result is truthy or `CERTIFICATE_PATIENCE` has passed."""
-    deadline = time.monotonic() + CERTIFICATE_PATIENCE
+    """Repeats `attempt` until its result is truthy or `WITNESS_PATIENCE` has passed."""
+    deadline = time.monotonic() + WITNESS_PATIENCE
     while not (result := attempt()) and time.monotonic() < deadline:
         sleep(PAUSE)
     return result

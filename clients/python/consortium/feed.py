@@ -194,13 +194,7 @@ class Feed:
         """
 
         def ask(member: Member, seconds: float) -> tuple[bool, int]:
-            try:
-                usage = member.ask("/v1/usage", seconds)
-            except Refused as refusal:
-                if refusal.code != "unknown_path":
-                    raise
-                # Releases without this route have no removals either.
-                return False, floor
+            usage = member.ask("/v1/usage", seconds)
             return usage["removals"] != 0, usage["height"]
 
         members, seats = self._client._members, self._client.genesis.seats

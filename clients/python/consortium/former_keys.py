@@ -6,21 +6,19 @@ the client looks each id up under those keys before it signs. The list is normal
 cached, so an ordinary write costs no further request.
 
 The list has no proof, so the client asks until 2f + 1 members agree, and believes what f + 1 say.
-A member of an earlier release counts as listing no key, but such members do not end the poll while
-f + 1 others could still list one.
 """
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import NamedTuple, TypeVar
 
 from . import ids
 from .encoding import fixed
-from .errors import AccessError, Refused, Unreachable
+from .errors import AccessError, Refused
 from .interface import ClientInterface
 from .keys import sequence_of
-from .member import Member, read
+from .member import Member
 from .members import stays
 from .parallel import alongside
 from .results import Result
@@ -45,9 +43,8 @@ class FormerKey(NamedTuple):
 class Listing(NamedTuple):
     """One member's answer."""
 
-    is_named: bool = False
-    keys: tuple[FormerKey, ...] = ()
-    is_unaware: bool = False
+    is_named: bool
+    keys: tuple[FormerKey, ...]
 
 
 def attempt_of_former_key(client: ClientInterface, id: str) -> Result | None:
@@ -136,18 +133,11 @@ def refresh_former_keys(client: ClientInterface) -> bool:
     own = client._own_key().public
 
     def ask(member: Member, seconds: float) -> Listing:
-        with member.open(f"/v1/former-keys/{own}", seconds) as response:
-            if 400 <= response.status < 500 and response.status != 408:
-                with suppress(Unreachable):
-                    read(response, seconds)
-                return Listing(is_unaware=True)
-            told = read(response, seconds)
-        if response.status != 200:
-            raise member.refusal(told)
+        told = member.ask(f"/v1/former-keys/{own}", seconds)
         listed = (FormerKey(fixed(it["key"]).hex(), int(it["until"])) for it in told["keys"])
         return Listing(told["name"] is not None, tuple(listed)[:KEYS_MAX])
 
-    answers = poll(client, ask, lambda answer: answer.is_unaware)
+    answers = poll(client, ask)
     needed = client._members.convincing(client.genesis.seats)
     keys: dict[tuple[str, int], bool] = {}
     for former in sorted({former for answer in answers for former in answer.keys}):
@@ -169,15 +159,10 @@ def is_refuted(client: ClientInterface, claims: int, contradictions: int) -> boo
     return claims == 0 or claims < needed <= contradictions
 
 
-def poll(
-    client: ClientInterface,
-    question: Callable[[Member, float], T],
-    is_unaware: Callable[[T], bool] = lambda _: False,
-) -> list[T]:
+def poll(client: ClientInterface, question: Callable[[Member, float], T]) -> list[T]:
     """Returns the answers of 2f + 1 members if they agree, and otherwise those of all members.
 
-    A member that denies access has no answer. An answer `is_unaware` if its member does not know
-    the question.
+    A member that denies access has no answer.
     """
     members = client._members
     listed = len(members.order)
@@ -193,7 +178,6 @@ def poll(
     answers = members.ask(ask, wanted, needed, rejections=needed)
     first = answers[0]
     is_unanimous = first is not None and answers.count(first) == len(answers)
-    others_may_know = first is not None and is_unaware(first) and wanted + needed <= listed
-    if len(answers) == wanted < listed and (others_may_know or not is_unanimous):
+    if len(answers) == wanted < listed and not is_unanimous:
         answers = members.ask(ask, listed, needed, rejections=needed)
     return [answer for answer in answers if answer is not None]

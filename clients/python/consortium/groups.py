@@ -2,8 +2,7 @@
 
 They are either a *group*, which has one signature, or a *bundle*, in which each is signed alone.
 If members refuse the whole request, for example because one operation is outside the token's scope,
-the client sends each half by itself, until the cause is alone. Members of earlier releases refuse
-every bundle, and get its transactions in separate requests.
+the client sends each half by itself, until the cause is alone.
 
 Invariant: a transaction keeps its sequence number and expiry in every group that contains it. The
 ledger therefore executes it once, even if a faulty member submits all of those groups.
@@ -12,8 +11,6 @@ ledger therefore executes it once, even if a faulty member submits all of those 
 import copy
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
 
 from . import ids
 from .errors import AccessError, Error, Refused, Unreachable, maybe_executed, need
@@ -25,10 +22,6 @@ from .outcome import ending_together
 from .proofs import Json, malformed_is_invalid
 from .results import Result
 from .view_chain import learn_views
-
-
-class NoBundles(Exception):
-    """A member does not accept bundles. It is no `Error`, so that no further member is asked."""
 
 
 class Submission:
@@ -44,29 +37,10 @@ class Submission:
         self.timeout: Unreachable | None = None
         """The error of a request that has used up its time."""
 
-    def send_group(self, transactions: list[Unsigned]) -> None:
+    def send(self, transactions: list[Unsigned], *, is_bundle: bool) -> None:
         """Returns when every transaction has been reported."""
         self._pending = {it.sequence for it in transactions}
-        self._send(transactions, is_bundle=False)
-
-    def send_bundle(self, transactions: list[Unsigned], fall_back: Callable[[], int]) -> None:
-        """Like `send_group`. `fall_back` returns how many separate requests may be in flight."""
-        self._pending = {it.sequence for it in transactions}
-        try:
-            self._send(transactions, is_bundle=True)
-        except NoBundles:
-            with ThreadPoolExecutor(fall_back(), "consortium") as pool:
-                rest = [it for it in transactions if it.sequence in self._pending]
-                # The context carries the scope through which the requests can be cancelled.
-                sent = [pool.submit(copy_context().run, self._send_alone, it) for it in rest]
-            for it in sent:
-                it.result()
-
-    def _send_alone(self, transaction: Unsigned) -> None:
-        if self.timeout:
-            self._fail(transaction, self.timeout)
-        else:
-            self._send([transaction], is_bundle=False)
+        self._send(transactions, is_bundle=is_bundle)
 
     def _send(self, transactions: list[Unsigned], *, is_bundle: bool) -> None:
         client = self._client
@@ -94,10 +68,6 @@ class Submission:
             return member.submit(b"".join([it.encoded for it in groups]), seconds)
         except (AccessError, ConnectionRefusedError):
             self._deliveries -= 1
-            raise
-        except Refused as error:
-            if error.code == "malformed" and len(groups) > 1:
-                raise NoBundles from None
             raise
 
     def _attempt(self, member: Member, seconds: float, groups: list[Signed]) -> None:

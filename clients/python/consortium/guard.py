@@ -3,31 +3,29 @@
 A signed operation stays in its block even if the ledger rejects it, so only the client can keep a
 secret out of the chain. docs/use/safeguards.md explains the rules, which all clients share.
 
-Invariant: no space is cached between calls, because it can be removed and created again.
+Invariants:
+- No space is cached between calls, because it can be removed and created again.
+- A value is signed only if the ledger's format and rulebook can protect it.
 """
 
 import re
 import time
-from collections.abc import Callable
 from functools import cached_property, partial
 
 from . import private_fields, terms, updates
-from .declarations import Declarations, read_declarations
-from .disclosure import PRIVATE, ConfidentialError, sealed_epoch
-from .errors import AccessError, Error, Refused, warn_signer
-from .first_edition import FirstEdition
+from .agreement import agreed
+from .declarations import Declarations, read_declarations, undeclared
+from .disclosure import PRIVATE, SEALED_STAND_IN, ConfidentialError, sealed_epoch
+from .errors import Error, Refused, warn_signer
 from .interface import ClientInterface
 from .invisible import quoted
 from .keyring import Keyring
 from .member import Member
-from .near_miss import looks_private
 from .operations import CREATE_SPACE, STAND_IN
 from .parallel import alongside
-from .records import Query
-from .reservation import keep_out_private_values
 from .rule_warnings import rule_warnings
 from .space_cache import remember
-from .space_search import Found, Spaces, page_query, path_of
+from .space_search import Found, Spaces, page_query
 from .terms import Step, Transaction
 
 CLAIM_SPACE = b"\x15"
@@ -37,13 +35,19 @@ CREATION_SECONDS = 600
 prefix can take many blocks, and no query shows that it is in progress."""
 TAG = re.compile(b"[0-9a-f]{64}")
 """What the ledger stores in place of a hidden name."""
+MARKERS = (b"_size/", b"_tables/", b"_title/")
+"""The prefixes of the conditions that state a size class, a count of erasures or a title."""
+LEDGER_OPERATION = b"\0"
+"""The tag of the ledger's own operations, such as ballots, which work in every format."""
+WRITABLE_FORMAT = 6
+"""The first format whose rulebook can declare spaces and fields."""
+FINAL_ERASURES_FORMAT = 7
+"""The first format in which an erasure is final even without a rulebook."""
+UPGRADE_ADVICE = "have the members run `consortium upgrade consent`"
 
 
 class NeedsSalt(Error):
     """An operation has a plain value for a forgettable space, so it was not signed."""
-
-    prefix = b""
-    """The prefix of that space."""
 
 
 def is_plain(step: Step) -> bool:
@@ -52,11 +56,21 @@ def is_plain(step: Step) -> bool:
     return not (step.key.startswith(PRIVATE) and sealed_epoch(step.value) is not None)
 
 
+def is_erasable(step: Step) -> bool:
+    value = step.value or b""
+    is_sealed = step.key.startswith(PRIVATE) and SEALED_STAND_IN.fullmatch(value)
+    return bool(is_sealed or STAND_IN.fullmatch(value))
+
+
+def needs_upgrade(why: str, advice: str) -> Refused:
+    return Refused(422, "needs_upgrade", f"{why}, so nothing was sent: {advice}")
+
+
 class Guard:
     """Checks the operation of one call, or of several calls that were all made before it."""
 
-    def __init__(self, client: ClientInterface, warn: Callable[[str], None] = warn_signer) -> None:
-        self._client, self._warn = client, warn
+    def __init__(self, client: ClientInterface) -> None:
+        self._client = client
         self._has_spaces = client.genesis.parameters["application"] == "records"
         self._began_at = time.monotonic()
         self._declarations = Declarations(self._began_at)
@@ -81,8 +95,19 @@ class Guard:
 
     def _read_declarations(self) -> None:
         # The read of the spaces already warns if the members cannot show that they are current.
-        self._declarations = read_declarations(partial(self._client._present_page, warns=False))
+        read_page = partial(self._client._present_page, warns=False)
+        may_have_edition_1 = self._may_have_edition_1()
+        self._declarations = read_declarations(read_page, may_have_edition_1=may_have_edition_1)
         self._client._declarations = self._declarations
+
+    def _may_have_edition_1(self) -> bool:
+        # Declarations never go away once they are in effect.
+        known = self._client._declarations
+        if known and known.in_effect is not None:
+            return False
+        # Format 7 accepts no such rulebook, but a successor can have inherited one.
+        genesis = self._client.genesis
+        return genesis.format < FINAL_ERASURES_FORMAT or genesis.predecessor is not None
 
     def _read_spaces(self) -> Spaces:
         # The proof of the first page also gives the height, if enough members have answered.
@@ -91,8 +116,30 @@ class Guard:
         return Spaces(self._client, page)
 
     @cached_property
-    def first_edition(self) -> FirstEdition:
-        return FirstEdition(self._client, self._spaces, self._hides_names, self._warn)
+    def _format(self) -> int:
+        """The ledger's present format, on which f + 1 members must agree."""
+
+        def ask(member: Member, seconds: float) -> tuple[int, int]:
+            told = member.ask("/v1/upgrade", seconds)
+            return int(told["rules"]["format"]), told["height"]
+
+        members = self._client._members
+        needed = members.convincing(self._client.genesis.seats)
+        return agreed(members, needed, self._client._seen, ask)[0]
+
+    def _has_format(self, wanted: int) -> bool:
+        # The format never decreases, so the members are asked only if it seems too old.
+        client = self._client
+        if max(client.genesis.format, client._known_format) >= wanted:
+            return True
+        client._known_format = self._format
+        return self._format >= wanted
+
+    @cached_property
+    def _is_scratch_pad(self) -> bool:
+        """Whether a ledger without a rulebook takes keys outside every space."""
+        is_open = self._client.genesis.parameters["clients"] == "open"
+        return is_open and not self._spaces.has_protected_space()
 
     def prepare(self) -> None:
         """Reads what the check of any put needs."""
@@ -100,52 +147,93 @@ class Guard:
 
     def check(self, data: bytes) -> None:
         """Raises if the encoded operation would publish a secret."""
-        keep_out_private_values(self._client, data)
+        if not self._has_spaces or data.startswith(LEDGER_OPERATION):
+            return
+        if terms.has_plain_private_value(data) or updates.has_plain_private_value(data):
+            message = "a value under _private/ must be encrypted, so nothing was sent"
+            raise ConfidentialError("plain_value", f"{message}: write it with put or transact")
+
         if data.startswith(CLAIM_SPACE):
             data = bytes([CREATE_SPACE]) + data[1:]
-        if self._has_spaces and (found := updates.decode(data)):
-            self._need_no_salt(updates.outline(found.update), found.name, is_update=True)
+        operation = terms.decode(data)
+        [(name, fields)] = (operation or {"": {}}).items()
+        # What only reads, deletes or erases works in every format.
+        if name not in ("get", "del", "transact", "forget"):
+            self._need_format()
+
+        if found := updates.decode(data):
+            outline = updates.outline(found.update)
             expected = updates.expectations(found.update)
-            self.inspect(expected, is_published=found.name == "accept", is_update=True)
-            self.keep_out_private_fields(expected)
-            return
-        if not (self._has_spaces and (operation := terms.decode(data))):
-            return
-        [(name, fields)] = operation.items()
-        if transaction := terms.transaction_of(operation):
-            self._need_no_salt(transaction, name)
-            if name in ("propose", "accept"):
-                self._agreement(transaction, fields.get("id"))
+            self._transaction(
+                Transaction(outline.conditions + expected, outline.changes), found.name
+            )
+        elif transaction := terms.transaction_of(operation):
+            self._transaction(transaction, name)
         elif name == "get":
             self.inspect((Step(fields["key"]),))
         elif name == "forget":
-            self._forget(fields["key"])
+            if fields["key"].startswith(PRIVATE):
+                self.need_forgettable(fields["key"])
+            self.inspect((Step(fields["key"]),))
         elif prefix := fields.get("prefix"):
-            if looks_private(prefix):
-                self._private_prefix(prefix, is_new=name == "create_space")
+            space = self._spaces.covering(prefix) if prefix.startswith(PRIVATE) else None
+            if space and space.prefix != prefix:
+                self._private_key(prefix, space)
             if fields.get("rules"):
                 _ = self.height
                 for warning in rule_warnings(self._client, fields):
-                    self._warn(warning)
+                    warn_signer(warning)
             if fields.get("forgettable"):
                 remember(self._client._creations, prefix, time.monotonic() + CREATION_SECONDS)
             elif name == "remove_space":
                 self._client._creations.pop(prefix, None)
 
-    def _need_no_salt(
-        self, transaction: Transaction, name: str, *, is_update: bool = False
-    ) -> None:
+    def _transaction(self, transaction: Transaction, name: str) -> None:
+        if any(step.value is not None for step in transaction.steps):
+            self.need_writable()
+            self.prepare()
+
         # An acceptance repeats keys that its proposal has already published.
-        is_published = name == "accept"
-        for space in self.inspect(
-            transaction.steps, is_published=is_published, is_update=is_update
-        ):
+        for space in self.inspect(transaction.steps, is_published=name == "accept"):
             advice = "use put_forgettable; nothing was sent"
-            error = NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
-            error.prefix = space.prefix
-            raise error
+            raise NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
         self.keep_out_private_fields(transaction.steps)
         self._refuse_private_totals(transaction.changes)
+        if any(map(is_erasable, transaction.changes)):
+            self._need_final_erasures()
+
+    def _need_format(self) -> None:
+        """Raises if the ledger's format is too old for anything but deletions and erasures."""
+        if not self._has_format(WRITABLE_FORMAT):
+            why = f"the ledger has format {self._format}, in which clients no longer write"
+            raise needs_upgrade(why, UPGRADE_ADVICE)
+
+    def need_writable(self) -> None:
+        """Raises if the format or the rulebook is too old to protect a value."""
+        self._need_format()
+        if not self._may_have_edition_1():
+            return
+
+        self.prepare()
+        if self._declarations.has_edition_1 and self._refresh_declarations().has_edition_1:
+            advice = (
+                "run `consortium rulebook export`, and have the members approve that file, with "
+                "`edition = 2`, through `consortium rulebook propose`"
+            )
+            raise needs_upgrade("the rulebook in effect has edition 1", advice)
+
+    def _need_final_erasures(self) -> None:
+        if not self._declarations.lacks_rulebook or self._has_format(FINAL_ERASURES_FORMAT):
+            return
+        if self._refresh_declarations().lacks_rulebook:
+            why = "an erasure would not be final in format 6 without a rulebook"
+            raise needs_upgrade(why, UPGRADE_ADVICE)
+
+    def _refresh_declarations(self) -> Declarations:
+        """Returns declarations from after the call began, on which a refusal may rest."""
+        if self._declarations.asked_at < self._began_at:
+            self._read_declarations()
+        return self._declarations
 
     def _refuse_private_totals(self, changes: tuple[Step, ...]) -> None:
         """Raises if a change could pass the limit of a private total, as a public field can too."""
@@ -164,70 +252,76 @@ class Guard:
             if not (space and space.has_private_fields):
                 continue
 
-            # The declarations can be a second older than the space.
+            # The declarations can be a second older than the space, or hidden from this token.
             if private_fields.PARTS_FIELD not in (self._declarations.fields_of(step.key) or ()):
-                self.first_edition.keep_out_private_fields(space, step.key, step.value)
+                private_fields.need_public(step.key, step.value, self._spaces.rules(space.prefix))
 
     def need_declared(self, key: bytes, value: bytes) -> None:
-        """Raises unless the rulebook allows the plain `value` for `key`."""
-        has_space = self._spaces.covering(key) is not None
-        refusal = self._declarations.refusal(key, value, has_space=has_space)
-        if refusal and self._declarations.asked_at < self._began_at:
-            self._read_declarations()
-            refusal = self._declarations.refusal(key, value, has_space=has_space)
-        if refusal:
-            raise refusal
+        """Raises unless the spaces and the rulebook allow the plain `value` for `key`."""
+        self.need_writable()
+        if self._refusal(key, value):
+            self._refresh_declarations()
+            if refusal := self._refusal(key, value):
+                raise refusal
 
-    def inspect(
-        self, steps: tuple[Step, ...], *, is_published: bool = False, is_update: bool = False
-    ) -> list[Found]:
+    def _refusal(self, key: bytes, value: bytes) -> Refused | None:
+        space = self._spaces.covering(key)
+        # A narrow token does not find ordinary spaces, so only the members can check.
+        if not space and self._spaces.is_scoped:
+            return None
+
+        declarations = self._declarations
+        is_forgettable = bool(space and space.forgettable)
+        refusal = declarations.refusal(
+            key, value, has_space=space is not None, is_forgettable=is_forgettable
+        )
+        if refusal or space or declarations.in_effect is not None or self._is_scratch_pad:
+            return refusal
+        return undeclared(key, "it lies in no space", "correct the key, or create its space")
+
+    def inspect(self, steps: tuple[Step, ...], *, is_published: bool = False) -> list[Found]:
         """Checks the keys, and returns the forgettable spaces for which there are plain values."""
         forgettable = []
         for step in steps if self._has_spaces else ():
-            key, is_private = step.key, step.key.startswith(PRIVATE)
-            names_key = not is_private or step.value is None
-            if not (is_plain(step) or (names_key and looks_private(key))):
+            if step.value is None or not is_plain(step):
                 continue
-            space = self._spaces.covering(key)
+            space = self._spaces.covering(step.key)
+            self._expected_space(step.key, space)
             if not is_published:
-                if step.value is not None and is_plain(step):
-                    self.need_declared(key, step.value)
-                if self._declarations.in_effect is None or not is_plain(step):
-                    self.first_edition.refuse_near_miss(key, step.value, is_update=is_update)
-                if names_key and is_private:
-                    self._private_key(key, space)
-            if is_plain(step):
-                self._expected_space(key, space)
-                forgettable += [space] if space and space.forgettable else []
+                self.need_declared(step.key, step.value)
+            forgettable += [space] if space and space.forgettable else []
+
+        # The refusal of a value comes first, because it explains more.
+        for step in steps if self._has_spaces and not is_published else ():
+            if step.value is None:
+                self._named_key(step.key)
         return forgettable
 
-    def has_format_4(self) -> bool:
-        """Returns whether the genesis file or f + 1 members say that the ledger has format 4."""
+    def _named_key(self, key: bytes) -> None:
+        """Raises if a key without a value may contain a hidden name."""
+        if key.startswith(MARKERS):
+            return
+        spaces = self._spaces
+        space = spaces.covering(key)
+        if key.startswith(PRIVATE):
+            self._private_key(key, space)
+            return
 
-        def ask(member: Member, seconds: float) -> tuple[bool, int]:
-            try:
-                told = member.ask("/v1/upgrade", seconds)
-            except (AccessError, Refused) as error:
-                # Members of earlier releases lack the route, or require the scope `monitor`.
-                if isinstance(error, AccessError) or error.code == "unknown_path":
-                    return False, self._client._seen
-                raise
-            return told["rules"]["format"] >= 4, told["height"]
+        # A key that exists nowhere may be a hidden name whose `_private/` is mistyped.
+        if space or spaces.is_scoped or not spaces.has_confidential_space():
+            return
+        if not Keyring(self._client).is_stored(key):
+            what = f"{quoted(key)} lies in no space and has no entry, so nothing was sent"
+            raise ConfidentialError("hidden_name", f"{what}: correct the key")
 
-        client = self._client
-        if not client._has_format_4:
-            client._has_format_4 = client.genesis.format >= 4 or self._spaces.agreed(ask)
-        return client._has_format_4
-
-    def _hides_names(self, space: Found) -> bool | None:
-        """Returns whether `space` hides its names, or None if it is not confidential."""
+    def _hides_names(self, space: Found) -> bool:
         if not space.prefix.startswith(PRIVATE):
-            return None
+            return False
         keyring = Keyring(self._client)
         view = keyring.cached(space.prefix)
         if not view or view.height < self.height:
             view = keyring.load(space.prefix, 0)
-        return view.space.hides_names if view else None
+        return bool(view and view.space.hides_names)
 
     def _private_key(self, key: bytes, space: Found | None) -> None:
         """Raises if a key under `_private/` may end with a hidden name."""
@@ -242,22 +336,6 @@ class Guard:
         if may_be_hidden:
             what = f"{quoted(key)} may contain a hidden name, so nothing was sent"
             raise ConfidentialError("hidden_name", f"{what}: use delete or transact")
-
-    def _private_prefix(self, prefix: bytes, *, is_new: bool) -> None:
-        space = self._spaces.covering(prefix)
-        if space and space.prefix == prefix:
-            return
-        if not is_new:
-            self.first_edition.refuse_near_miss(prefix)
-        if space:
-            self._private_key(prefix, space)
-
-    def _forget(self, key: bytes) -> None:
-        if not looks_private(key):
-            return
-        self.first_edition.refuse_near_miss(key)
-        if key.startswith(PRIVATE):
-            self._private_key(key, self.need_forgettable(key))
 
     def need_forgettable(self, key: bytes) -> Found:
         """Returns the space of a key under `_private/`, or raises if it is not forgettable."""
@@ -276,38 +354,3 @@ class Guard:
                 what = f"the forgettable space for {quoted(key)} does not exist yet"
                 advice = "if its creation failed, write with a new client"
                 raise Refused(422, "no_space", f"{what}, so nothing was sent: {advice}")
-
-    def _agreement(self, transaction: Transaction, accepted: str | None) -> None:
-        """Warns if an agreement can execute on other terms than its parties see."""
-        is_confidential = any(it.key.startswith(PRIVATE) for it in transaction.steps)
-        has_version = any(it.version for it in transaction.conditions)
-        if not (is_confidential or has_version) or self.has_format_4():
-            return
-        if is_confidential:
-            self._warn(
-                "an agreement can execute even if its confidential space is replaced while it is "
-                "open, and its values are then unreadable. The owner can replace a space that has "
-                "never had an entry, and a vote can replace any"
-            )
-        agreements = None
-        for step in transaction.conditions:
-            if not step.version or step.key.startswith(PRIVATE):
-                continue
-            is_safe = self._spaces.covering(step.key) is not None
-            if self._spaces.is_scoped:
-                is_safe = self._spaces.is_listed(path_of("spaces", step.key), "spaces")
-            elif is_safe and accepted:
-                # Creating the space after the proposal has restarted the key's numbers.
-                query = Query("agreement", bytes.fromhex(accepted))
-                agreements = agreements or self._client.page(query).items
-                is_safe = any(
-                    entry.version > step.version or entry.time <= agreement.proposer.time
-                    for entry in self._client.page(Query("record", step.key)).items
-                    for agreement in agreements
-                )
-            if not is_safe:
-                self._warn(
-                    f"version {step.version} of {quoted(step.key)} may not be the value that the "
-                    "proposer saw, because version numbers can start again outside a space. Use a "
-                    "condition on the value instead"
-                )

@@ -27,12 +27,10 @@ class ClientInterface(Protocol):
     _members: Members
     _seen: int
     _is_scoped: bool
-    _allows_near_misses: bool
     _grouping: str | None
     _creations: dict[bytes, float]
-    _salted_prefixes: tuple[bytes, ...]
     _declarations: Declarations | None
-    _has_format_4: bool
+    _known_format: int
     _caches: dict[str | None, Cache]
     _former_keys: dict[str, tuple[float, dict[tuple[str, int], bool]]]
     _lock: threading.RLock

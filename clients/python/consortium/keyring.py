@@ -4,8 +4,8 @@ Invariants:
 - Spaces, epochs and grants come only from verified proofs.
 - Beyond `_private/MEMBER/`, the search for a key's space sends at most one byte more of the key
   than it shares with the prefix of a space or with a stored key, so it never sends a hidden name.
-- `current` returns only a state that a quorum or a new block has confirmed, as far as older members
-  allow, and whose readers follow from what this client remembers.
+- `current` returns only a state that a quorum or a new block has confirmed, and whose readers
+  follow from what this client remembers.
 """
 
 import importlib
@@ -26,10 +26,7 @@ from .operations import STAND_IN
 from .pins import Pins, ReaderList, changed, revoked_reader
 from .records import Query
 from .signatures import Signatures
-from .space_cache import CACHE_MAX as CACHE_MAX
-from .space_cache import Cache as Cache
-from .space_cache import View as View
-from .space_cache import remember as remember
+from .space_cache import Cache, View, remember
 from .space_search import PAGE_SPACES, resume
 from .terms import Readers, Transaction
 
@@ -116,13 +113,7 @@ class Keyring:
         """Reads the space that contains `stored_key`, which is sent to the members."""
         reader = bytes.fromhex(self.reader) if self.reader else None
         query = Query("confidential", stored_key, start, GRANTS_PER_PAGE, reader=reader)
-        try:
-            page, is_confirmed = self.client._newest_page(query)
-        except Refused as error:
-            # Members of an earlier release have no confidential spaces.
-            if error.code != "unknown_path" or not self.client.genesis.has_older_data:
-                raise
-            return None
+        page, is_confirmed = self.client._newest_page(query)
         if not page.items:
             return None
         until = page.next if isinstance(page.next, int) else math.inf
@@ -214,6 +205,27 @@ class Keyring:
         value = page.items[0].after.value if page.items[0].after else None
         return page.items[0].key, not value or is_envelope(value) or bool(STAND_IN.fullmatch(value))
 
+    def is_stored(self, key: bytes) -> bool:
+        """Returns whether `key` is closed or has an entry, which may be that of its deletion.
+
+        A request has only one byte more of the key than it shares with a stored key.
+        """
+        sent_bytes = 1
+        while sent_bytes <= len(key):
+            try:
+                page = self.client.page(Query("diff", key[:sent_bytes], None, 1, None, EPOCH))
+            except Refused as error:
+                if error.code != "closed":
+                    raise
+                return True
+
+            # A page without an item may have ended at a closed prefix.
+            nearest = page.items[0].key if page.items else page.next
+            if not isinstance(nearest, bytes) or nearest >= key:
+                return nearest == key
+            sent_bytes = max(sent_bytes, shared_bytes(key, nearest)) + 1
+        return False
+
     def existing(self, key: bytes) -> View:
         """Like `find`, but raises unless a confidential space exists there."""
         view = self.find(key)
@@ -274,13 +286,7 @@ class Keyring:
         selection = f"?keys={','.join(keys)}" if keys else ""
 
         def ask(member: Member, seconds: float) -> tuple[dict[str, str], int]:
-            try:
-                told = member.ask(f"/v1/signers{selection}", seconds)
-            except Refused as error:
-                # A member of an earlier release can only list all keys.
-                if error.status != 400:
-                    raise
-                told = member.ask("/v1/signers", seconds)
+            told = member.ask(f"/v1/signers{selection}", seconds)
             named = {fixed(it["key"]).hex(): it["name"] for it in told["signers"]}
             need(all(isinstance(it, str) for it in named.values()), "a signer's name is malformed")
             return {key: name for key, name in named.items() if is_wanted(key, name)}, told[

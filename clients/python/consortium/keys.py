@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
 HEADS = ("consortium client key 1", "consortium identity key 1")
 FILE_BYTES_MAX = 17 << 10
-IDS_MAX = expiry_index.BUCKETS * expiry_index.BUCKET_IDS
-"""From about this many ids per chain, each new id replaces one that has expired."""
 
 
 class Unsigned(NamedTuple):

@@ -47,10 +47,6 @@ GET = Content("GET", None, OCTETS)
 class Member:
     """One member's address. It may include a path, and a user name and password for a proxy."""
 
-    is_old_until = 0.0
-    """Until this time, the member is not asked for proofs without their view chain."""
-    cannot_attest_until = 0.0
-    """Until this time, the member is not asked for attestations, which its release lacks."""
     distrusted_until = 0.0
     """Until this time, the member gets a write only after the others, however near it is."""
 
@@ -82,10 +78,6 @@ class Member:
         self.connections = Connections(address, tls)
         # The time before which the member's rate limit allows no request.
         self._limited_until = 0.0
-
-    @property
-    def cannot_attest(self) -> bool:
-        return time.monotonic() < self.cannot_attest_until
 
     @contextmanager
     def open(self, path: str, seconds: float, content: Content = GET) -> Iterator[HTTPResponse]:

@@ -16,10 +16,11 @@ from .answers import Agreement, Provenance, Unreadable
 from .cancellation import sleep
 from .disclosure import TAG_DIGITS, ConfidentialError, Disclosure, Header, is_envelope, sealed_epoch
 from .errors import AccessError
-from .keyring import Keyring, View, no_space, not_reader, remember
+from .keyring import Keyring, no_space, not_reader
 from .operations import STAND_IN
 from .proofs import Page
 from .records import Difference, Entry, Query
+from .space_cache import View, remember
 from .terms import Step, Transaction
 
 T = TypeVar("T")

@@ -27,7 +27,7 @@ def encode_put(key: Text, value: Text) -> bytes:
 
 
 def encode_sized_put(key: Text, stand_in: bytes, value_bytes: int) -> bytes:
-    """Encodes the put of a stand-in, with the size class of its value. This needs format 4."""
+    """Encodes the put of a stand-in, with the size class of its value."""
     for kib in SIZE_CLASSES_KIB:
         if value_bytes <= kib << 10:
             condition = part(f"_size/{kib}k/kv") + b"\0"

@@ -29,8 +29,8 @@ LOCK_FILE = "lock"
 NAMES_MAX = 256
 """The most names in a pin, including those of former readers."""
 UNSIGNED = (
-    "has readers that its owner has not signed. Either the owner has used an earlier release, and "
-    "can sign them by starting an epoch, or the members are lying"
+    "has readers that its owner has not signed. Either they date from before format 4, and the "
+    "owner can sign them by starting an epoch, or the members are lying"
 )
 
 
@@ -92,7 +92,7 @@ class Pin:
     trusted: bool = False
     """Whether the user has created or trusted the space, so that it supersedes overlapping pins."""
     list: PinnedList | None = None
-    """The files of earlier releases lack it."""
+    """A stored pin may lack it."""
     replaced: dict[str, str] = field(default_factory=dict)
     """The keys whose replacement the user has accepted since that list, with their successors."""
 

@@ -6,9 +6,11 @@ values are safe to send, and which groups of private fields a record has.
 
 import json
 import re
+from collections.abc import Mapping
 
 from .errors import Refused
 from .fields import fields_of
+from .invisible import quoted
 
 MARK = "#private-fields"
 """A space that has this among its writers has private fields."""
@@ -19,6 +21,21 @@ TOTALS_MARK = "_totals"
 ADVICE = "for private fields, use the Rust client, the command line or the desk's HTTP API"
 REFERENCE = re.compile(r"[^/,]+/([^/,]+(?:,[^/,]+){0,3})/[0-9a-f]{32}")
 FIELD_SPACES = re.compile(rb"_private/[^/]+/_fields/")
+PUBLIC_MESSAGE = "private and unknown fields must not be sent as plain text"
+PUBLIC_EXPRESSION = re.compile(r'new == null \|\| new\.all\(f, f in (\["\w+"(?:, "\w+")*\])\)')
+
+
+def need_public(key: bytes, value: bytes, rules: Mapping[str, str]) -> None:
+    """Raises if `value` has more than the fields that the `rules` of its space list as public."""
+    found = PUBLIC_EXPRESSION.fullmatch(rules.get(PUBLIC_MESSAGE, ""))
+    marked = f"the space of {quoted(key)} has private fields"
+    if not found:
+        raise unsupported(f"{marked}, but no rule lists its public ones")
+
+    public = json.loads(found[1])
+    if not has_only(value, public):
+        why = f"the value is not a JSON object with only the public ones ({', '.join(public)})"
+        raise unsupported(f"{marked}, and {why}")
 
 
 def has_only(value: bytes, public: list[str]) -> bool:

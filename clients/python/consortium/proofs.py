@@ -8,6 +8,7 @@ The formats are specified in docs/reference/formats.md, and records.py replays q
 
 import hashlib
 import os
+import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -27,10 +28,7 @@ from .finality import is_guaranteed
 from .pages_file import AnswerPage, WholeAnswer, join_pages
 from .proof_file import DISCLOSURE, HEX, PAGES, TRANSACTION, disclosure_file, pick, read_proof
 from .records import NAMES, Next, Query, Reads, Tree, stand_in
-from .results import CODES as CODES
-from .results import RECORDS_CODES as RECORDS_CODES
 from .results import Result as Result
-from .results import code_name as code_name
 
 Json = dict[str, Any]
 Link = tuple[int, bytes]
@@ -146,7 +144,9 @@ class Genesis:
         try:
             self.chain = chain_of(document)
             self.parameters: Json = PARAMETERS | document.get("parameters", {})
-            self.format: int = document["version"]
+            # A format above 4 is written as version 4, and named in front of the engine.
+            later = re.match("format-([0-9]+)/", self.parameters["committee_engine"])
+            self.format: int = int(later[1]) if later else document["version"]
             """The format with which the ledger was founded."""
             self.has_older_data = self.format < 3 or bool(document.get("successor_of"))
             """Whether data may be from before format 3, when `_private/` was not reserved."""

@@ -16,7 +16,6 @@ from .disclosure import SEALED_STAND_IN
 from .encoding import Text, part, raw
 from .errors import Refused
 from .failed_key import naming_the_key
-from .first_edition import refuse_restorations
 from .interface import ClientInterface
 from .keyring import Keyring
 from .listing import Listing
@@ -114,8 +113,6 @@ def accept_terms(
     keyring = Keyring(self)
     for step in plain.steps:
         keyring.check_key(keyring.cached(step.key), step.key)
-    if sealed:
-        refuse_restorations(self, sealed)
 
     # The proposer may have given forgettable values only to a member that will drop them.
     for step in sealed.changes if sealed else ():

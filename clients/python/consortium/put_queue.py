@@ -21,7 +21,6 @@ import itertools
 import os
 import secrets
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -52,8 +51,6 @@ SIGNED_OVERHEAD_BYTES = 112
 """What signing alone adds to a transaction."""
 BUNDLE_PUTS_MAX = 64
 """Members can order one bundle while the client signs the next, so it is smaller than a group."""
-OLD_MEMBER_SECONDS = 60
-"""How long puts are sent separately after a member has refused a bundle. It may be upgraded."""
 GROUPS_MAX = 32
 """The most requests that are in flight. A member accepts 256 connections in total."""
 NOT_SENT = "an earlier put has timed out, so nothing was sent"
@@ -81,14 +78,6 @@ class Group(NamedTuple):
     puts: list[Put]
 
 
-class NeedsCaller(Exception):
-    """A check has a warning, which must be issued in the caller's thread and for its line."""
-
-
-def hand_back(_: str) -> None:
-    raise NeedsCaller
-
-
 def check_grouping(grouping: Grouping | None) -> Grouping | None:
     if grouping is not None and grouping not in get_args(Grouping):
         raise ValueError(f"grouping must be {' or '.join(get_args(Grouping))}, or be left out")
@@ -104,7 +93,6 @@ class PutQueue:
         self._waiting: dict[Label, deque[Put]] = {}
         self._count = self._in_flight = 0
         self._is_checking = self._is_round_due = False
-        self._no_bundles_until = 0.0
 
     def add(self, key: bytes, value: bytes, call: object = None) -> Outcome:
         """Queues a put, which waits at least until `start` is called."""
@@ -149,7 +137,7 @@ class PutQueue:
             puts: list[Put] = []
             most, overhead = GROUP_PUTS_MAX, TRANSACTION_OVERHEAD_BYTES
             if label.directory is None:
-                most = BUNDLE_PUTS_MAX if time.monotonic() > self._no_bundles_until else 1
+                most = BUNDLE_PUTS_MAX
                 overhead += SIGNED_OVERHEAD_BYTES
             while waiting and len(puts) < most:
                 if waiting[0].outcome.has_ended():
@@ -183,15 +171,13 @@ class PutQueue:
 
     def _check(self, puts: list[Put], count: int) -> int:
         """Ends the puts that may not be signed, and returns the expiry of the others."""
-        client, guard = self._client, Guard(self._client, hand_back)
+        client, guard = self._client, Guard(self._client)
         try:
             guard.prepare()
             for put in puts:
                 try:
                     client._check_size(put.operation)
                     guard.check(put.operation)
-                except NeedsCaller:
-                    put.outcome.end(None)
                 except (Unreachable, ProofError):
                     raise
                 except Error as error:
@@ -223,19 +209,12 @@ class PutQueue:
         submission = Submission(self._client, group.label.signer, report)
         if puts and expiry is not None:
             unsigned = [Unsigned(number, expiry, it.operation) for number, it in puts.items()]
-            send = partial(submission.send_group, unsigned)
-            if group.label.directory is None:
-                send = partial(submission.send_bundle, unsigned, self._fall_back)
-            serve([*puts.values()], send)
+            is_bundle = group.label.directory is None
+            serve([*puts.values()], partial(submission.send, unsigned, is_bundle=is_bundle))
         if submission.timeout:
             # The puts that were already waiting then have also used up their time.
             self._fail_before(count, Unreachable(NOT_SENT))
         self._release(1)
-
-    def _fall_back(self) -> int:
-        """Stops making bundles, and returns one bundle's share of the requests in flight."""
-        self._no_bundles_until = time.monotonic() + OLD_MEMBER_SECONDS
-        return max(GROUPS_MAX // self._in_flight, 1)
 
 
 @contextmanager

@@ -31,13 +31,13 @@ if TYPE_CHECKING:
 def announce_reading_key(self: ClientInterface) -> int:
     """Announces and signs this key's reading key if necessary, and returns its generation."""
     need_library()
-    return Signatures(self).announce()[0]
+    return Signatures(self).announce()
 
 
 def replace_reading_key(self: ClientInterface) -> int:
     """Announces a new reading key for future grants, and returns its generation."""
     need_library()
-    return Signatures(self).announce(is_replaced=True)[0]
+    return Signatures(self).announce(is_replaced=True)
 
 
 def confidential_space(self: ClientInterface, key: Text) -> ConfidentialSpace:
@@ -106,7 +106,7 @@ def change_readers(
     if result.value.startswith(b"waiting for"):
         signatures.pins.approve(after)
         return result
-    signatures.pins.update(after, bool(signature), self._own_key().public)
+    signatures.pins.update(after, True, self._own_key().public)
     if added:
         grant_past(keyring, space.prefix, added, after.epoch if from_now else 0)
     return result
@@ -155,9 +155,6 @@ def create_confidential(
     )
     first = ReaderList(prefix, keys.space.id, 0, 1, keys.epoch.check, readers)
     signature = signatures.sign_list(first)
-    if forgettable and not signature:
-        what = "a space can be both confidential and forgettable only from format 4"
-        raise Refused(422, "invalid", f"{what}; nothing was sent")
     grants = grant_all(keys, signatures.recipients(prefix, readers, {}))
     # The secrets are random, so a repeated call must reuse what the first one made of them.
     saved = (terms.describe(client._saved_operation(id)) or {}).get("create_space", {})
@@ -174,7 +171,7 @@ def create_confidential(
             raise ids.id_in_use() from None
         raise
     if not made:
-        signatures.pins.update(first, bool(signature), client._own_key().public, is_trusted=True)
+        signatures.pins.update(first, True, client._own_key().public, is_trusted=True)
     return result
 
 

@@ -26,22 +26,18 @@ from .member import Member
 from .members import FAILURES, PATIENCE, Members, denial
 from .nearest import distrust
 from .proofs import Genesis, Json, Page, Value
-from .view_chain import ask_current, learn_views
+from .view_chain import ask_without_steps, learn_views
 
 READ_PATIENCE = 5.0
 """Seconds that slow members get in the first round, so that a fast liar cannot outrun them."""
 ATTEST_PATIENCE = 3.0
 """Seconds that a read with answers waits for attestations. A member may itself wait for a
 certificate, and then for its peers."""
-MIXED_PATIENCE = 1.0
-"""The same if older members explain the shortfall, but the others could still make up a quorum."""
 GRACE = 0.35
 """The hedge: the seconds of silence after which further members are asked."""
 DIRECT_QUORUM_MAX = 11
 """The largest quorum that is asked directly. Each answer carries a proof, so relaying is cheaper
 for a larger one."""
-OLDER = "some members run an older release, which cannot confirm it"
-UNRELAYED = "the listed members could not get it confirmed by others, which may be older"
 
 T = TypeVar("T", Value, Page[Any])
 Answer = tuple[T, list[Attestation]]
@@ -79,10 +75,6 @@ class Read(Generic[T]):
             return newest
 
         why = self._doubt()
-        # These last for a whole upgrade. Python shows a warning only once if its text is the same.
-        if why in (OLDER, UNRELAYED):
-            warn_caller(f"this answer may be out of date, because {why}", StaleWarning)
-            return newest
         age = duration((datetime.now(UTC) - newest.time).total_seconds())
         made = f"it is from block {newest.height}, made {age} ago"
         warn_caller(f"this answer may be out of date: {made}, and {why}", StaleWarning)
@@ -91,8 +83,8 @@ class Read(Generic[T]):
     def for_signing(self, least: int, *, warns: bool = True) -> T:
         """Returns a current response, or raises when the time is up.
 
-        If older members or a short list of addresses rule that out, it warns and returns the newest
-        of at least `least` responses.
+        If a short list of addresses rules that out, it warns and returns the newest of at least
+        `least` responses.
         """
         newest = self._collect(least, is_for_signing=True)
         if warns and not self._is_current():
@@ -102,8 +94,7 @@ class Read(Generic[T]):
 
     def is_confirmed(self) -> bool:
         """Returns whether an epoch may be chosen from the result."""
-        is_settled = self._is_attested() or self._is_explained_by_older()
-        return is_settled and len(self._members.order) > self._faults()
+        return self._is_attested() and len(self._members.order) > self._faults()
 
     def _collect(self, least: int, *, is_for_signing: bool) -> T:
         """Gives up as soon as fewer than `least` members accept the credentials."""
@@ -156,58 +147,28 @@ class Read(Generic[T]):
         denied = sum(isinstance(error, AccessError) for error in self._errors.values())
         return len(self._members.order) - denied
 
-    def _older_answers(self) -> int:
-        return sum(member.cannot_attest for member in self._answers)
-
-    def _is_explained_by_older(self) -> bool:
-        """Returns whether the read is as good as members of an older release allow.
-
-        A faulty member can claim to be older, so it must not be enough that one does.
-        """
-        older = self._older_answers()
-        if not older or len(self._answers) <= self._faults():
-            return False
-        return older > self._faults() or self._count.confirmed + older >= self._count.quorum
-
-    def _is_out_of_reach(self) -> bool:
-        """Returns whether so many members are older that no quorum can attest."""
-        order = self._members.order
-        older = sum(member.cannot_attest for member in order)
-        return max(self._count.seats, len(order)) - older < self._count.quorum
-
     def _may_sign(self, least: int) -> bool:
-        if self._is_current() or self._is_explained_by_older():
+        if self._is_current():
             return True
         # If the whole quorum has answered, the other addresses may belong to no member at all.
-        if self._is_attested() or self._older_answers() >= self._count.quorum:
+        if self._is_attested():
             return has_quorum(self._newest_member())
 
-        # The members that the client does not list may be older, and so unable to attest a relay.
-        # That explanation counts only if f + 1 members have answered this very read.
-        responding = self._count.confirmed + self._older_answers()
-        is_partial = len(self._members.order) < self._count.seats and responding > self._faults()
         serving = self._serving()
-        has_few = serving < self._count.quorum or is_partial
+        has_few = serving < self._count.quorum
         if not has_few or len(self._answers) < max(least, min(self._confirming(), serving)):
             return False
         return has_quorum(self._newest_member())
 
     def _doubt(self) -> str:
         """Returns why a read is not current, which a client with few members asks one of them."""
-        serving = self._serving()
-        has_few = serving < self._count.quorum and not self._is_explained_by_older()
-        is_alone = serving < self._confirming()
-        if (has_few or is_alone) and not has_quorum(self._newest_member()):
+        has_few = self._serving() < max(self._count.quorum, self._confirming())
+        if has_few and not has_quorum(self._newest_member()):
             return "the member has lost contact with a quorum"
         return self._shortfall()
 
     def _shortfall(self) -> str:
-        older, count = self._older_answers(), self._count
-        if self._is_explained_by_older() or older == self._serving():
-            return OLDER
-        if len(self._answers) == self._serving() < count.quorum:
-            return UNRELAYED
-        responded, needed = count.confirmed + older, count.quorum
+        responded, needed = self._count.confirmed, self._count.quorum
         if responded >= needed:
             responded, needed = len(self._answers), max(self._answers_min(), self._faults() + 1)
         return f"too few members responded to confirm it (only {responded} of the {needed} needed)"
@@ -286,7 +247,7 @@ class Read(Generic[T]):
         end = start + seconds
         first_took = 0.0
         hedges = 0
-        while not self._is_finished() and (now := time.monotonic()) < end:
+        while not self._is_current() and (now := time.monotonic()) < end:
             if (patience := self._patience(first_took, scale)) is not None:
                 end = min(end, now + patience)
             hedges = int((now - start) / GRACE)
@@ -294,8 +255,8 @@ class Read(Generic[T]):
                 ask(unasked.pop(0), relay=hedges > 0 or not self._is_direct())
 
             # A member may reach those that this client cannot.
-            able = [it for it in self._answers if it in direct and not it.cannot_attest]
-            if able and not unasked and (hedges or not waiting) and not self._is_out_of_reach():
+            able = [it for it in self._answers if it in direct]
+            if able and not unasked and (hedges or not waiting):
                 direct.clear()
                 best = max(able, key=lambda it: (it not in useless, self._answers[it].height))
                 ask(best, relay=True)
@@ -328,7 +289,8 @@ class Read(Generic[T]):
                 distrust(member)
 
     def _fetch(self, member: Member, seconds: float, tally: Tally, relay: bool) -> Answer[T]:
-        response = ask_current(member, seconds, self._path, tally.nonce, relay=relay)
+        challenge = f"current=true&nonce={tally.nonce}{'&relay=true' if relay else ''}"
+        response = ask_without_steps(member, seconds, f"{self._path}&{challenge}")
         proved = self._verify(member, seconds, response)
         attestations = tally.parse(response.get("attestations"))
         # If the proved block has ended its view, the attestations name the next one.
@@ -362,33 +324,17 @@ class Read(Generic[T]):
         if not self._answers:
             self._members.judge(self._errors, is_late=False)
 
-    def _is_finished(self) -> bool:
-        if self._is_current():
-            return True
-        has_enough = self._has_fresh_answer() and len(self._answers) >= self._answers_wanted()
-        return has_enough and self._is_out_of_reach() and self._is_explained_by_older()
-
     def _is_direct(self) -> bool:
         return self._count.quorum <= min(len(self._members.order), DIRECT_QUORUM_MAX)
 
-    def _answers_wanted(self) -> int:
-        """Returns how many answers to compare. Older members offer nothing but their number."""
-        if not (self._older_answers() or self._is_out_of_reach()):
-            return self._answers_min()
-        # Even a committee that tolerates no fault can have a member that lags.
-        wanted = max(self._faults() + 1, 2, self._count.quorum if self._is_direct() else 0)
-        return min(wanted, len(self._members.order))
-
     def _requests_wanted(self, hedges: int) -> int:
         """Returns how many requests should be under way after so many hedges."""
-        missing = max(self._answers_wanted() - len(self._answers), 1)
+        missing = max(self._answers_min() - len(self._answers), 1)
         if not self._is_direct():
             # Each of these requests makes a member ask the whole committee.
             return max(missing, 1 << hedges)
         if hedges:
             return len(self._members.order)
-        if self._is_out_of_reach():
-            return missing
         return max(missing, self._count.quorum - self._count.confirmed)
 
     def _patience(self, first_took: float, scale: float) -> float | None:
@@ -402,8 +348,6 @@ class Read(Generic[T]):
         if not self._has_fresh_answer() or len(self._answers) < min(faulty + 1, listed - faulty):
             return None
         patience = GRACE if self._is_attested() else scale * ATTEST_PATIENCE
-        if self._is_explained_by_older():
-            patience = GRACE if self._is_out_of_reach() else MIXED_PATIENCE
         return max(patience, 4 * first_took)
 
 

@@ -395,8 +395,7 @@ class Reads:
     def __init__(self, tree: Tree, query: Query) -> None:
         self.tree, self.query = tree, query
         self.items: list[Any] = []
-        # Older verifiers report `not_kept` where `unless_unborn` finds that a key did not exist.
-        # They must read the same pages, so such keys count towards the limit.
+        # The keys that `unless_unborn` leaves out count towards the limit, as they do at members.
         self.omitted = 0
         self.next_version: int | None = None
         # Versions before this time come from a predecessor ledger, so they precede every height.

@@ -28,7 +28,7 @@ def recognise(
     """Returns the outcome of the first attempt with `id`, and its salt if that can be had."""
     genesis, salts = client.genesis, derived_salts(client, id, salt_id, key, value)
 
-    # An attempt has no size class before format 4, or if an older client has signed it.
+    # An attempt from before format 4 has no size class.
     stand_ins = [*salts, *newest_stand_ins(client, key)]
     guesses = [encode_sized_put(key, held, len(value)) for held in stand_ins]
     guesses += [encode_put(key, held) for held in stand_ins]

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from . import erasable, salted_retry
 from .errors import AccessError, Refused
 from .first_attempt import FirstAttempt, Outcome, has_succeeded, may_be_fixed
-from .guard import Guard
 from .ids import conflict
 from .interface import ClientInterface
 from .keyring import Keyring
@@ -36,14 +35,15 @@ class Salter:
     ) -> None:
         self._client, self.spaces, self._id, self._first = client, spaces, id, first
         self._uploads: list[tuple[bytes, bytes, bytes]] = []
-        self._longest_bytes = 0
+        self.longest_bytes = 0
+        """The length for which to declare a size class, or 0 if no value is written."""
 
     def written(self, key: bytes, value: bytes, before: Step | None) -> Step:
         """Returns the put to sign. `before` is the change that the first attempt has there."""
         if len(value) > FORGETTABLE_BYTES_MAX:
             most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
             raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
-        self._longest_bytes = max(self._longest_bytes, len(value), 1)
+        self.longest_bytes = max(self.longest_bytes, len(value), 1)
 
         salts = self._salts(key, key, value)
         held = stand_in_of(before, key) if before else next(iter(salts))
@@ -100,11 +100,6 @@ class Salter:
             salt = secrets.token_bytes(32)
             return {stand_in(salted_key, salt, value): salt}
         return salted_retry.derived_salts(self._client, self._id, salt_id, salted_key, value)
-
-    def size_bytes(self) -> int:
-        """Returns the length for which to declare a size class, or 0 to declare none."""
-        has_classes = self._longest_bytes and Guard(self._client).has_format_4()
-        return self._longest_bytes if has_classes else 0
 
     def deliver(self, outcome: Outcome) -> None:
         """Uploads the values that the ledger refers to after `outcome`."""

@@ -32,14 +32,13 @@ from .former_keys import listed_keys, listing_former_keys
 from .guard import Guard
 from .ids import conflict
 from .interface import ClientInterface
-from .keyring import View
 from .opening import Opener
 from .operations import CAS, DELETE, PUT
 from .parallel import alongside
 from .proofs import Result
 from .records import Query, stand_in
-from .reservation import is_unreserved, may_be_unreserved
 from .salting import Salter
+from .space_cache import View
 from .space_search import Found
 from .terms import Step, Transaction
 
@@ -68,15 +67,19 @@ def submit(
     `forgettable` has the spaces of the keys whose values are salted instead of encrypted, and
     `guard` is the check that has found them.
     """
-    if not forgettable:
-        if not is_confidential(client, plain):
-            return client._submit(plain, id, guard or Guard(client))
-        if result := submit_unreserved(client, plain, id):
-            return result
+    guard = guard or Guard(client)
+    if not (forgettable or is_confidential(client, plain)):
+        return client._submit(plain, id, guard)
+
+    # Sealing would otherwise fail first, with an error that does not name the upgrade.
+    given = terms.transaction_of(terms.decode(plain))
+    if given and any(step.value is not None for step in given.steps):
+        guard.need_writable()
+
     write = Write(client, plain, id, forgettable)
     for attempt in count(1):
         try:
-            return write.send(attempt, guard if guard and attempt == 1 else Guard(client))
+            return write.send(attempt, guard if attempt == 1 else Guard(client))
         except Rejected as error:
             if plain[0] == CAS and error.code == "unmet":
                 error.code, error.args = "mismatch", ("mismatch",)
@@ -230,24 +233,6 @@ def assemble(like: bytes, sealed: Transaction) -> bytes:
     return sealed.to_bytes()
 
 
-def submit_unreserved(client: ClientInterface, plain: bytes, id: str | None) -> Result | None:
-    """Submits the values under `_private/` as they are, if that is an ordinary prefix."""
-    transaction = terms.transaction_of(terms.decode(plain))
-    if not transaction or not may_be_unreserved(client, plain):
-        return None
-    keys = (it.key for it in transaction.steps if it.value is not None)
-    key = next((it for it in keys if it.startswith(PRIVATE)), None)
-    if key is None or Opener(client).is_confidential(key):
-        return None
-    # `submit` sends the probe, except for values that have the form of an envelope by accident.
-    if not terms.has_plain_private_value(plain) and not is_unreserved(client):
-        return None
-    try:
-        return client.submit(plain, id=id)
-    except ConfidentialError:
-        return None
-
-
 def has_new_epoch(client: ClientInterface, sealed: bytes) -> bool:
     transaction = terms.transaction_of(terms.decode(sealed))
     for step in transaction.changes if transaction else ():
@@ -337,14 +322,7 @@ class Sealer(Opener):
             self.pins.remove(self._pending[1])
 
     def seal(self, plain: bytes) -> bytes:
-        try:
-            return self._sized(self._seal(plain))
-        except ConfidentialError as error:
-            given, guard = terms.transaction_of(terms.decode(plain)), Guard(self.client)
-            for step in given.steps if given and error.code == "no_space" else ():
-                if what := guard.first_edition.near_miss(step.key):
-                    raise ConfidentialError("no_space", what) from None
-            raise
+        return self._sized(self._seal(plain))
 
     def _sized(self, sealed: bytes) -> bytes:
         if not self.salter:
@@ -358,7 +336,7 @@ class Sealer(Opener):
             return Transaction((*write.conditions, *declared), write.changes).to_bytes()
         if self._longest_bytes:
             return sealed
-        return erasable.with_size_class(sealed, self.salter.size_bytes())
+        return erasable.with_size_class(sealed, self.salter.longest_bytes)
 
     def _seal(self, plain: bytes) -> bytes:
         given = terms.transaction_of(terms.decode(plain))

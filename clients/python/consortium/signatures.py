@@ -1,8 +1,8 @@
 """Signs and checks reading keys and lists of readers, so that a proof alone is not enough for them.
 
-A quorum of members can certify any state, but cannot sign for a reader. Formats before 4 have no
-signatures, and earlier clients make none. What is unsigned is compared with what this client
-remembers, and is accepted only with a warning.
+A quorum of members can certify any state, but cannot sign for a reader. What was stored before
+format 4 has no signature. It is compared with what this client remembers, and is accepted only
+with a warning.
 """
 
 from collections.abc import Iterable
@@ -12,7 +12,7 @@ from .answers import AnnouncedKey, StoredSignature
 from .crypto import is_signed
 from .disclosure import ConfidentialError
 from .encoding import fixed, part, statement
-from .errors import Refused, Rejected, warn_signer
+from .errors import Rejected, warn_signer
 from .interface import ClientInterface
 from .pins import KnownKey, Pins, ReaderList
 from .records import Query
@@ -32,7 +32,7 @@ def has_signed(stored: list[StoredSignature], signer: str, said: bytes) -> bool:
 def warn_of_unsigned(now: ReaderList) -> None:
     warn_signer(
         f"the readers of {now.prefix!r} are not signed, so this client relies on the members for "
-        "them. From format 4, the owner can sign them by starting an epoch"
+        "them. The owner can sign them by starting an epoch"
     )
 
 
@@ -68,15 +68,13 @@ class Signatures:
             if is_acceptable:
                 self._remember(holder, now.readers[holder], key)
 
-    def sign_list(self, now: ReaderList) -> bytes | None:
-        """Returns the signature of `now`, unless the ledger's format has no signatures yet."""
-        if self.announce()[1] or self.pins.is_signed(now.prefix):
-            return self._key._sign_about_readers(now.statement)
-        warn_of_unsigned(now)
-        return None
+    def sign_list(self, now: ReaderList) -> bytes:
+        """Returns the signature of `now`, after making sure that our own reading key is signed."""
+        self.announce()
+        return self._key._sign_about_readers(now.statement)
 
-    def announce(self, *, is_replaced: bool = False) -> tuple[int, bool]:
-        """Announces and signs the reading key. Returns its generation, and whether it is signed."""
+    def announce(self, *, is_replaced: bool = False) -> int:
+        """Announces and signs the reading key, and returns its generation."""
         own = self._key.public
         shown = next(iter(self._announced([own])), None)
         generation = shown.generation + is_replaced if shown else 0
@@ -84,25 +82,16 @@ class Signatures:
         key = self._key.reading_secret(generation).public.encoded
         said, is_new = key_statement(own, key), is_replaced or not shown
         if not is_new and has_signed(self._stored([fixed(own)]), own, said):
-            return generation, True
-        unsigned = terms.ANNOUNCE + key
-        try:
-            self._submit(terms.signed(unsigned, self._key._sign_about_readers(said)), key)
-        except Refused as error:
-            if error.code != "invalid" or self._is_strict:
-                raise
-            if is_new:
-                self._submit(unsigned, key)
-            return generation, False
-        return generation, True
+            return generation
 
-    def _submit(self, announcement: bytes, key: bytes) -> None:
+        signature = self._key._sign_about_readers(said)
         try:
-            self._client.submit(announcement)
+            self._client.submit(terms.signed(terms.ANNOUNCE + key, signature))
         except Rejected:
             # Another call may have announced the same key in the meantime.
-            if all(it.key != key for it in self._announced([self._key.public])):
+            if all(it.key != key for it in self._announced([own])):
                 raise
+        return generation
 
     def recipients(self, prefix: bytes, readers: Readers, present: Readers) -> list[AnnouncedKey]:
         """Returns the checked reading keys of `readers`. The space has the readers `present`."""
@@ -135,13 +124,7 @@ class Signatures:
         return list(self._client.page(Query("reading-keys", keys)).items) if keys else []
 
     def _stored(self, subjects: list[bytes]) -> list[StoredSignature]:
-        try:
-            return list(self._client.page(Query("signatures", b"".join(subjects))).items)
-        except Refused as error:
-            # Members of an earlier release have no signatures.
-            if error.code != "unknown_path" or self._is_strict:
-                raise
-            return []
+        return list(self._client.page(Query("signatures", b"".join(subjects))).items)
 
     def _signer_of(self, now: ReaderList) -> str | None:
         stored = self._stored([now.id])
@@ -169,6 +152,6 @@ class Signatures:
         if not key.signed:
             warn_signer(
                 f"{name} has not signed its reading key {key.key}, so this client relies on the "
-                f"members for it. From format 4, {name} can sign it by announcing it again"
+                f"members for it. {name} can sign it by announcing it again"
             )
         self.pins.remember_reading_key(holder, key)

@@ -13,6 +13,7 @@ import time
 from typing import NamedTuple, TypeVar
 
 from .agreement import Question, agreed
+from .disclosure import PRIVATE
 from .encoding import decode
 from .errors import AccessError, Unreachable
 from .interface import ClientInterface
@@ -25,6 +26,8 @@ T = TypeVar("T")
 
 PAGE_SPACES = 16
 """The size of a page. It is small because the proof of one space can have several KiB."""
+LONG_PAGE_SPACES = 1000
+"""The size of a page if the whole list is needed, which is the most that members allow."""
 NARROW_PAGES_MAX = 16
 """For a narrow token, a member reads past all the spaces that the token may not see, so requests
 name a prefix. After this many, it is cheaper to ask without one."""
@@ -40,7 +43,7 @@ class Found(NamedTuple):
 
     @property
     def has_secrets(self) -> bool:
-        """Whether a mistyped prefix could publish a value, apart from confidential spaces."""
+        """Whether a plain value could be a secret here, apart from confidential spaces."""
         return self.forgettable or self.has_private_fields
 
 
@@ -79,7 +82,7 @@ class Spaces:
     def __init__(self, client: ClientInterface, first: Page[Space] | None = None) -> None:
         self._client = client
         self._parts: list[Part] = []
-        self._lists: dict[tuple[str, str | None], bool] = {}
+        self._rules: dict[bytes, dict[str, str]] = {}
         self.is_scoped = client._is_scoped
         self.known: dict[bytes, Found] = {}
         if first:
@@ -110,10 +113,23 @@ class Spaces:
                 return part
         return None
 
-    def continues(self, start: bytes) -> bool:
-        """Returns whether a space that has been read, or the page after it, begins with `start`."""
-        part = self.part(start)
-        return any(it and it.startswith(start) for it in (*self.known, part and part.until))
+    def has_confidential_space(self) -> bool:
+        if not self.part(PRIVATE):
+            self.read(PRIVATE)
+        prefixes = [*self.known, *(part.until or b"" for part in self._parts)]
+        return any(prefix.startswith(PRIVATE) for prefix in prefixes)
+
+    def has_protected_space(self) -> bool:
+        """Returns whether any space is confidential or forgettable, or has private fields."""
+        first = self.part(b"")
+        spaces = list(self.known.values())
+        start = first.until if first else b""
+        while not any(space.has_secrets or space.prefix.startswith(PRIVATE) for space in spaces):
+            if start is None:
+                return False
+            page = self._client.page(Query("spaces", b"", start, LONG_PAGE_SPACES))
+            spaces, start = contents(page)
+        return True
 
     def read(self, start: bytes) -> None:
         """Reads the page that begins at `start`."""
@@ -130,6 +146,11 @@ class Spaces:
 
     def rules(self, prefix: bytes) -> dict[str, str]:
         """Returns the current rules of the space at `prefix`, as expressions by their messages."""
+        if prefix not in self._rules:
+            self._rules[prefix] = self._read_rules(prefix)
+        return self._rules[prefix]
+
+    def _read_rules(self, prefix: bytes) -> dict[str, str]:
         if not self.is_scoped:
             rule_set = self._client.page(Query("rules", prefix)).items[0].rule_set
             return dict(rule_set.rules) if rule_set else {}
@@ -140,20 +161,6 @@ class Spaces:
             return {rule["message"]: rule["expression"] for rule in rules}, told["height"]
 
         return self.agreed(ask)
-
-    def is_listed(self, path: str, field: str, name: str | None = None) -> bool:
-        """Returns whether f + 1 members list an item, or one called `name`, at `path`."""
-
-        def ask(member: Member, seconds: float) -> tuple[bool, int]:
-            told = member.ask(path, seconds)
-            return any(name is None or it["name"] == name for it in told[field]), told["height"]
-
-        if (path, name) not in self._lists:
-            try:
-                self._lists[path, name] = self.agreed(ask)
-            except AccessError:
-                self._lists[path, name] = False
-        return self._lists[path, name]
 
     def agreed(self, question: Question[T]) -> T:
         members = self._client._members
@@ -192,7 +199,3 @@ def page_with_secrets(prefix: bytes, start: bytes) -> Question[tuple[list[Found]
             page = member.ask(path + decode(page["next"], page["next_encoding"]).hex(), seconds)
 
     return ask
-
-
-def path_of(route: str, prefix: bytes) -> str:
-    return f"/v1/{route}?encoding=hex&limit=1&prefix={prefix.hex()}"

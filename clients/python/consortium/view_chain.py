@@ -15,8 +15,6 @@ from .member import Member
 from .proof_file import DISCLOSURE, read_proof
 from .proofs import Genesis, Json, Page, Result, Value, malformed_is_invalid
 
-OLD_MEMBER_SECONDS = 60.0
-"""How long a member that has refused a parameter is asked without it. It may be upgraded."""
 CONTENT = ("header", "key", "map")
 """The fields of a proof of a state that decide what it shows."""
 
@@ -48,48 +46,17 @@ def verify_response(
         for known in verified:
             if all(short.get(name) == known.proof[name] for name in CONTENT):
                 return known
-        steps = short.pop("views", [])
+        short.pop("views", None)
         need(short["proof"] != DISCLOSURE, "the proof is of an unknown kind")
         header = read_proof(short)["header"]
         need(header["chain"] == genesis.chain.hex(), "the proof is from another ledger")
-        genesis._extend(1, steps[: header["view"]])
     learn_views(member, seconds, genesis, header["view"])
     return genesis._check_without_steps(short)
 
 
-def ask_current(member: Member, seconds: float, path: str, nonce: str, *, relay: bool) -> Json:
-    """Asks for a proof and attestations. Earlier releases refuse those with the status 400."""
-    if member.cannot_attest:
-        return ask_without_steps(member, seconds, path)
-    parameters = f"views=false&current=true&nonce={nonce}{'&relay=true' if relay else ''}"
-    try:
-        return member.ask(f"{path}&{parameters}", seconds)
-    except Refused as error:
-        if error.status != 400:
-            raise
-    response = ask_without_steps(member, seconds, path)
-    member.cannot_attest_until = time.monotonic() + OLD_MEMBER_SECONDS
-    return response
-
-
 def ask_without_steps(member: Member, seconds: float, path: str) -> Json:
-    """Asks for a proof without its steps. Earlier releases refuse that with the status 400."""
-    if time.monotonic() < member.is_old_until:
-        return member.ask(path, seconds)
-    try:
-        return member.ask(f"{path}&views=false", seconds)
-    except Refused as error:
-        if error.status != 400:
-            raise
-    until = time.monotonic() + OLD_MEMBER_SECONDS
-    try:
-        response = member.ask(path, seconds)
-    except Refused as error:
-        if error.status == 404:
-            member.is_old_until = until
-        raise
-    member.is_old_until = until
-    return response
+    """Asks for a proof without its steps."""
+    return member.ask(f"{path}&views=false", seconds)
 
 
 def learn_views(member: Member, seconds: float, genesis: Genesis, view: int) -> None:

@@ -216,11 +216,7 @@ def main(genesis: str) -> None:
                 key = Key.named(call["signer"], call["home"])
                 connect = Client.connect if call["members"][0].startswith("https:") else Client
                 client = connect(
-                    call["members"],
-                    Genesis.load(genesis),
-                    key,
-                    timeout=call["seconds"],
-                    allow_near_miss=call["allow_near_miss"],
+                    call["members"], Genesis.load(genesis), key, timeout=call["seconds"]
                 )
             else:
                 with warnings.catch_warnings(record=True) as caught:

@@ -14,12 +14,16 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, ClassVar
 
-from consortium import Client, Genesis, Key
+from consortium import Client, Genesis, Key, Result
+from consortium.encoding import part, u
+from consortium.operations import REMOVE_SPACE
 
 PROGRAM = os.environ["TEST_PROGRAM"]
 TIMEOUT = 60
 """Far above what an answer takes on a busy machine."""
-FEWEST_NAMES = "alice,bob,carol,dave" if os.environ.get("TEST_LONG") == "1" else "alice"
+IS_LONG = os.environ.get("TEST_LONG") == "1"
+"""Whether this is `./test --long`, which adds variations and larger sizes."""
+FEWEST_NAMES = "alice,bob,carol,dave" if IS_LONG else "alice"
 """The members for tests whose subject is not the committee: one, or four in `./test --long`."""
 
 
@@ -93,6 +97,12 @@ class Ledger(unittest.TestCase):
         key = Key.load(Path(self.members[number]["dir"], "identity.key"), self.folder / "home")
         return Client(self.urls, self.genesis(), key, timeout=TIMEOUT)
 
+    def create_unused_forgettable_space(self, prefix: str) -> Result:
+        """Removes it after the test, so that the ledger is a scratch pad again for the others."""
+        alice = self.enterContext(self.member(0))
+        self.addCleanup(alice.submit, u(8, REMOVE_SPACE) + part(prefix))
+        return alice.create_space(prefix, ["alice"], forgettable=True)
+
     def kill(self, number: int, how: signal.Signals = signal.SIGKILL) -> None:
         os.kill(self.members[number]["pid"], how)
 
@@ -102,21 +112,12 @@ class Ledger(unittest.TestCase):
         tell: Callable[[str, bytes], bytes] = lambda _, answer: answer,
         *,
         member: int = 0,
-        is_older: bool = False,
     ) -> str:
-        """The address of a server that changes what a member is asked and what it tells.
-
-        If `is_older`, it refuses to attest a read, as earlier releases do.
-        """
+        """The address of a server that changes what a member is asked and what it tells."""
         honest = self.urls[member].removeprefix("http://")
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                if is_older and "current=" in self.path:
-                    self.send_response(400)
-                    self.end_headers()
-                    self.wfile.write(b'{"status": 400, "code": "malformed", "message": "unknown"}')
-                    return
                 line = HTTPConnection(honest, timeout=TIMEOUT)
                 body = self.rfile.read(int(self.headers.get("content-length", 0)))
                 line.request(self.command, ask(self.path), body, dict(self.headers))

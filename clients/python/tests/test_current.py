@@ -13,7 +13,7 @@ from consortium.attestations import ATTESTATIONS_MAX, Count, Tally
 from consortium.crypto import digest
 from consortium.encoding import fixed
 from consortium.proofs import View, faults
-from consortium.reads import GRACE, UNRELAYED, Read
+from consortium.reads import GRACE, Read
 from consortium.sessions import encode
 from consortium.statements import header_of
 
@@ -88,7 +88,7 @@ class Counting(unittest.TestCase):
 
 class Rules(unittest.TestCase):
     def read(self, count: Count, listed: int, answers: int, denied: int = 0) -> Read[Any]:
-        order = [Mock(cannot_attest=False) for _ in range(listed)]
+        order = [Mock() for _ in range(listed)]
         members = Mock(order=order, faults=lambda seats: faults(max(seats, listed)))
         read: Read[Any] = Read(members, Mock(seats=count.seats), "", Mock(), 0)
         read._count = count
@@ -108,7 +108,9 @@ class Rules(unittest.TestCase):
 
     def test_members_that_deny_access_do_not_count_as_listed(self) -> None:
         read = self.read(Count(1, 4), listed=4, answers=1, denied=3)
-        self.assertEqual(read._shortfall(), UNRELAYED)
+        with patch("consortium.reads.has_quorum", return_value=True):
+            self.assertTrue(read._may_sign(1))
+            self.assertFalse(self.read(Count(1, 4), listed=4, answers=1)._may_sign(1))
 
     def test_a_write_waits_briefly_once_a_correct_member_has_denied_access(self) -> None:
         for denied, patience in ((1, None), (2, GRACE)):
@@ -176,20 +178,3 @@ class Reads(Ledger):
             self.client(urls).get("seats")
         self.assert_signs_nothing(urls)
         self.assertEqual(self.client([self.liar() for _ in urls]).get("seats").value, b"1")
-
-    def test_older_members_mark_a_read_but_stop_no_write(self) -> None:
-        older = [self.liar(member=member, is_older=True) for member in range(4)]
-        newer = [self.not_relaying(2), self.not_relaying(3)]
-        for others in (older[2:], newer, [self.mute(), self.mute()]):
-            ledger = self.client([*older[:2], *others])
-            with self.assertWarnsRegex(StaleWarning, "before signing.*older release"):
-                ledger.put("older", "1")
-            with self.assertWarnsRegex(StaleWarning, "answer may be out of date.*older release"):
-                self.assertEqual(ledger.get("older").value, b"1")
-
-    def test_one_member_gains_nothing_by_posing_as_an_older_one(self) -> None:
-        poser = self.liar(is_older=True)
-        ledger = self.client([poser, *self.urls[1:]])
-        ledger.put("poser", "1")
-        self.assertEqual(ledger.get("poser").value, b"1")
-        self.assert_signs_nothing([poser, self.not_relaying(1), self.mute(), self.mute()])

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from consortium import Error, Forgotten, Incomplete, Result
 from consortium import AsyncClient, Client, NoValue, Refused, Unreachable, erasable, first_attempt
 from consortium.entries import Entry
 from consortium.member import Member
@@ -17,6 +18,7 @@ from consortium.members import Members
 from consortium.pins import Pins
 
 from .ledger import FEWEST_NAMES, TIMEOUT, Ledger
+from .test_groups import shown_by
 from .test_terms import watching
 
 
@@ -150,6 +152,65 @@ class Entries(Ledger):
         self.assertEqual((mistyped.content, mistyped.version), ("absent", 0))
         self.assertFalse([path for path, _ in seen if b"zeppelin".hex() in path])
 
+    def test_a_put_that_fails_does_not_fail_its_neighbours(self) -> None:
+        alice = self.member(0)
+        alice.create_space("mixed/n", ["alice"])
+        alice.create_space("mixed/once", ["alice"], mode="once")
+        alice.create_space("mixed/people", ["alice"], forgettable=True)
+        alice.create_space("_private/alice/mixed/", ["alice"], readers=[])
+        alice.put("mixed/once", "first")
+        cases = [
+            ("mixed/n1", "1", "done"),
+            ("mixed/once", "second", "fixed"),
+            ("mixed/n" + "k" * 2000, "1", "invalid"),
+            ("mixed/n3", "v" * 200_000, "too_large"),
+            ("mixed/people1", "Ann", "nothing was sent"),
+            ("mixed/People1", "Ann", "undeclared"),
+            ("_private/alice/mixed/1", "Ann", "done"),
+            ("mixed/n2", "1", "done"),
+        ]
+        with self.assertRaises(Incomplete) as caught:
+            alice.put_many({key: value for key, value, _ in cases})
+        for outcome, (_, _, expected) in zip(caught.exception.results, cases, strict=True):
+            if isinstance(outcome, Result):
+                self.assertNotIn(b"Ann", b"".join(shown_by(outcome)))
+            self.assertIn(expected, getattr(outcome, "code_name", str(outcome)))
+        self.assertEqual([alice.get(f"mixed/n{n}").value for n in "12"], [b"1", b"1"])
+        self.assertEqual(alice.get("_private/alice/mixed/1").value, b"Ann")
+        self.assertRaisesRegex(ValueError, "twice", alice.put_many, [("a", "1"), (b"a", "2")])
+        self.assertEqual(alice.put_many({}), [])
+
+    def test_a_forgettable_value_is_read_until_it_is_forgotten(self) -> None:
+        alice, reader = self.member(0), self.client(self.urls[::-1])
+        alice.create_space("staff/", ["alice"], forgettable=True)
+        alice.create_space("open/", ["alice"])
+        self.assertRaisesRegex(Error, "nothing was sent", alice.put, "staff/1", "x")
+        both = {"open/1": "x", "staff/1": "x"}
+        self.assertRaisesRegex(Error, "nothing was sent", self.member(0).transact, both)
+        self.assertRaisesRegex(Error, "no forgettable space", alice.put_forgettable, "open/1", "x")
+        first = alice.put_forgettable("staff/1", b"\xff\0Ada")
+        alice.put_forgettable("staff/1", "Grace")
+        self.assertNotIn(b"Ada", first.operation)
+        self.assertEqual(reader.get_forgettable("staff/1"), b"Grace")
+        self.assertEqual(reader.get_forgettable("staff/1", first.height), b"\xff\0Ada")
+        fooled = self.client([self.liar(tell=lambda _, told: told.replace(b"Grace", b"Edith"))])
+        self.assertRaisesRegex(Error, "another value", fooled.get_forgettable, "staff/1")
+        alice.forget("staff/1")
+        self.assertRaises(Forgotten, alice.get_forgettable, "staff/1")
+        self.assertIsNone(reader.get_forgettable("staff/2"))
+
+    def test_events_show_conditions_and_changes_of_rules(self) -> None:
+        alice = self.member(0)
+        first = alice.create_space("ev/", ["everybody", "alice"], forgettable=True)
+        alice.put_forgettable("ev/1", "x")
+        alice.forget("ev/1")
+        alice.change_space("ev/", remove_writers=["everybody"])
+        last = alice.transact(
+            {b"ev/\xff": None}, if_value={"ev/a": None}, if_version={"ev/b": 0, "ev/c": 0}
+        )
+        names = [name for it in alice.events(first.event, last.event + 1) for name in it.operation]
+        self.assertEqual(names, ["create_space", "transact", "forget", "change_space", "transact"])
+
     def test_only_one_writer_changes_the_pins_at_a_time(self) -> None:
         folder = self.folder / "pins"
         folder.mkdir()
@@ -166,10 +227,6 @@ class Entries(Ledger):
         for thread in threads:
             thread.join()
         self.assertEqual(Pins(folder).read("count", int), 20)
-
-
-class ClosedEntries(Ledger):
-    names = "alice"
 
     def test_a_closed_key_that_nobody_serves_is_forgotten_unchecked(self) -> None:
         alice = self.enterContext(self.member(0))

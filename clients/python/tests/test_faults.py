@@ -30,6 +30,16 @@ class OneMember(Ledger):
 
 
 class Faults(Ledger):
+    def saying(self, answer: bytes, path: str = "/v1/status") -> str:
+        """A member that gives this answer to everything, with the HTTP status of `path`."""
+        return self.liar(lambda _: path, lambda *_: answer)
+
+    def everywhere(self, height: int) -> None:
+        """Waits until each member has certified that block."""
+        for url in self.urls:
+            while self.client([url]).get("any").height < height:
+                time.sleep(0.05)
+
     def test_a_write_whose_answer_was_lost_is_sent_again_and_executes_once(self) -> None:
         def lose(path: str, answer: bytes) -> bytes:
             # The checks before signing have already begun, so they keep the normal timeout.
@@ -61,24 +71,12 @@ class Faults(Ledger):
         ledger.transact({"held/2": None, "held/3": "new"})
         self.assertEqual([it.value for it in listing], [b"old"] * 3)
 
-
-class Lies(Ledger):
-    def saying(self, answer: bytes, path: str = "/v1/status") -> str:
-        """A member that gives this answer to everything, with the HTTP status of `path`."""
-        return self.liar(lambda _: path, lambda *_: answer)
-
-    def everywhere(self, height: int) -> None:
-        """Waits until each member has certified that block."""
-        for url in self.urls:
-            while self.client([url]).get("any").height < height:
-                time.sleep(0.05)
-
     def test_old_proofs_bring_no_plain_value_into_a_forgettable_space(self) -> None:
         stale = self.liar(tell=repeating(lambda path: "certified" in path))
         alone = [stale, *(self.saying(b"") for _ in "abc")]
         self.client([stale]).sign(b"any")
         self.client([stale]).spaces("people/1", limit=1000)
-        self.everywhere(self.member(0).create_space("people/", ["alice"], forgettable=True).height)
+        self.everywhere(self.create_unused_forgettable_space("people/").height)
         for urls in ([stale, *self.urls[1:]], [stale, self.urls[1]]):
             with self.assertRaisesRegex(Error, "nothing was sent"):
                 self.client(urls).put("people/1", "Ann")
@@ -163,7 +161,7 @@ class Lies(Ledger):
     def test_signed_bytes_stay_out_of_a_space_that_was_created_since(self) -> None:
         ledger = self.client()
         signed = ledger.sign(b"\1\6\0\0\0late/1\3\0\0\0Ann")
-        self.everywhere(self.member(0).create_space("late/", ["alice"], forgettable=True).height)
+        self.everywhere(self.create_unused_forgettable_space("late/").height)
         self.assertRaisesRegex(Error, "nothing was sent", ledger.send, signed)
 
     def test_no_message_moves_a_reader_beyond_what_a_block_can_hold(self) -> None:

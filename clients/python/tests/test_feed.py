@@ -19,6 +19,7 @@ class Following(Ledger):
     names = FEWEST_NAMES
 
     def test_a_cancelled_wait_loses_no_change(self) -> None:
+        self.member(0).create_space("async/", ["everybody"])
         start = self.client().transact({"async/1": "a", "async/2": "b"}).event
 
         async def follow() -> None:
@@ -63,7 +64,7 @@ class Following(Ledger):
             self.verb("space", "remove", "big/", "--entries", "--vote", "--dir", "ledger")
             yield next(feed)
             self.assertEqual(copy, {b"big/z1": b"1", b"big/z2": b"2"})
-            self.verb("usage", "finish", "--dir", "ledger")
+            self.verb("quota", "finish", "--dir", "ledger")
             yield next(feed)
 
         with patch.object(Entries, "follow", return_value=nullcontext(steps())):

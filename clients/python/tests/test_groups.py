@@ -3,7 +3,6 @@
 import asyncio
 import json
 import threading
-import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -16,7 +15,6 @@ from consortium import (
     Incomplete,
     ProofError,
     Result,
-    SigningWarning,
     Unreachable,
 )
 from consortium.client import asking
@@ -119,8 +117,8 @@ class Groups(Ledger):
             async with self.asynchronous(grouping="any") as ledger:
                 await asyncio.gather(*(write(ledger, number) for number in range(32)))
 
-        send = Submission.send_group
-        with patch.object(Submission, "send_group", autospec=True, side_effect=send) as sent:
+        send = Submission.send
+        with patch.object(Submission, "send", autospec=True, side_effect=send) as sent:
             asyncio.run(run())
         self.assertEqual([len(call.args[1]) for call in sent.call_args_list], [32] * 4)
 
@@ -161,7 +159,7 @@ class Groups(Ledger):
     def test_a_read_verifies_equal_responses_once_and_every_other_one(self) -> None:
         ledger, (path, check) = self.client(), asking(page_query(b""), None)
         told = ledger._members.order[0].ask(path, TIMEOUT)
-        member = Mock(is_old_until=0, ask=lambda *_: told)
+        member = Mock(ask=lambda *_: told)
         prove = ledger._prover(path, check)
         self.assertIs(prove(member, TIMEOUT), prove(member, TIMEOUT))
         valid = told["proof"]
@@ -188,7 +186,7 @@ class Groups(Ledger):
         self.client([stale]).sign(b"\1\1\0\0\0k\0\0\0\0")
         ledger = self.client([stale, *others])
         ledger.sign(b"any")
-        self.member(0).create_space("since/", ["alice"], forgettable=True)
+        self.create_unused_forgettable_space("since/")
         is_silent.set()
         with patch.object(ledger._members, "timeout", 2), self.assertRaises(Unreachable) as caught:
             ledger.put("since/1", "Ann")
@@ -213,43 +211,6 @@ class Groups(Ledger):
                 queued.wait(0.01)
             queued.set()
         self.assertEqual([it.result().neighbours for it in (first, *rest)], [0] + [7] * 8)
-
-    def test_a_put_that_fails_does_not_fail_its_neighbours(self) -> None:
-        alice = self.member(0)
-        alice.create_space("mixed/once", ["alice"], mode="once")
-        alice.create_space("mixed/people", ["alice"], forgettable=True)
-        alice.create_space("_private/alice/mixed/", ["alice"], readers=[])
-        alice.put("mixed/once", "first")
-        cases = [
-            ("mixed/1", "1", "done"),
-            ("mixed/once", "second", "fixed"),
-            ("mixed/" + "k" * 2000, "1", "invalid"),
-            ("mixed/large", "v" * 200_000, "too_large"),
-            ("mixed/people1", "Ann", "nothing was sent"),
-            ("mixed/People1", "Ann", "near_miss"),
-            ("_private/alice/mixed/1", "Ann", "done"),
-            ("mixed/2", "1", "done"),
-        ]
-        outcomes = self.outcomes(alice, {key: value for key, value, _ in cases})
-        for outcome, (_, _, expected) in zip(outcomes, cases, strict=True):
-            if isinstance(outcome, Result):
-                self.assertNotIn(b"Ann", b"".join(shown_by(outcome)))
-            self.assertIn(expected, getattr(outcome, "code_name", str(outcome)))
-        self.assertEqual([alice.get(f"mixed/{n}").value for n in "12"], [b"1", b"1"])
-        self.assertEqual(alice.get("_private/alice/mixed/1").value, b"Ann")
-        self.assertRaisesRegex(ValueError, "twice", alice.put_many, [("a", "1"), (b"a", "2")])
-        self.assertEqual(alice.put_many({}), [])
-
-    def test_a_warning_names_the_callers_line_and_can_stop_the_put(self) -> None:
-        alice = self.member(0)
-        alice.create_space("staff/", ["alice"], forgettable=True)
-        alice.create_space("Staff/", ["alice"])
-        with warnings.catch_warnings(action="error", category=SigningWarning):
-            self.assertRaises(SigningWarning, alice.put, "Staff/1", "Ann")
-        self.assertIsNone(alice.get("Staff/1").value)
-        with self.assertWarns(SigningWarning) as caught:
-            alice.put("Staff/1", "Ann")
-        self.assertEqual(caught.filename, __file__)
 
     def test_a_group_has_one_directory_and_a_bounded_size(self) -> None:
         keys, key = ["a/1", "a/2", "a/b/1", "b/1", "1", "2"], self.client().key

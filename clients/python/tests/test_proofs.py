@@ -92,6 +92,9 @@ class Proofs(Ledger):
 
     def test_an_attached_forgettable_value_is_verified_and_returned(self) -> None:
         (self.folder / "deed").write_text("Bob buys 40 chairs")
+        # The other tests need a scratch pad, which has no forgettable space.
+        removal = "space remove people/ --entries --vote --dir ledger"
+        self.addCleanup(self.verb, *removal.split())
         for command in (
             "space create people/ --writers alice --forgettable",
             "file put people/1 deed --store files",

@@ -138,24 +138,6 @@ class Records(Ledger):
         self.assertEqual(ledger.put("id/2", "a", id="2").height, theirs["height"])
         self.assertRaisesRegex(Refused, "^conflict", ledger.put, "id/2", "b", id="2")
 
-    def test_a_forgettable_value_is_read_until_it_is_forgotten(self) -> None:
-        alice, reader = self.member(0), self.client(self.urls[::-1])
-        alice.create_space("people/", ["alice"], forgettable=True)
-        self.assertRaisesRegex(Error, "nothing was sent", alice.put, "people/1", "x")
-        both = {"open": "x", "people/1": "x"}
-        self.assertRaisesRegex(Error, "nothing was sent", self.member(0).transact, both)
-        self.assertRaisesRegex(Error, "no forgettable space", alice.put_forgettable, "open", "x")
-        first = alice.put_forgettable("people/1", b"\xff\0Ada")
-        alice.put_forgettable("people/1", "Grace")
-        self.assertNotIn(b"Ada", first.operation)
-        self.assertEqual(reader.get_forgettable("people/1"), b"Grace")
-        self.assertEqual(reader.get_forgettable("people/1", first.height), b"\xff\0Ada")
-        fooled = self.client([self.liar(tell=lambda _, told: told.replace(b"Grace", b"Edith"))])
-        self.assertRaisesRegex(Error, "another value", fooled.get_forgettable, "people/1")
-        alice.forget("people/1")
-        self.assertRaises(Forgotten, alice.get_forgettable, "people/1")
-        self.assertIsNone(reader.get_forgettable("people/2"))
-
     def test_the_command_line_takes_its_proofs(self) -> None:
         ledger = self.client()
         proofs: list[Any] = [ledger.put("file", "x"), ledger.get("file")]
@@ -163,18 +145,6 @@ class Records(Ledger):
             (self.folder / "proof").write_text(json.dumps(shown.proof, indent=2) + "\n")
             report = self.verb("verify", "--genesis", "ledger/genesis.json", "--proof", "proof")
             self.assertTrue(report["ok"])
-
-    def test_events_show_conditions_and_changes_of_rules(self) -> None:
-        alice = self.member(0)
-        first = alice.create_space("ev/", ["everybody", "bob"], forgettable=True)
-        alice.put_forgettable("ev/1", "x")
-        alice.forget("ev/1")
-        alice.change_space("ev/", remove_writers=["everybody"], owner="bob")
-        last = alice.transact(
-            {b"ev\xff": None}, if_value={"ev-a": None}, if_version={"ev-b": 0, "ev-c": 0}
-        )
-        names = [name for it in alice.events(first.event, last.event + 1) for name in it.operation]
-        self.assertEqual(names, ["create_space", "transact", "forget", "change_space", "transact"])
 
     def test_a_key_that_others_may_read_is_refused(self) -> None:
         public = Key.named("open", self.folder / "home").public

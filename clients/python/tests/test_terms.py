@@ -84,6 +84,13 @@ def mutated(data: bytes, chance: random.Random) -> bytes:
 
 
 class Terms(Ledger):
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        with cls().member(0) as alice:
+            for prefix in "sync", "postponed":
+                alice.create_space(prefix, ["everybody"])
+
     def setUp(self) -> None:
         self.alice, self.bob, self.carol = (self.enterContext(self.member(it)) for it in range(3))
         for client in self.alice, self.bob, self.carol:
@@ -337,7 +344,7 @@ class Terms(Ledger):
         self.client().announce_reading_key()
         alice.put("sync", "")
         alice.change_readers(space, add="dave/python")
-        self.verb("client", "strike", "python", "--dir", "ledger/dave")
+        self.verb("client", "revoke", "python", "--dir", "ledger/dave")
         alice.put("sync", "")
         with self.failing("revoked_reader"):
             alice.put(space + "d", "d")

@@ -105,15 +105,6 @@ class Views(Ledger):
                 learn_views(member, 60, genesis, VIEWS)
         self.assertEqual(ledger.get("turn").value, b"x")
 
-    def test_an_earlier_release_is_asked_without_the_parameter(self) -> None:
-        url, seen = self.recording(lambda path: path.replace("views=false", "unknown=false"))
-        ledger = self.client([url])
-        with patch("consortium.view_chain.OLD_MEMBER_SECONDS", 3600):
-            for _ in range(3):
-                self.assertGreaterEqual(len(ledger.get("turn").proof["views"]), VIEWS)
-        # It is tried once with the challenge, and once without.
-        self.assertEqual(sum("views" in path for path, _ in seen), 2)
-
     def test_the_size_limit_of_a_file_leaves_out_its_steps(self) -> None:
         proof = self.client().get("turn").proof
         file = json.dumps(proof, indent=2) + "\n"

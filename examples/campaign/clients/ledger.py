@@ -25,8 +25,8 @@ TIMEOUT_SECONDS = 600
 READ_KEY = "load/read"
 KEYS = {"put": "load/written", "get": READ_KEY, "absent": "load/absent"}
 COMMAND_LINE = "Command line"
-BASELINE_FORMAT = "3"
-"""The newest ledger format that earlier releases can read."""
+BASELINE_FORMAT = "6"
+"""The newest ledger format that the previous release can read."""
 
 
 class Sample(NamedTuple):

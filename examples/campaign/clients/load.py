@@ -26,8 +26,7 @@ def run(client: Client, settings: dict[str, Any], seconds: float) -> int:
 
     async def write_concurrently() -> None:
         options: dict[str, Any] = {"timeout": settings["timeout_seconds"]}
-        # Releases without `put_many` reject the option.
-        if settings["load"] == "grouped" and hasattr(AsyncClient, "put_many"):
+        if settings["load"] == "grouped":
             options["grouping"] = "directory"
         members = settings["members"]
         async with AsyncClient(members, client.genesis, client.key, **options) as shared:

@@ -7,7 +7,7 @@ import time
 import warnings
 from typing import Any
 
-from consortium import Client, Genesis, Key
+from consortium import Client, Genesis, Key, StaleWarning
 
 
 def call(client: Client, settings: dict[str, Any]) -> None:
@@ -37,8 +37,7 @@ def main() -> None:
             call(client, settings)
             latencies.append(time.monotonic() - start)
 
-    # An earlier release may not have this class, so it cannot be imported.
-    marks = [str(note.message) for note in caught if note.category.__name__ == "StaleWarning"]
+    marks = [str(note.message) for note in caught if note.category is StaleWarning]
     print(json.dumps([latencies, marks]))
 
 

@@ -18,6 +18,12 @@ FILE_BYTES = 100 << 20
 SECONDS = 15
 """The length of each measurement. The pace of an upload makes it last longer than this."""
 RULEBOOK = """\
+edition = 2
+
+[spaces.bench]
+owner = "member-0"
+writers = ["everybody"]
+
 [spaces.scans]
 owner = "member-0"
 fields = { file = "document" }
@@ -38,7 +44,7 @@ def measure(ledger: Ledger, options: argparse.Namespace) -> list[str]:
             command(member, *words), env=ledger.environment, capture_output=True, check=True
         )
 
-    for member in (0, 1):
+    for member in (0, 1, 2):
         run(member, "rulebook", "propose", str(book))
 
     polite = argparse.Namespace(program=options.program, seconds=SECONDS)

@@ -31,10 +31,9 @@ total = { type = "decimal"READERS }
 
 
 def rulebook() -> str:
-    """Returns a rulebook of edition 1, so that earlier releases can run the same load."""
     public = SPACE.replace("NAME", PUBLIC).replace("READERS", "")
     private = SPACE.replace("NAME", PRIVATE).replace("READERS", ', readers = ["seller", "buyer"]')
-    return public + private
+    return "edition = 2\n" + public + private
 
 
 def key(number: int) -> str:

@@ -16,11 +16,11 @@ from itertools import islice
 from pathlib import Path
 
 from . import manual
-from .business import FEATURES, run_day
+from .business import features_of, run_day
 from .expect import require
 from .founding import found
 from .machines import Site
-from .steps import STEPS, draw
+from .steps import STEPS, draw, is_possible
 from .world import Life, Options
 
 STEPS_DEFAULT = 50
@@ -50,7 +50,9 @@ def parse_arguments() -> argparse.Namespace:
     add("--steps", type=int, default=STEPS_DEFAULT, metavar="N", help=steps)
     add("--only", nargs="*", choices=STEPS, metavar="STEP", help="take these steps, in this order")
     add("--without", nargs="+", choices=STEPS, default=[], metavar="STEP", help="never draw these")
-    add("--old", type=path, metavar="FILE", help="an earlier release that one founder starts with")
+    add("--rulebook", action="store_true", help="keep a rulebook with private fields, and desks")
+    old = "the previous release, which founds the ledger and runs one member (implies --rulebook)"
+    add("--old", type=path, metavar="FILE", help=old)
     add("--archive", metavar="URL", help="an object store for the archive (default: a directory)")
     interrupt = "how often a procedure's command is killed and then repeated (default: 20)"
     add("--interrupt", type=int, default=20, metavar="PERCENT", help=interrupt)
@@ -59,7 +61,7 @@ def parse_arguments() -> argparse.Namespace:
 
 def live(life: Life, steps: Iterator[str], count: int, facts: Facts) -> None:
     manual.require_all_used()
-    life.features = [feature(life) for feature in FEATURES]
+    life.features = features_of(life)
     found(life)
     run_day(life)
     for name in steps:
@@ -67,7 +69,7 @@ def live(life: Life, steps: Iterator[str], count: int, facts: Facts) -> None:
         title = f"seed {facts.seed}, step {len(facts.steps)}: {name}"
         print(time.strftime("%T"), title, file=sys.stderr)
         life.site.note(f"=== {title}")
-        if not STEPS[name].is_possible(life):
+        if not is_possible(life, name):
             raise ValueError(f"the step '{name}' is not possible at this point")
         STEPS[name].take(life)
         life.site.note("=== the business continues")
@@ -83,7 +85,12 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.umask(0o077)
     site = Site(Path(tempfile.mkdtemp(prefix=f"life-{given.seed}-")), given.seed)
-    life = Life(site, Options(given.seed, given.program, given.old, given.archive, given.interrupt))
+    # In the format of the previous release, only a rulebook makes an erasure final.
+    has_rulebook = given.rulebook or bool(given.old)
+    options = Options(
+        given.seed, given.program, given.old, given.archive, given.interrupt, has_rulebook
+    )
+    life = Life(site, options)
     drawn = islice(draw(life, given.without), given.steps)
     facts, violations, started = Facts(given.seed), [], time.monotonic()
     print(f"life: in {site.root}", file=sys.stderr)

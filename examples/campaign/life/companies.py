@@ -30,7 +30,7 @@ class Company(Machine):
         self.host = site.new_host()
         self._connection = self._connect()
         self.is_founder = False
-        #: The earlier release that the member runs until it is upgraded.
+        #: The previous release that the member runs until it is upgraded.
         self.old_program: Path | None = None
         #: The day on which the "certificate" and the "token" expire, if the member has them.
         self.expiry_days: dict[str, int] = {}
@@ -160,15 +160,11 @@ class Key:
         company = self.company
         if not self.client:
             return ["--dir", company.member_dir, "--as", company.name]
-        options = ["--key", self.client, "--genesis", "genesis.json", "--api", company.url]
-        if company.old_program:
-            token, certificate = company.dir / "billing.token", company.member_dir / "api.crt"
-            return [*options, "--token-file", token, "--ca", certificate]
-        return options
+        return ["--key", self.client, "--genesis", "genesis.json", "--api", company.url]
 
     def run(self, *arguments: str | Path, stdin: str = "") -> Outcome:
         discovers = self.machine.site.random.randrange(100) < DISCOVERY_PERCENT
-        is_direct = self.client and not self.company.old_program and not discovers
+        is_direct = self.client and not discovers
         options = [*self.options(), *(["--no-discovery"] if is_direct else [])]
         return self.machine.consortium(*arguments, *options, stdin=stdin)
 

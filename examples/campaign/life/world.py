@@ -27,16 +27,12 @@ class Options:
     old: Path | None
     archive: str | None
     interrupt_percent: int
+    has_rulebook: bool
 
     @property
     def favours_departures(self) -> bool:
         """Every twentieth life replaces all its founders, which rarely happens by chance."""
         return self.seed % 20 == 0
-
-    @property
-    def founding_format(self) -> int | None:
-        """The seeds begin in turn with format 3, with format 4, and with the newest format."""
-        return 3 if self.old else (3, 4, None)[self.seed % 3]
 
 
 class Feature:
@@ -101,6 +97,9 @@ class Life:
 
     def feature(self, kind: type[F]) -> F:
         return next(it for it in self.features if isinstance(it, kind))
+
+    def has(self, kind: type[Feature]) -> bool:
+        return any(isinstance(it, kind) for it in self.features)
 
     def all_keys(self) -> list[Key]:
         return [key for company in self.companies for key in company.all_keys]

@@ -18,7 +18,7 @@ class Ledger(Machine):
 
     def found(self, **parameters: int) -> None:
         """Starts the members, with other `parameters` in the genesis file if any are given."""
-        self.consortium("init", "--members", "4", "--names", ",".join(MEMBERS), "--dir", ".").json()
+        self.consortium("dev", "--no-start", "--names", ",".join(MEMBERS), "--dir", ".").json()
         for path in self.dir.glob("**/genesis.json"):
             genesis = json.loads(path.read_text())
             genesis["parameters"] |= parameters

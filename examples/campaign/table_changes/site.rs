@@ -26,7 +26,7 @@ const EMPTY_DATABASE: &str = "DO $$ DECLARE name name; BEGIN
     DROP SCHEMA IF EXISTS public, unshared, alice, consortium CASCADE; CREATE SCHEMA public";
 const DROP_SLOTS: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots";
 
-/// `init` chooses ports that are free, so two ledgers that start together could get the same ones.
+/// `dev` chooses ports that are free, so two ledgers that start together could get the same ones.
 static STARTING: Mutex<()> = Mutex::new(());
 
 pub(super) struct Site {

@@ -68,6 +68,7 @@ impl<'a> Trial<'a> {
         // `share` learns of some changes from the server's statistics. Before PostgreSQL 15, an
         // idle session does not report its last ones until it ends.
         self.site.source = Session::open(&self.site.rig.alice, "alice");
+        self.confirm_new_columns()?;
         self.site.start_apply("replay");
         self.site.start_apply("fill");
         verdict::compare(self.site)
@@ -83,6 +84,9 @@ impl<'a> Trial<'a> {
             2 => {
                 self.add_view();
                 return Ok(());
+            }
+            3 if !self.stopped.contains_key("share") && generator.rng.random() => {
+                return self.confirm_new_columns();
             }
             3..=4 => {
                 // Some steps must be separated by a poll of the catalog, which is each second.
@@ -120,6 +124,15 @@ impl<'a> Trial<'a> {
         if self.generator.rng.random() {
             self.kill_or_start(name)?;
         }
+        Ok(())
+    }
+
+    /// Lets `share` publish the tables and columns that it has held back.
+    fn confirm_new_columns(&mut self) -> Result<(), Failure> {
+        // The restart would hide that a program has ended by itself.
+        verdict::check_running(self.site)?;
+        self.record.add("confirmations", "-- confirm".into());
+        self.site.rig.confirm_all();
         Ok(())
     }
 

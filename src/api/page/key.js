@@ -21,8 +21,8 @@ import { changes, stored, wholeValue } from "./values.js";
 
 const VERSIONS_SHOWN = 25;
 const OUTSIDE_SPACES =
-  "This key is in no space. Unless the rulebook has edition 2, any client can write keys outside " +
-  "spaces, except under reserved prefixes such as _tables/ or, from format 3, a member's name.";
+  "This key is in no space, so no rule protects it. On a scratch pad or a ledger of an older " +
+  "format, any client may have written it.";
 
 /**
  * Returns the proved value of a key, or null if the member withholds the proof. It does so for an

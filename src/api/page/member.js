@@ -97,7 +97,7 @@ export class Member {
     const tally = new Tally(this.verifier, crypto.getRandomValues(new Uint8Array(32)));
     const prove = async (asking) => verify(await fetchProof(asking, this.verifier, path, Infinity));
     const askMember = (path) => ask(path, this.signal);
-    const { proved, attestations } = await tally.fetch(BASE, askMember, true, prove);
+    const { proved, attestations } = await tally.fetch(askMember, true, prove);
     const read = new Round([BASE], { height: 0, seats: proved.certified.seats }, tally);
     read.add(BASE, proved, attestations);
     if (read.isCurrent) return proved;

@@ -163,7 +163,7 @@ export const listed = (names) => names.map((name, i) => [i > 0 && ", ", words(na
 /** An operation as a member writes it, in a few words. @param {any} operation @returns {Content} */
 export function summary(operation) {
   if (operation?.ledger) {
-    // Members call the operations of format 4 malformed, because older clients cannot read them.
+    // The members' JSON calls these operations malformed, so only their bytes tell them apart.
     if (/^0022/.test(operation.bytes)) return "ledger: invite";
     if (/^0023/.test(operation.bytes)) return "ledger: limit client";
     const about = operation.moved ? summary(operation.moved) : words(operation.name ?? "");
@@ -174,7 +174,7 @@ export function summary(operation) {
       ...nodes([about]),
     ];
   }
-  // Members write the operations of format 3 in hex, because older clients cannot read them.
+  // The members' JSON has the operations on rules, readers and agreements in hex.
   const isDigits = typeof operation === "string" && /^1[89a-e]([0-9a-f]{2})*$/.test(operation);
   const newer = isDigits && describeOperation(unhex(operation));
   if (newer) {

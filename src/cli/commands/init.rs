@@ -1,29 +1,25 @@
-//! The `init` command, which creates a genesis file or the directory of a test ledger.
+//! The `init` command, which creates a genesis file, or the directories of all founders.
+//!
+//! The ledger has the newest format, and admits only its members, the clients that they name, and
+//! the keys in `--client`.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consortium_admin::LedgerOptions;
-use consortium_datadir::member_dir;
-use consortium_datadir::shell_quoting::word;
 use consortium_procedures::founders::new_genesis;
 use consortium_util::fs::create_file;
-use serde::Serialize;
 
-use crate::blocks::{Clients, Founder, Genesis, Parameters};
-use crate::cli::shared::engines::EngineArgs;
-use crate::cli::shared::founders::{CreatedMember, created_members, founders};
-use crate::cli::shared::founding::{
-    self, CheckpointsOfGenesis, ClientPolicy, FoundingArgs, Tables, ViewsOfGenesis,
-};
+use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis};
+use crate::cli::shared::founders::{founders, print_created, say_how_to_start};
+use crate::cli::shared::founding::{ClientPolicy, FoundingArgs, Tables};
 use crate::cli::shared::membership::small;
 use crate::cli::shared::plugins;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, pairs, say};
+use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
 use crate::committee::Height;
-use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
 
 #[derive(Debug, Args)]
@@ -34,10 +30,10 @@ pub(crate) struct InitArgs {
     /// Where to write the genesis file.
     #[arg(long, value_name = "FILE", default_value = "genesis.json")]
     pub(crate) out: PathBuf,
-    /// Instead of --founder, create a test ledger with this many members in --dir.
+    /// Instead of --founder, create this many members on this machine, in --dir.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub(crate) members: Option<u16>,
-    /// Overlay for the members of a test ledger [default: full-gossip].
+    /// Overlay for the members in --dir [default: full-gossip].
     #[arg(long, value_name = "NAME", conflicts_with = "founder")]
     pub(crate) overlay: Option<String>,
     /// Name of the ledger.
@@ -45,124 +41,65 @@ pub(crate) struct InitArgs {
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) founding: FoundingArgs,
-    /// Allow only this public key to submit (repeatable) [default: any key may submit].
+    /// Also admit this public key, besides the members and their clients (repeatable).
     #[arg(long, value_name = "KEY")]
     pub(crate) client: Vec<String>,
-    /// Who may submit, besides the keys in --client [default: open, unless --client is given].
+    /// Who may submit. This is always the members and the clients that they name.
     #[arg(long, value_enum, value_name = "POLICY")]
     pub(crate) clients: Option<ClientPolicy>,
-    #[command(flatten)]
-    pub(crate) engines: EngineArgs,
-    #[command(flatten)]
-    pub(crate) views: ViewsOfGenesis,
-    #[command(flatten)]
-    pub(crate) checkpoints: CheckpointsOfGenesis,
-}
-
-/// The output of `init`.
-#[derive(Serialize)]
-struct Created {
-    genesis: PathBuf,
-    chain: Digest,
-    name: String,
-    members: Vec<CreatedMember>,
 }
 
 pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
-    let founding = args.founding.founding()?;
+    let names = args.founding.checked_names()?;
     let count = args.founding.members(args.members)?;
-    let mut parameters = Parameters {
-        application: args.founding.application()?,
-        views: founding::view_rules(&args.views)?,
-        checkpoints: args.checkpoints.rules()?,
-        clients: args
-            .founding
-            .clients(args.clients, clients(&args.client)?)?,
-        ..Parameters::of_new_ledgers()
-    };
-    let members = count.map_or(args.founder.len(), usize::from);
-    args.engines.apply_to(&mut parameters, members.max(1))?;
-
-    let (path, genesis) = match (count, args.founder.as_slice()) {
-        (Some(members), []) => {
-            let what = "--members needs a directory to create the members in";
-            let next = "add --dir, as in `consortium init --members 4 --dir ledger`";
-            let dir = common.need_dir(what, next)?;
-            let mut options = LedgerOptions {
-                name: args.name.clone(),
-                parameters,
-                founding,
-                ..LedgerOptions::new(members, Tables::default().name())
-            };
-            options.config.signs_operations = false;
-            if let Some(overlay) = &args.overlay {
-                options.config.neighbours.overlay = plugins::known_overlay(overlay)?;
-            }
-            (dir.join("genesis.json"), options.create(dir)?)
-        }
-        (None, []) => {
-            return Err(Failure::usage(
-                ErrorName::MissingArgument,
-                "no founders were given",
-                "add --founder FILE…, where each file holds one founder's output of `consortium \
-                 key generate`, or create a test ledger with --members N --dir DIR",
-            ));
-        }
-        (_, files) => {
-            let genesis = Genesis {
-                version: founding.version,
-                ..new_genesis(founders(files)?, &args.name, parameters)?
-            };
-            write_new(&args.out, genesis.to_json().as_bytes())?;
-            (args.out.clone(), genesis)
-        }
-    };
-
-    note_numbered(&genesis);
-    small::warn(genesis.founders.len());
-    if genesis.parameters.clients == Clients::Open {
-        say(
-            "note: any key may submit transactions to this ledger, so anyone who can reach a \
-             member's API can write. To accept only the members and their clients, create the \
-             ledger with --clients members, or list keys with --client KEY. To protect a member's \
-             API, use `consortium token add`",
-        );
+    if count.is_none() && args.founder.is_empty() {
+        return Err(Failure::usage(
+            ErrorName::MissingArgument,
+            "no founders were given",
+            "add --founder FILE…, where each file holds one founder's output of `consortium key \
+             generate`, or create all members on this machine with --members N --dir DIR",
+        ));
     }
 
-    let made = Created {
-        chain: genesis.chain(),
-        name: genesis.name.clone(),
-        members: created_members(&genesis),
-        genesis: path,
-    };
-    Output::new(common).document(&made, |made| {
-        let members: Vec<&str> = made
-            .members
-            .iter()
-            .map(|member| member.name.as_str())
-            .collect();
-        pairs(&[
-            ("genesis", made.genesis.display().to_string()),
-            ("chain", made.chain.to_string()),
-            ("name", made.name.clone()),
-            ("members", members.join(" ")),
-        ])
-    })?;
+    let size = count.map_or(args.founder.len(), usize::from);
+    let mut parameters = args.founding.parameters(GENESIS_VERSION, size)?;
+    parameters.clients = clients(&args.client)?;
 
-    say(match (&common.dir, count) {
-        (Some(dir), Some(_)) => {
-            let whole = word(dir);
-            let first = word(&member_dir::first_member_dir(dir));
-            format!(
-                "next: start all members with `consortium dev --dir {whole}`, or each one \
-                 separately, as in `consortium start --dir {first}`"
-            )
-        }
-        _ => "next: send the file to every founder, who runs `consortium member join --genesis \
-              FILE` and compares the chain id"
-            .to_owned(),
-    });
+    let Some(count) = count else {
+        let genesis = new_genesis(founders(&args.founder)?, &args.name, parameters)?;
+        write_new(&args.out, genesis.to_json().as_bytes())?;
+        report(common, &genesis, &args.out)?;
+        say(
+            "next: send the file to every founder, who runs `consortium member join --genesis \
+             FILE` and compares the chain id",
+        );
+        return Ok(());
+    };
+
+    let what = "--members needs a directory to create the members in";
+    let next = "add --dir, as in `consortium init --members 4 --dir ledger`";
+    let dir = common.need_dir(what, next)?;
+    let mut options = LedgerOptions {
+        name: args.name.clone(),
+        parameters,
+        ..LedgerOptions::new(count, Tables::default().name())
+    };
+    options.founding.names = names;
+    options.founding.requires_credentials = true;
+    options.config.signs_operations = false;
+    if let Some(overlay) = &args.overlay {
+        options.config.neighbours.overlay = plugins::known_overlay(overlay)?;
+    }
+
+    report(common, &options.create(dir)?, &dir.join("genesis.json"))?;
+    say_how_to_start(dir);
     Ok(())
+}
+
+fn report(common: &Common, genesis: &Genesis, path: &Path) -> Result<(), Failure> {
+    note_numbered(genesis);
+    small::warn(genesis.founders.len());
+    print_created(common, genesis, path)
 }
 
 /// Warns if the ledger will rename a founder because its name is taken or ambiguous. The name is
@@ -181,22 +118,15 @@ fn note_numbered(genesis: &Genesis) {
     }
 }
 
+/// Returns the policy that admits the members, their named clients, and `keys`.
 fn clients(keys: &[String]) -> Result<Clients, Failure> {
-    if keys.is_empty() {
-        return Ok(Clients::Open);
+    let mut admitted = vec![Clients::MEMBERS];
+    for key in keys {
+        let next = "give --client a public key of 64 hexadecimal digits";
+        let invalid = |error| Failure::usage(ErrorName::InvalidValue, error, next);
+        admitted.push(key.parse().map_err(invalid)?);
     }
-
-    let keys = keys.iter().map(|key| {
-        let key: Result<PublicKey, _> = key.parse();
-        key.map_err(|error| {
-            Failure::usage(
-                ErrorName::InvalidValue,
-                error,
-                "give --client a public key of 64 hexadecimal digits",
-            )
-        })
-    });
-    Ok(Clients::Listed(keys.collect::<Result<_, _>>()?))
+    Ok(Clients::Listed(admitted))
 }
 
 /// Creates a file durably, and fails if it already exists.

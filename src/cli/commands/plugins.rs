@@ -1,5 +1,6 @@
 //! The `overlays` and `applications` commands, which list the plug-ins of this program.
 
+use consortium_overlays::OverlayParameter;
 use serde::Serialize;
 
 use crate::application::Registry;
@@ -7,7 +8,6 @@ use crate::cli::shared::plugins::{duplicate_plugin, specimen};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, table};
-use crate::membership::{self, OverlayParameter};
 
 /// A plug-in that a genesis file or `member.toml` can name.
 #[derive(Clone, Debug, Serialize)]
@@ -74,7 +74,7 @@ struct Applications {
 
 pub(crate) fn overlays(common: &Common) -> Result<(), Failure> {
     let mut overlays = Vec::new();
-    for plugin in membership::overlays().map_err(duplicate_plugin)?.iter() {
+    for plugin in consortium_overlays::overlays().map_err(duplicate_plugin)?.iter() {
         let overlay = specimen(plugin.name)?;
         let parameter = |parameter: OverlayParameter| Parameter {
             name: parameter.name,

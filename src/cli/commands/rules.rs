@@ -38,7 +38,7 @@ pub(crate) enum RulesCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct Language {
-    /// The revision of the language: 1 for a ledger of format 3, and 2 for formats 4 and 5.
+    /// The revision of the language: 1 for rules that were set on format 3, and otherwise 2.
     #[arg(long, value_name = "N", default_value = "3", value_parser = revision_number)]
     revision: Revision,
 }

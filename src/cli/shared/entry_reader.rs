@@ -61,8 +61,8 @@ impl ReadAs {
 
     /// Returns these options, or names the package's member if they name no reader.
     ///
-    /// This suits only commands that are useless without decrypting. The others must not start to
-    /// put plain text into the exports, proofs and webhooks of existing scripts.
+    /// This suits only commands that are useless without decrypting. The others must not put
+    /// plain text into exports, proofs and webhooks unless the user names a reader.
     pub(crate) fn or_packaged(&self, common: &Common) -> Result<Self, Failure> {
         if self.name().is_some() || !common.is_packaged {
             return Ok(self.clone());

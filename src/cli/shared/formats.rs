@@ -2,8 +2,7 @@
 
 use consortium_procedures::upgrade::{self, StatusError};
 
-use crate::blocks::Feature;
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
+use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::target::Targets;
 
@@ -17,31 +16,9 @@ pub(crate) async fn require_format(
     rules.map(drop).map_err(|error| explain(error, what))
 }
 
-/// Returns the explanation that the ledger lacks `feature` if it does, and otherwise `failure`.
-pub(crate) async fn blame_format(
-    targets: &Targets,
-    feature: Feature,
-    what: &str,
-    failure: Failure,
-) -> Failure {
-    if failure.exit != Exit::Refused {
-        return failure;
-    }
-
-    match upgrade::require_format(targets, feature.first_format()).await {
-        Err(error @ StatusError::OldFormat { .. }) => explain(error, what),
-        Ok(_) | Err(_) => failure,
-    }
-}
-
 /// Converts `error`. `what` names the feature that needs a certain format.
 pub(crate) fn explain(error: StatusError, what: &str) -> Failure {
     match error {
-        StatusError::OldProgram => Failure::refused(
-            ErrorName::NeedsNewerProgram,
-            error,
-            "install this release on the member and restart it, then repeat this command",
-        ),
         StatusError::OldFormat { rules, needed } => Failure::refused(
             ErrorName::NeedsNewerFormat,
             format!("this ledger uses {rules}, but {what} needs format {needed}"),

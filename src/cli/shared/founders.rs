@@ -3,19 +3,22 @@
 use std::path::{Path, PathBuf};
 
 use consortium_datadir::config::Settings;
-use consortium_datadir::member_dir::read_text;
+use consortium_datadir::member_dir::{first_member_dir, read_text};
+use consortium_datadir::shell_quoting::word;
 use consortium_procedures::founders::{self, InvalidGenesis};
 use serde::Serialize;
 
 use crate::blocks::{Founder, Genesis};
 use crate::cli::shell::documents::{self, Document};
 use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::output::say;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::{Output, pairs, say};
 use crate::committee::MemberId;
+use crate::crypto::Digest;
 
 /// Creates a member's keys, and a `member.toml` with the given address if that file is missing.
-/// With an `api_port`, the member serves the keys that the ledger knows there.
-pub(crate) fn generate_serving(
+/// The member requires a credential. With an `api_port`, other machines can reach its API there.
+pub(crate) fn generate(
     dir: &Path,
     name: &str,
     given: &str,
@@ -66,12 +69,7 @@ impl From<InvalidGenesis> for Failure {
 fn announce(dir: &Path, founder: &Founder, settings: &Settings) {
     let Founder { name, address, .. } = founder;
     let config = &settings.config;
-    let scheme = if settings.api_ledger_keys {
-        "https"
-    } else {
-        "http"
-    };
-    let api = format!("{scheme}://{}", config.listen_api);
+    let api = format!("https://{}", config.listen_api);
 
     say(format!(
         "created member {name} with the address {address} and the HTTP API at {api}. Its \
@@ -83,10 +81,10 @@ fn announce(dir: &Path, founder: &Founder, settings: &Settings) {
             "note: only members on this machine can reach that address. For a real deployment, use \
              --address HOST:PORT",
         );
-    } else if !settings.api_ledger_keys {
+    } else if config.listen_api.ip().is_loopback() {
         say(
-            "note: only this machine can reach the HTTP API. Before you change listen_api, run \
-             `consortium certificate create` and `consortium token add`",
+            "note: only this machine can reach the HTTP API. To let the other companies and your \
+             applications reach it, set listen_api = \"0.0.0.0:7200\" in member.toml",
         );
     }
 }
@@ -107,6 +105,48 @@ pub(crate) fn created_members(genesis: &Genesis) -> Vec<CreatedMember> {
         address: founder.address.clone(),
     });
     made.collect()
+}
+
+/// The output of a command that has founded a ledger.
+#[derive(Serialize)]
+struct Created<'a> {
+    genesis: &'a Path,
+    chain: Digest,
+    name: &'a str,
+    members: Vec<CreatedMember>,
+}
+
+/// Prints the new `genesis`, which was written to `path`.
+pub(crate) fn print_created(
+    common: &Common,
+    genesis: &Genesis,
+    path: &Path,
+) -> Result<(), Failure> {
+    let made = Created {
+        genesis: path,
+        chain: genesis.chain(),
+        name: &genesis.name,
+        members: created_members(genesis),
+    };
+    Output::new(common).document(&made, |made| {
+        let members: Vec<&str> = made.members.iter().map(|member| &member.name[..]).collect();
+        pairs(&[
+            ("genesis", made.genesis.display().to_string()),
+            ("chain", made.chain.to_string()),
+            ("name", made.name.to_owned()),
+            ("members", members.join(" ")),
+        ])
+    })
+}
+
+/// Says how to start the members that were created in `dir`.
+pub(crate) fn say_how_to_start(dir: &Path) {
+    let whole = word(dir);
+    let first = word(&first_member_dir(dir));
+    say(format!(
+        "next: start all members with `consortium dev --dir {whole}`, or each one separately, as \
+         in `consortium start --dir {first}`"
+    ));
 }
 
 /// Reads the founders' public files.

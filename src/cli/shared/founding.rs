@@ -1,14 +1,13 @@
-//! The options with which `dev` and `init` choose a new ledger's format, application and member
-//! names.
+//! The options with which `dev` and `init` choose a new ledger's members and parameters.
 
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
-use consortium_datadir::init::Founding;
 use consortium_datadir::member_dir::is_dir_name;
 
 use crate::application::{Registry, kv, records};
-use crate::blocks::{CheckpointRules, Clients, GENESIS_VERSION, Genesis, Parameters, ViewRules};
+use crate::blocks::{CheckpointRules, Genesis, Parameters, ViewRules};
+use crate::cli::shared::engines::EngineArgs;
 use crate::cli::shared::plugins;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::lists;
@@ -16,12 +15,9 @@ use crate::cli::shell::lists;
 /// The maximum number of names in `--names`.
 const NAMES_MAX: usize = 64;
 
-/// The values of `init --clients`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+/// The values of `--clients`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum ClientPolicy {
-    /// Any key.
-    Open,
-    /// The members, and the clients that they name with `client add`.
     Members,
 }
 
@@ -38,64 +34,37 @@ pub(crate) struct FoundingArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     pub(crate) names: Vec<String>,
-    /// Application that the ledger runs [default: records, or kv with --format 1].
+    /// Application that the ledger runs [default: records].
     #[arg(long)]
     application: Option<String>,
-    /// Format of the ledger. Formats 1 and 2 work with older programs, but have no quotas. Format 1
-    /// also has no named clients and no ballots on application operations.
-    #[arg(
-        long,
-        value_name = "VERSION",
-        default_value_t = GENESIS_VERSION,
-        value_parser = clap::value_parser!(u8).range(1..=i64::from(GENESIS_VERSION))
-    )]
-    format: u8,
+    #[command(flatten)]
+    engines: EngineArgs,
+    #[command(flatten)]
+    views: ViewsOfGenesis,
+    #[command(flatten)]
+    checkpoints: CheckpointsOfGenesis,
 }
 
 impl FoundingArgs {
-    /// Returns the validated name of the application, with its newest revision if it has one.
-    pub(crate) fn application(&self) -> Result<String, Failure> {
-        let usual = match self.format {
+    /// Returns the parameters of a ledger that has this `format` and this many `members`.
+    pub(crate) fn parameters(&self, format: u8, members: usize) -> Result<Parameters, Failure> {
+        let usual = match format {
             1 => kv::PLUGIN.name,
             _ => records::PLUGIN.name,
         };
         let mut parameters = Parameters {
             application: plugins::known_application(self.application.as_deref().unwrap_or(usual))?,
-            ..Parameters::default()
+            views: view_rules(&self.views)?,
+            checkpoints: self.checkpoints.rules()?,
+            ..Parameters::of_new_ledgers()
         };
 
-        if self.format >= 3 {
+        // Applications have revisions from format 3.
+        if format >= 3 {
             parameters.set_application_revision(newest_revision(&parameters.application));
         }
-        Ok(parameters.application)
-    }
-
-    /// Returns who may submit, given `--clients` (`policy`) and the keys in `--client` (`listed`).
-    pub(crate) fn clients(
-        &self,
-        policy: Option<ClientPolicy>,
-        listed: Clients,
-    ) -> Result<Clients, Failure> {
-        match (policy, listed) {
-            (None, listed) | (Some(ClientPolicy::Open), listed @ Clients::Open) => Ok(listed),
-            (Some(ClientPolicy::Open), Clients::Listed(_)) => Err(Failure::usage(
-                ErrorName::ConflictingOptions,
-                "--clients open admits any key, but --client admits only the given keys",
-                "omit one of them",
-            )),
-            (Some(ClientPolicy::Members), _) if self.format < 3 => Err(Failure::usage(
-                ErrorName::NeedsNewerFormat,
-                format!(
-                    "--clients members needs format 3, but --format is {}",
-                    self.format
-                ),
-                "omit --format, or list the permitted keys with --client",
-            )),
-            (Some(ClientPolicy::Members), Clients::Open) => Ok(Clients::members()),
-            (Some(ClientPolicy::Members), Clients::Listed(keys)) => {
-                Ok(Clients::Listed([vec![Clients::MEMBERS], keys].concat()))
-            }
-        }
+        self.engines.apply_to(&mut parameters, members)?;
+        Ok(parameters)
     }
 
     /// Returns the number of members: the number of names in `--names`, or else the value of
@@ -113,8 +82,8 @@ impl FoundingArgs {
         }
     }
 
-    /// Returns the ledger format and the member names. Fails if a name is invalid or is used twice.
-    pub(crate) fn founding(&self) -> Result<Founding, Failure> {
+    /// Returns the members' names. Fails if a name is invalid or is used twice.
+    pub(crate) fn checked_names(&self) -> Result<Vec<String>, Failure> {
         let wrong = |what: String| {
             Err(Failure::usage(
                 ErrorName::InvalidName,
@@ -143,43 +112,49 @@ impl FoundingArgs {
             }
         }
 
-        let mut founding = Founding::default();
-        founding.version = self.format;
-        founding.names.clone_from(&self.names);
-        Ok(founding)
+        Ok(self.names.clone())
     }
 
-    /// Fails if `--names` differs from the founders' names in the existing ledger.
-    pub(crate) fn check_against(&self, founded: &Genesis) -> Result<(), Failure> {
+    /// Fails if `--names`, `--members` (`count`) or an engine differs from the existing ledger.
+    pub(crate) fn check_against(
+        &self,
+        founded: &Genesis,
+        count: Option<u16>,
+    ) -> Result<(), Failure> {
+        self.engines.check_against(&founded.parameters)?;
+
         let names: Vec<&str> = founded
             .founders
             .iter()
             .map(|founder| founder.name.as_str())
             .collect();
-        if self.names.is_empty() || self.names == names {
-            Ok(())
+        let option = if !self.names.is_empty() && self.names != names {
+            "--names"
+        } else if count.is_some_and(|count| usize::from(count) != names.len()) {
+            "--members"
         } else {
-            Err(Failure::usage(
-                ErrorName::FixedAtFounding,
-                format!(
-                    "--names: this ledger was created with the members {}",
-                    names.join(",")
-                ),
-                "omit --names, or create a new ledger in a different --dir",
-            ))
-        }
+            return Ok(());
+        };
+        Err(Failure::usage(
+            ErrorName::FixedAtFounding,
+            format!(
+                "{option}: this ledger was created with the members {}",
+                names.join(",")
+            ),
+            format!("omit {option}, or create a new ledger in a different --dir"),
+        ))
     }
 }
 
 /// The options that set the initial rules for views.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct ViewsOfGenesis {
+struct ViewsOfGenesis {
     /// Start a new view (epoch) every N blocks. N is at least 8, or 0 to disable this.
     #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) rotation_blocks: u32,
+    rotation_blocks: u32,
     /// Draw the committee at random if there are N or more eligible members (N is at most 256).
     #[arg(long, value_name = "N", default_value_t = 100)]
-    pub(crate) everyone_below: u32,
+    everyone_below: u32,
 }
 
 /// The storage engine of a member's local database.
@@ -204,21 +179,21 @@ impl Tables {
 
 /// The options that set a new ledger's checkpoint rules.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct CheckpointsOfGenesis {
+struct CheckpointsOfGenesis {
     /// Take a checkpoint every N blocks. N is at least 8, or 0 to disable this.
     #[arg(long, value_name = "N", default_value_t = CheckpointRules::default().every_blocks)]
-    pub(crate) checkpoint_blocks: u32,
+    checkpoint_blocks: u32,
     /// Also take a checkpoint after this many bytes of operations, or 0 to disable this.
     #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().every_bytes)]
-    pub(crate) checkpoint_bytes: u64,
+    checkpoint_bytes: u64,
     /// Approximate size of a snapshot segment, from 1024 to 1048576.
     #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().segment_bytes)]
-    pub(crate) segment_bytes: u32,
+    segment_bytes: u32,
 }
 
 impl CheckpointsOfGenesis {
     /// Validates the options and returns them as rules.
-    pub(crate) fn rules(&self) -> Result<CheckpointRules, Failure> {
+    fn rules(&self) -> Result<CheckpointRules, Failure> {
         let rules = CheckpointRules {
             every_blocks: self.checkpoint_blocks,
             every_bytes: self.checkpoint_bytes,
@@ -237,7 +212,7 @@ impl CheckpointsOfGenesis {
 }
 
 /// Validates the options for views and returns them as rules.
-pub(crate) fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
+fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
     let rules = ViewRules {
         rotation_blocks: args.rotation_blocks,
         everyone_below: args.everyone_below,

@@ -166,7 +166,7 @@ impl Explainer {
     }
 }
 
-/// Decodes an operation of format 4, which events call `malformed` for the sake of older clients.
+/// Decodes an operation of format 4, which events call `malformed`.
 pub(crate) fn unlabelled_act(json: &Value) -> Option<Act> {
     let act = Act::from_bytes(&own_bytes(json)?).ok();
     act.filter(|act| act.first_format() >= 4)

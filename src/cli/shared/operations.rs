@@ -32,22 +32,9 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
     Ok(bytes.into())
 }
 
-/// Encodes an operation such as `["put", "KEY", "VALUE"]`.
-pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, Failure> {
-    operation_in(words, is_absent, false)
-}
-
-/// Like [`operation_of`], but reads keys and values as hexadecimal if `is_hex`.
-pub(crate) fn operation_in(
-    words: &[String],
-    is_absent: bool,
-    is_hex: bool,
-) -> Result<Bytes, Failure> {
-    operation_with(words, None, is_absent, is_hex)
-}
-
-/// Like [`operation_in`], with `value` after the last word.
-pub(crate) fn operation_with(
+/// Encodes an operation such as `["put", "KEY", "VALUE"]`. If there is a `value`, it follows the
+/// last word. With `is_hex`, the keys and values in `words` are hexadecimal.
+pub(crate) fn operation_of(
     words: &[String],
     value: Option<Bytes>,
     is_absent: bool,

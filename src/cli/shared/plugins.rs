@@ -1,8 +1,9 @@
 //! Checks that the names of overlays and applications are known to this program.
 
+use consortium_overlays::{Overlay, OverlayChoice};
+
 use crate::application::Registry;
 use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::membership::{self, Overlay, OverlayChoice};
 
 /// Returns `text` if it names an overlay of this program with valid parameters.
 pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
@@ -11,7 +12,7 @@ pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
 
 /// Creates an instance of the overlay that `text` names, only to query its properties.
 pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
-    membership::overlays().map_err(duplicate_plugin)?;
+    consortium_overlays::overlays().map_err(duplicate_plugin)?;
     let found = OverlayChoice::parse(text).and_then(|choice| choice.specimen());
     found.map_err(|error| {
         Failure::usage(

@@ -106,8 +106,7 @@ fn explain(rejection: &Rejection) -> Failure {
         Code::Occupied => next![
             "choose a prefix that has no records and overlaps none of the spaces in ",
             spaces(),
-            ". From format 3, the option --evict removes the records of keys without a name. \
-             Before that, a forgettable space can be removed only if nothing was written to it",
+            ". The option --evict removes the records of keys without a name",
         ],
         Code::BadRules => next![
             "check the names with ",
@@ -131,7 +130,7 @@ fn explain(rejection: &Rejection) -> Failure {
         Code::Agreement => "see how agreements work in docs/use/agreements.md".into(),
         Code::Rule => broken_rule(&rejection.operation),
         Code::Erased => REWRITE_ERASED.into(),
-        Code::Undeclared => next!["see the declared spaces with ", on_ledger("rulebook show")],
+        Code::Undeclared => next!["use a key in one of the spaces in ", spaces()],
         Code::Closed => next!["see the closed prefixes with ", spaces()],
         Code::Unmet if expects_fields(&rejection.operation) => UNEXPECTED.into(),
         Code::Unmet => "read the keys in the conditions again, then retry".into(),
@@ -199,5 +198,6 @@ fn denied(signer: &PublicKey, space: Option<&Space>) -> NextStep {
             space.owner
         ),
         for_partner(format!("space change {prefix} --add-writers {signer}")),
+        ". If the ledger has a rulebook, propose one with that writer instead",
     ]
 }

@@ -1,6 +1,8 @@
 //! Shows the plans of rulebooks, for `rulebook` and `member pending`, and explains errors.
 
 use consortium_procedures::rulebook::{Error, Plan, Section, Sentence, Topic, consent_in_words};
+use consortium_procedures::upgrade::NeedsUpgrade;
+use consortium_rulebook::ExportError;
 use serde_json::{Value, json};
 
 use crate::application::records::Code;
@@ -40,13 +42,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
         parts.push(sections_text(&plan.sections));
     }
 
-    // In edition 2, the text itself decides which keys take values.
-    let may_change_declarations = plan.proposal.declarations.is_some() && !plan.sections.is_empty();
-    if !plan.changes_spaces()
-        && !may_change_declarations
-        && plan.with_new_private_rules.is_empty()
-        && !plan.changes_unenforced_fields
-    {
+    if !plan.changes_spaces() && plan.sections.is_empty() {
         parts.push("No change to any space. Only the text would be recorded.".to_owned());
     }
 
@@ -55,7 +51,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
     parts.join("\n\n")
 }
 
-pub(crate) fn sections_text(sections: &[Section]) -> String {
+fn sections_text(sections: &[Section]) -> String {
     let each = |section: &Section| {
         let heading = unpadded(&section.heading);
         let sentences = section.sentences.iter().map(sentence_text);
@@ -69,7 +65,6 @@ fn sentence_text(sentence: &Sentence) -> String {
         Topic::Change | Topic::Access => "",
         Topic::Permanent => "Permanent: ",
         Topic::Misfit => "Does not fit: ",
-        Topic::Drift => "Drift: ",
         Topic::Warning => "Warning: ",
         Topic::Obstacle => "Impossible: ",
     };
@@ -95,6 +90,13 @@ fn unpadded(text: &str) -> String {
         }
     }
     shown
+}
+
+impl From<NeedsUpgrade> for Failure {
+    fn from(error: NeedsUpgrade) -> Self {
+        let next = next!["each operator runs ", on_ledger("upgrade consent")];
+        Self::refused(ErrorName::NeedsUpgrade, error, next)
+    }
 }
 
 impl From<Error> for Failure {
@@ -152,13 +154,8 @@ impl From<Error> for Failure {
                 error,
                 "give the stored key, which `consortium list` shows if you name no reader",
             ),
-            Error::Unexportable { .. } => Self::refused(
-                ErrorName::CannotExport,
-                error,
-                "name the prefixes of fewer spaces. A rulebook does not have to declare them all. \
-                 If the text in effect is near a limit, shorten and edit it by hand instead",
-            ),
-            Error::PrivateFieldsDiffer { .. } => Self::refused(
+            Error::NeedsUpgrade(error) => error.into(),
+            Error::Export(ExportError::PrivateFields { .. }) => Self::refused(
                 ErrorName::CannotExport,
                 error,
                 next![
@@ -166,6 +163,12 @@ impl From<Error> for Failure {
                      with ",
                     on_ledger("rulebook show"),
                 ],
+            ),
+            Error::Export(_) => Self::refused(
+                ErrorName::CannotExport,
+                error,
+                "name the prefixes of fewer spaces. If the text in effect is near a limit, shorten \
+                 and edit it by hand instead",
             ),
             Error::Impossible { .. } | Error::Form(_) => {
                 Self::refused(ErrorName::InvalidRulebook, error, "correct the file")

@@ -237,11 +237,6 @@ impl From<ClientError> for Failure {
                  set CONSORTIUM_HOME to a private directory that you can write to"
                     .into(),
             ),
-            ClientError::Refused { problem } if problem.code == crate::client::NEAR_MISS_CODE => (
-                Exit::Refused,
-                ErrorName::NearMiss,
-                "correct the key, or add --allow-near-miss if you mean it".into(),
-            ),
             ClientError::Refused { problem } => {
                 let what = terminal::line(&error.to_string());
                 return Self {

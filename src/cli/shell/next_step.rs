@@ -275,7 +275,7 @@ fn test_ledger(dir: &Path) -> Option<&Path> {
 /// Replaces the placeholder in a member's status note with the path of that member's directory.
 ///
 /// Members do not reveal their paths, so their notes contain the placeholder `--dir MEMBER_DIR`.
-/// This is a convention of the HTTP API, which members of every release follow.
+/// This is a convention of the HTTP API.
 pub(crate) fn fill_member_note(dir: Option<&Path>, note: &str) -> String {
     let Some(dir) = dir else {
         return note.to_owned();

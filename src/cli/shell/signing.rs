@@ -6,7 +6,6 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use consortium_admin::Cluster;
 use consortium_datadir::member_dir;
 
@@ -15,7 +14,7 @@ use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::say;
 use crate::cli::shell::packaged::reading;
 use crate::cli::shell::values::starts_id;
-use crate::client::{Client, Keystore};
+use crate::client::Keystore;
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
 
@@ -78,24 +77,6 @@ impl Signing {
             dir: named.transpose()?.or(common.dir.clone()),
             ..common.clone()
         })
-    }
-}
-
-/// The option that overrides the check for mistyped keys.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct NearMiss {
-    /// Send a key even if it nearly matches a confidential or forgettable space.
-    #[arg(long)]
-    pub(crate) allow_near_miss: bool,
-}
-
-impl NearMiss {
-    pub(crate) fn apply(&self, client: Client) -> Client {
-        if self.allow_near_miss {
-            client.allowing_near_misses()
-        } else {
-            client
-        }
     }
 }
 

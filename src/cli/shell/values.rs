@@ -42,14 +42,9 @@ pub(crate) fn key_of(text: &str, is_hex: bool) -> Result<Bytes, Failure> {
 /// The fewest digits that count as the start of an id.
 const PREFIX_DIGITS_MIN: usize = 4;
 
-/// Returns whether `text` could be the start of an id.
-pub(crate) fn is_like_id(text: &str) -> bool {
-    text.len() >= PREFIX_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
 /// Returns whether `text` is the start of `id`.
 pub(crate) fn starts_id(text: &str, id: impl ToString) -> bool {
-    is_like_id(text) && id.to_string().starts_with(&text.to_ascii_lowercase())
+    text.len() >= PREFIX_DIGITS_MIN && id.to_string().starts_with(&text.to_ascii_lowercase())
 }
 
 /// Validates the number of seconds that was given to the command-line option named `flag`.

@@ -39,31 +39,9 @@ fn the_grammar_is_sound() {
 
 #[test]
 fn every_command_has_an_example() {
-    for command in command().get_subcommands().filter(|it| !it.is_hide_set()) {
+    for command in command().get_subcommands() {
         let name = command.get_name();
         assert!(command.get_after_help().is_some(), "{name} has no example");
-    }
-}
-
-#[test]
-fn earlier_names_of_commands_are_accepted_but_not_listed() {
-    let id = "ab".repeat(32);
-    for (parent, name, rest) in [
-        (None, "propose", "--with bob --for 1h put a b"),
-        (None, "accept", &id),
-        (None, "reject", &id),
-        (None, "usage", "remove mallory"),
-        (Some("client"), "strike", "billing"),
-        (Some("member"), "approve", "dave"),
-        (Some("member"), "reject", "dave"),
-    ] {
-        let parent = parent.map_or(String::new(), |it| format!("{it} "));
-        parsed(&format!("{parent}{name} {rest}"));
-        let help = parse(words(&format!("{parent}--help --all"))).expect_err("the help");
-        assert!(
-            !help.to_string().contains(&format!("\n  {name} ")),
-            "{help}"
-        );
     }
 }
 
@@ -120,6 +98,9 @@ fn invalid_arguments_are_usage_errors() {
         "bench --rate 5 --clients 5",
         "init --members 4 --founder a.json",
         "config",
+        "init --members 4 --clients open",
+        "init --members 4 --format 6",
+        "dev --clients members",
     ] {
         let error = parse(words(line)).expect_err(line);
         assert!(error.use_stderr(), "{line}");
@@ -139,7 +120,7 @@ fn a_command_that_was_not_built_names_its_feature() {
 fn commands_accept_the_documented_options() {
     assert!(matches!(
         parsed("dev --members 7 --dir d --application kv --seconds 5 --tables redb").command,
-        Command::Dev(args) if args.members == 7 && args.seconds == Some(5.0)
+        Command::Dev(args) if args.members == Some(7) && args.seconds == Some(5.0)
     ));
     #[cfg(feature = "lab")]
     assert!(matches!(
@@ -169,7 +150,7 @@ fn operations_are_parsed_from_arguments_and_lines() {
     };
     let put = put.to_bytes().expect("in bounds");
     assert_eq!(
-        operation_of(&strings(&["put", "k", "v w"]), false).expect("a put"),
+        operation_of(&strings(&["put", "k", "v w"]), None, false, false).expect("a put"),
         put
     );
     let json = r#"{"put": {"key": "k", "value": "v w"}}"#;
@@ -184,7 +165,7 @@ fn operations_are_parsed_from_arguments_and_lines() {
     };
     let absent = absent.to_bytes().expect("in bounds");
     let words = strings(&["cas", "k", "v"]);
-    assert_eq!(operation_of(&words, true).expect("a cas"), absent);
+    assert_eq!(operation_of(&words, None, true, false).expect("a cas"), absent);
 }
 
 #[test]
@@ -199,7 +180,7 @@ fn an_invalid_operation_is_a_usage_error() {
         &["drop", "k"],
     ];
     for words in cases {
-        let failure = operation_of(&strings(words), false).expect_err("no operation");
+        let failure = operation_of(&strings(words), None, false, false).expect_err("no operation");
         assert_eq!(failure.exit, Exit::Usage, "{words:?}");
         assert!(!failure.next.to_string().is_empty(), "{words:?}");
     }
@@ -269,7 +250,7 @@ fn ports_of_sibling_members_are_not_reused() {
     let mut theirs = BTreeSet::new();
     for name in ["alpha", "beta"] {
         let dir = place.path().join(name);
-        founders::generate_serving(&dir, name, "", None).expect("made");
+        founders::generate(&dir, name, "", None).expect("made");
         let settings = fs::read_to_string(dir.join("member.toml")).expect("is there");
         let addresses = settings.lines().filter(|line| line.starts_with("listen_"));
         theirs.extend(addresses.map(|line| {
@@ -297,7 +278,7 @@ fn founders_cannot_share_an_address() {
         let founders = ["alpha", "beta"].into_iter().zip(addresses);
         let founders = founders.map(|(name, address)| {
             let dir = place.path().join(format!("{name} at {address}"));
-            founders::generate_serving(&dir, name, address, None).expect("made")
+            founders::generate(&dir, name, address, None).expect("made")
         });
         consortium_procedures::founders::new_genesis(
             founders.collect(),

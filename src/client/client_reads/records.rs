@@ -49,21 +49,6 @@ impl Client {
         self.query(Query::Rules(prefix.into(), at)).await
     }
 
-    /// Returns one version of `key` (by default the newest) with its signers, its space, and the
-    /// business rules that it had to satisfy.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`].
-    pub async fn provenance(
-        &self,
-        key: impl Into<Bytes>,
-        version: Option<u64>,
-    ) -> Result<Page, ClientError> {
-        let key = key.into();
-        self.query(Query::Provenance { key, version }).await
-    }
-
     /// Returns the reading keys that have been announced for 1 to 32 signing keys.
     ///
     /// # Errors

@@ -1,12 +1,9 @@
 //! Proposes and accepts agreements that have confidential keys.
 
 use consortium_api::{Submitted, Wait};
-use consortium_application::records::{
-    Agreement, Condition, Operation, Proposal, Query, Transaction, digest_in, is_for_fields,
-    without_epoch,
-};
+use consortium_application::records::{Agreement, Operation, Proposal, is_for_fields};
 
-use super::{ConfidentialError, Keyring, is_private};
+use super::{ConfidentialError, Keyring};
 use crate::error::invalid;
 use crate::write::agreements::refuse_update;
 
@@ -28,8 +25,7 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// Fails before anything is signed if one of the values or hidden names does not open, or if
-    /// the terms could restore a value that has been erased.
+    /// Fails before anything is signed if one of the values or hidden names does not open.
     pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
         refuse_update(agreement).map_err(ConfidentialError::Client)?;
         self.accept_update(agreement).await
@@ -55,45 +51,10 @@ impl Keyring {
         let proposer = &agreement.proposer.client;
         let opened = self.open_transaction(agreement.ordinary_terms(), proposer);
         self.check_spaces(&opened.await?).await?;
-        Box::pin(self.refuse_restorations(agreement.ordinary_terms())).await?;
         self.secure_values(agreement).await?;
 
         let submitted = self.client().accept_unopened(agreement).await;
         submitted.map_err(ConfidentialError::Client)
     }
 
-    /// Fails if the sealed `terms` require a version that has been erased, and write its key again.
-    /// An erasure keeps the version, so the ledger would execute them.
-    async fn refuse_restorations(&self, terms: &Transaction) -> Result<(), ConfidentialError> {
-        for (key, condition) in &terms.conditions {
-            let Condition::Version(number @ 1..) = *condition else {
-                continue;
-            };
-            let has_erasable_value = terms.changes.iter().any(|(changed, value)| {
-                let held = value.as_deref().unwrap_or_default();
-                changed == key && digest_in(without_epoch(held)).is_some()
-            });
-            if !is_private(key) || !has_erasable_value {
-                continue;
-            }
-
-            let history = Query::History {
-                key: key.clone(),
-                from: Some(number),
-                limit: 1,
-            };
-            let page = self.client().query(history).await;
-            let page = page.map_err(ConfidentialError::Client)?;
-            let first = page.answer.entries.first();
-            let version = first.and_then(|entry| entry.version.as_ref());
-            if version.is_some_and(|version| version.is_forgotten) {
-                return Err(ConfidentialError::invalid(format!(
-                    "the terms require a version of '{}' that has been erased, and could restore \
-                     it. To write the record again on purpose, delete it first",
-                    key.escape_ascii()
-                )));
-            }
-        }
-        Ok(())
-    }
 }

@@ -34,7 +34,7 @@ use super::discovery::Slot;
 use super::group_size::GroupSize;
 use super::http::{ConnectionPool, broken};
 use crate::error::malformed;
-use crate::{AskError, ClientError, Credentials, EventStream, Roots};
+use crate::{AskError, ClientError, Credentials, EventStream};
 
 /// The maximum size of a response. It is large enough for one JSON page of the largest possible
 /// block.
@@ -94,15 +94,6 @@ impl Api {
     /// [`ClientError::Malformed`] if `base` is not a valid HTTP or HTTPS URL.
     pub fn new(base: &str) -> Result<Self, ClientError> {
         Self::with_credentials(base, &Credentials::default())
-    }
-
-    /// Like [`Api::new`], but verifies an `https` address with `roots`.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::Malformed`] if `base` is not a valid HTTP or HTTPS URL.
-    pub fn trusting(base: &str, roots: &Roots) -> Result<Self, ClientError> {
-        Self::with_credentials(base, &Credentials::default().with_roots(roots.clone()))
     }
 
     /// Like [`Api::new`], for a member that requires a token or a client certificate, or that has a

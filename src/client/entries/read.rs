@@ -120,8 +120,7 @@ impl Entries {
     ///
     /// # Errors
     ///
-    /// Fails like [`Entries::list`], and with [`Error::Unsupported`] if the members run a release
-    /// without this query.
+    /// Fails like [`Entries::list`].
     pub async fn histories(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, Error> {
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
         self.require_records()?;

@@ -11,7 +11,7 @@ use consortium_application::records::{LIMIT_MAX, Moment, Query, Range, Version};
 use consortium_client::committee::Height;
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
-use consortium_client::{Members, Page, Rules};
+use consortium_client::{Members, Page, TrustRoot};
 use consortium_crypto::PublicKey;
 use consortium_tables::{
     LargeRow, Unopened, audience_of, decrypt, space_of, split_owner, with_text_key,
@@ -31,7 +31,7 @@ pub struct LedgerReader {
     /// The members to read from.
     pub members: Members,
     /// The rules that responses are verified against.
-    pub rules: Rules,
+    pub rules: TrustRoot,
     /// Signs and encrypts, if there is a key.
     pub(super) keyring: Option<Keyring>,
     /// Decrypts with the same key. It withholds forgettable values, because `forget` could not
@@ -82,7 +82,7 @@ impl State {
 
 impl LedgerReader {
     /// Creates a reader without a key. `rules` must come from a genesis file.
-    pub fn new(members: Members, rules: Rules) -> Self {
+    pub fn new(members: Members, rules: TrustRoot) -> Self {
         let revealing = members.entries(&rules);
         Self {
             entries: revealing.withholding(),

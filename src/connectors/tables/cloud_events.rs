@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
 use consortium_application::records::{Moment, Query, Version};
-use consortium_client::{AskError, Members, Page, Rules};
+use consortium_client::{AskError, Members, Page, TrustRoot};
 use consortium_committee::Height;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ const CERTIFIED_WITHIN: Duration = Duration::from_secs(30);
 pub async fn row_events(
     changes: (&DetailedEvent, &BTreeMap<String, Part>),
     prefix: &[u8],
-    ledger: (&Members, &Rules),
+    ledger: (&Members, &TrustRoot),
 ) -> Result<Vec<Value>, AskError> {
     let (event, parts) = changes;
     let (members, rules) = ledger;
@@ -64,12 +64,11 @@ pub async fn row_events(
 }
 
 /// Returns the first page of `query` from a state that includes the block at `height`.
-#[doc(hidden)]
 pub async fn page_since(
     height: Height,
     query: Query,
     members: &Members,
-    rules: &Rules,
+    rules: &TrustRoot,
 ) -> Result<Page, AskError> {
     let start = Instant::now();
     while start.elapsed() < CERTIFIED_WITHIN {
@@ -83,7 +82,6 @@ pub async fn page_since(
 }
 
 /// The event for one changed row.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct RowEvent {
     /// The CloudEvent, which has the values of all columns as text.
@@ -93,12 +91,11 @@ pub struct RowEvent {
 }
 
 /// Converts the rows of one part one at a time, because each can have many megabytes.
-#[doc(hidden)]
 pub struct RowEvents<'a> {
     event: &'a DetailedEvent,
     owner: &'a str,
     part: &'a Part,
-    rules: &'a Rules,
+    rules: &'a TrustRoot,
     ranks_used: u64,
     /// The indexes of the changes that are still to be converted.
     indexes: VecDeque<usize>,
@@ -116,7 +113,7 @@ impl<'a> RowEvents<'a> {
         owner: &'a str,
         part: &'a Part,
         prefix: &[u8],
-        rules: &'a Rules,
+        rules: &'a TrustRoot,
         ranks_used: u64,
     ) -> Self {
         let is_wanted = |index: &usize| key_of(owner, &part.changes[*index]).starts_with(prefix);

@@ -4,13 +4,12 @@
 //! comparison of `order` tells them apart. The text has only digits, so that it can also be
 //! compared as a number.
 
-use consortium_client::Rules;
+use consortium_client::TrustRoot;
 
 /// The highest rank within a transaction, which can write only a few thousand keys.
 const RANK_MAX: u64 = 999_999;
 
 /// The place of an event among all events of a ledger and of its predecessors.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct EventOrder {
     /// The time of the block, in microseconds since the Unix epoch.
@@ -23,7 +22,7 @@ pub struct EventOrder {
 
 impl EventOrder {
     /// Returns the value of the attribute on the ledger of `rules`.
-    pub fn attribute(self, rules: &Rules) -> String {
+    pub fn attribute(self, rules: &TrustRoot) -> String {
         let genesis = rules.genesis();
         self.write(genesis.is_some_and(|genesis| genesis.successor_of.is_some()))
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_application::records::{Query, Version};
-use consortium_client::{AskError, Members, Rules};
+use consortium_client::{AskError, Members, TrustRoot};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -142,7 +142,7 @@ impl LargeRow {
         &self,
         owner: &str,
         members: &Members,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<Option<String>, AskError> {
         let version = |key, from| async move {
             let limit = 1;

@@ -34,13 +34,11 @@ pub struct Part {
     /// later part of the same transaction.
     pub pieces: Vec<Piece>,
     /// The invalid values, which only the `…_with_flaws` functions accept.
-    #[doc(hidden)]
     pub flaws: Vec<Flaw>,
 }
 
 /// An invalid value. If it is a row, the part also has a change whose row is the empty string, so
 /// that a later change of that row can replace it.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
     /// The key, and what is wrong with its value.
@@ -134,7 +132,6 @@ impl Part {
     }
 
     /// Like [`Part::of_event`], but lists invalid values in `flaws` instead of failing.
-    #[doc(hidden)]
     pub fn of_event_with_flaws(
         event: &DetailedEvent,
         is_wanted: impl Fn(&str) -> bool,
@@ -146,7 +143,6 @@ impl Part {
     }
 
     /// Returns the operation of `event`, unless it was rejected or is one of `kv`.
-    #[doc(hidden)]
     pub fn operation_of(event: &DetailedEvent) -> Option<Operation> {
         let event = &event.event;
         if event.result.code != 0 {
@@ -161,7 +157,6 @@ impl Part {
     }
 
     /// Like [`Part::of_event_with_flaws`], for a transaction and the text of its result.
-    #[doc(hidden)]
     pub fn of_transaction(
         transaction: &Transaction,
         result: &str,
@@ -191,7 +186,6 @@ impl Part {
 
     /// Adds one change of a transaction. `name` is its key without the prefix of the space of
     /// `owner`, and `effect` is the word that the transaction's result has for it.
-    #[doc(hidden)]
     pub fn add_change(&mut self, owner: &str, name: &str, value: Option<Bytes>, effect: &str) {
         let Some(place) = Place::within(name) else {
             return self.pieces.extend(Piece::within(name, value.as_ref()));
@@ -238,7 +232,6 @@ impl Part {
     }
 
     /// Like [`Part::add_entry`], but lists an invalid value in `flaws` instead of failing.
-    #[doc(hidden)]
     pub fn add_entry_with_flaws(&mut self, entry: &Entry) {
         if let Some((owner, name)) = owner_and_name(&entry.key) {
             self.add_version(owner, name, entry.version.as_ref());
@@ -246,7 +239,6 @@ impl Part {
     }
 
     /// Like [`Part::add_entry_with_flaws`], for the key `name` within the space of `owner`.
-    #[doc(hidden)]
     pub fn add_version(&mut self, owner: &str, name: &str, version: Option<&Version>) {
         let Some(place) = Place::within(name) else {
             let value = version.and_then(|version| version.value.as_ref());
@@ -331,7 +323,6 @@ impl Written<'_> {
 
 impl Change {
     /// Creates a change of a row that did not exist, without a version or a stamp.
-    #[doc(hidden)]
     pub fn new(table: &str, key: &str, row: Option<&str>) -> Self {
         Self {
             table: table.into(),

@@ -29,21 +29,17 @@ pub struct Position {
     pub copying: bool,
     /// Whether the source's stream includes the tables of which only insertions are published. It
     /// has no meaning for readers.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inserts: bool,
     /// If present, nothing on the ledger reflects the WAL after this position. It has no meaning
     /// for readers.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<u64>,
     /// Identifies the last transaction that the source has streamed: a hash of the publications,
     /// the WAL position and a hash of the commit. It has no meaning for readers.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub witness: Option<[u64; 3]>,
     /// The major version of the source's PostgreSQL server.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres: Option<u32>,
     /// The amount of data that has been shared so far.

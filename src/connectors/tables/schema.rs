@@ -65,7 +65,6 @@ pub struct Column {
 
 impl Schema {
     /// Creates the value, and leaves its other fields empty.
-    #[doc(hidden)]
     pub fn new(columns: Vec<Column>, key: Vec<String>) -> Self {
         Self {
             columns,
@@ -147,7 +146,7 @@ impl Schema {
 
     /// Returns whether rows may still contain values of an earlier type in `column`.
     pub fn is_converting(&self, column: &Column) -> bool {
-        // Earlier releases did not record an origin, nor which columns they were converting.
+        // A schema without an origin does not say which columns are being converted.
         let is_unknown = self.origin.is_none() && self.copied.is_none();
         self.converting.contains(self.field(column))
             || is_unknown && !self.key.contains(&column.name)

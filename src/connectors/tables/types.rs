@@ -79,7 +79,6 @@ pub fn keeps_text(old: &str, new: &str) -> bool {
 }
 
 /// Splits a type such as `numeric(9,2)` into its name and its modifiers.
-#[doc(hidden)]
 pub fn split_modifiers(kind: &str) -> (String, Vec<i32>) {
     let (before, rest) = kind.split_once('(').unwrap_or((kind, ""));
     let (numbers, after) = rest.split_once(')').unwrap_or_default();

@@ -45,6 +45,7 @@ fn every_gate_conforms_among_up_to_4() {
 }
 
 #[test]
+#[ignore = "long: a larger committee than the test above"]
 fn every_gate_conforms_among_7() {
     gates_conform(7, tiered(1, 2));
 }

@@ -10,7 +10,7 @@ use consortium_api::{Submitted, Wait};
 use consortium_application::{kv, records};
 use consortium_blocks::Genesis;
 use consortium_client::committee::Height;
-use consortium_client::{Api, Client, ClientError, Doors, Options, Rules};
+use consortium_client::{Api, Client, ClientError, HttpTransport, Options, TrustRoot};
 use consortium_crypto::{PublicKey, SecretKey};
 use tokio::sync::mpsc;
 
@@ -58,7 +58,7 @@ pub(crate) struct Clients {
 impl Clients {
     /// Creates clients that can keep `load` in flight. They submit to the members at `apis`.
     pub(crate) fn new(shared: &Shared, load: &Load, apis: &[Api]) -> Result<Self, BenchError> {
-        let rules = Rules::of(&shared.genesis)?;
+        let rules = TrustRoot::of(&shared.genesis)?;
         let per_group = load.batch_signature;
         let (keys, in_flight) = match load.pace {
             Pace::Rate(_) => (KEYS_MAX, IN_FLIGHT_MAX),
@@ -78,7 +78,7 @@ impl Clients {
             ..Options::default()
         };
 
-        let transport = Arc::new(Doors(apis.to_vec()));
+        let transport = Arc::new(HttpTransport(apis.to_vec()));
         let parameters = &shared.genesis.parameters;
         let mut clients = Vec::new();
         for _ in 0..keys {

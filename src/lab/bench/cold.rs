@@ -13,8 +13,8 @@ use std::time::Duration;
 const PAGE_FILE: &str = "data/tables/pages";
 /// Only a few per cent of a large state are read in this time, so most reads miss the cache.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The default cache grows with the machine's memory, and could hold the whole state. This size is
-/// the largest default of release 0.4.0, so that comparisons with it are fair.
+/// The default cache grows with the machine's memory, and could hold the whole state. A fixed size
+/// also makes the figures of different machines comparable.
 const CACHE_MIB: u32 = 128;
 
 /// Sets a small cache size in `config_file`, which must belong to a newly created member.

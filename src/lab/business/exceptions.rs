@@ -14,8 +14,6 @@ struct Exception {
     symptoms: &'static [Symptom],
     /// The finding must have at least one fact of each list.
     when: &'static [&'static [Fact]],
-    /// The finding must have none of these facts.
-    unless: &'static [Fact],
     reason: Reason,
 }
 
@@ -23,6 +21,7 @@ enum Reason {
     /// The page in `docs`, and its sentence.
     Limit(&'static str, &'static str),
     /// The cause.
+    #[expect(dead_code, reason = "no fault is known at present")]
     Fault(&'static str),
 }
 
@@ -44,7 +43,6 @@ const EXCEPTIONS: &[Exception] = &[
                 Slip(Mistake::KeyColumn),
             ],
         ],
-        unless: &[],
         reason: Reason::Limit(
             "use/private-fields.md",
             "The companies that a write or an agreement names can decrypt it even if it is \
@@ -55,7 +53,6 @@ const EXCEPTIONS: &[Exception] = &[
         name: "interrupted-upload",
         symptoms: &[ValueLost],
         when: &[&[JustKilled], &[Erasable]],
-        unless: &[],
         reason: Reason::Limit(
             "use/forgetting.md",
             "If the client is interrupted in between, no member has the value, so run the same \
@@ -66,7 +63,6 @@ const EXCEPTIONS: &[Exception] = &[
         name: "added-reader-misses-a-value",
         symptoms: &[ValueLost],
         when: &[&[AddedReader], &[Erased, PartlyUnseen], &[RulebookChanged]],
-        unless: &[],
         reason: Reason::Limit(
             "use/spaces.md",
             "An unchanged value is not passed on while another field with the same readers is \
@@ -77,7 +73,6 @@ const EXCEPTIONS: &[Exception] = &[
         name: "late-retry-by-a-new-key",
         symptoms: &[ExecutedTwice, EffectDenied],
         when: &[&[Repeated], &[KeyReplaced, IdentityReplaced], &[DaysPassed]],
-        unless: &[],
         reason: Reason::Limit(
             "use/clients.md",
             "After 24 hours, a retry that is signed again may execute again",
@@ -93,7 +88,6 @@ const EXCEPTIONS: &[Exception] = &[
             // A desk that still has its journal must recognise the request.
             &[Via(Interface::Library), Via(Interface::Command), DeskLost],
         ],
-        unless: &[],
         reason: Reason::Limit(
             "use/clients.md",
             "It counts as a new write, so it may also be refused although the first attempt has \
@@ -104,7 +98,6 @@ const EXCEPTIONS: &[Exception] = &[
         name: "follower-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],
-        unless: &[],
         reason: Reason::Limit(
             "use/entries.md",
             "If a value is uploaded more than a few seconds late, the follower gives it as \
@@ -115,96 +108,15 @@ const EXCEPTIONS: &[Exception] = &[
         name: "desk-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Desk)], &[WasMissing], &[DaysPassed]],
-        unless: &[],
         reason: Reason::Limit(
             "use/desk.md",
             "The desk stops looking two hours after the write",
         ),
     },
     Exception {
-        name: "space-name-as-prefix",
-        symptoms: &[Published, SentToMember],
-        when: &[&[Slip(Mistake::SpaceName)]],
-        unless: &[SecondEdition],
-        reason: Reason::Fault(
-            "a key outside every space counts as public, even if it begins with the name of a \
-             protected space.",
-        ),
-    },
-    Exception {
-        name: "short-prefix",
-        symptoms: &[Published, SentToMember],
-        when: &[&[Slip(Mistake::ShortPrefix)]],
-        unless: &[SecondEdition],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "Other mistakes are not noticed, such as two wrong letters",
-        ),
-    },
-    Exception {
-        name: "write-before-own-approval",
-        symptoms: &[Published],
-        when: &[&[OnlyProposed]],
-        unless: &[SecondEdition, ApprovedByWriter],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "do not load data before the last approval.",
-        ),
-    },
-    Exception {
-        name: "early-write-with-mistyped-prefix",
-        symptoms: &[Published],
-        when: &[&[OnlyProposed], &[Slip(Mistake::CapitalPrefix)]],
-        unless: &[SecondEdition],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "Nothing notices a mistyped prefix of a space that does not exist yet.",
-        ),
-    },
-    Exception {
-        name: "early-write-reaches-a-member",
-        symptoms: &[SentToMember],
-        when: &[&[OnlyProposed]],
-        unless: &[SecondEdition],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "Until a rulebook is in effect, clients send its private fields and forgettable \
-             values as plain text",
-        ),
-    },
-    Exception {
-        name: "write-to-a-removed-space",
-        symptoms: &[Published, SentToMember],
-        when: &[&[Retired], &[OwnerRemoved]],
-        unless: &[SecondEdition],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "Forgettable values and private fields are also plain after their space has left the \
-             rulebook and has been removed, so stop all writers first.",
-        ),
-    },
-    Exception {
-        name: "stranger-gives-first-value",
-        symptoms: &[StrangerWrote],
-        when: &[&[NewRecord]],
-        unless: &[SecondEdition],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "Any writer can give a private field its first value",
-        ),
-    },
-    Exception {
-        name: "erasure-unlocks-fixed-field",
-        symptoms: &[FixedFieldChanged],
-        when: &[&[Erased]],
-        unless: &[SecondEdition],
-        reason: Reason::Limit("use/older-ledgers.md", "an erasure unlocks a fixed field"),
-    },
-    Exception {
         name: "fixed-value-in-an-erasable-part",
         symptoms: &[FixedFieldChanged],
         when: &[&[Erased], &[Erasable], &[RulebookChanged]],
-        unless: &[],
         reason: Reason::Limit(
             "use/spaces.md",
             "Until then, a reader can erase the value and write another.",
@@ -214,83 +126,9 @@ const EXCEPTIONS: &[Exception] = &[
         name: "loss-unlocks-fixed-field",
         symptoms: &[FixedFieldChanged],
         when: &[&[WasMissing, MayBeRemoved]],
-        unless: &[],
         reason: Reason::Limit(
             "reference/private-fields.md",
             "Refuse to sign, unless that is an earlier value of the same record.",
-        ),
-    },
-    Exception {
-        name: "old-file-after-removal",
-        symptoms: &[Returned],
-        when: &[
-            &[WrittenBack, Repeated],
-            &[Via(Interface::Import)],
-            &[DataRemoved],
-        ],
-        unless: &[SecondEdition],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "This protection ends if `quota remove-data` removes the erased versions.",
-        ),
-    },
-    Exception {
-        name: "version-outlasts-erasure",
-        symptoms: &[Returned],
-        when: &[&[WrittenBack], &[In(Space::People), In(Space::Claims)]],
-        unless: &[SecondEdition, Via(Interface::Import), Via(Interface::Desk)],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "It keeps its version, so a condition on that does not stop a program from writing \
-             back what it read before.",
-        ),
-    },
-    Exception {
-        name: "agreement-undoes-erasure",
-        symptoms: &[Returned],
-        when: &[&[Proposal], &[Put], &[In(Space::Claims)]],
-        unless: &[SecondEdition, Via(Interface::Desk)],
-        reason: Reason::Limit(
-            "use/older-ledgers.md",
-            "In a confidential space, terms that `put` the key without requiring a version \
-             restore the record when they are accepted.",
-        ),
-    },
-    Exception {
-        name: "new-key-cannot-read-removed-book",
-        symptoms: &[CopyLacks],
-        when: &[
-            &[Closing],
-            &[KeyReplaced],
-            &[DataRemoved],
-            &[In(Space::Packs)],
-        ],
-        unless: &[],
-        reason: Reason::Fault(
-            "below format 6, a vote removes the grants of a key that is newer than a book, even \
-             if no archive job has added them to the book yet.",
-        ),
-    },
-    Exception {
-        name: "key-of-another-space",
-        symptoms: &[Published, SentToMember],
-        when: &[
-            &[Slip(Mistake::OtherSpace)],
-            &[
-                Set,
-                // Only the fields of the rulebook in effect can be recognised.
-                Retired,
-                In(Space::People),
-                In(Space::Claims),
-                Via(Interface::Python),
-                Via(Interface::JavaScript),
-                Via(Interface::Sql),
-            ],
-        ],
-        unless: &[SecondEdition],
-        reason: Reason::Fault(
-            "a client sends a value that its key's space does not declare, unless it recognises \
-             a whole record with private fields. Only the Rust client does that.",
         ),
     },
     Exception {
@@ -299,10 +137,7 @@ const EXCEPTIONS: &[Exception] = &[
         when: &[
             &[OwnerRemoved],
             &[In(Space::Claims), In(Space::Stock), NoPrivateFields],
-            // Edition 1 takes public values outside every space.
-            &[In(Space::Claims), SecondEdition],
         ],
-        unless: &[],
         reason: Reason::Limit(
             "operate/quotas.md",
             "A space that it owns or pays for | The space is removed.",
@@ -312,7 +147,6 @@ const EXCEPTIONS: &[Exception] = &[
         name: "document-removed-with-its-uploader",
         symptoms: &[FileLost],
         when: &[&[DataRemoved]],
-        unless: &[],
         reason: Reason::Limit(
             "operate/quotas.md",
             "A record that stays loses the documents and private fields that the account has \
@@ -326,7 +160,6 @@ const EXCEPTIONS: &[Exception] = &[
             &[Slip(Mistake::KeyColumn)],
             &[In(Space::People), In(Space::Claims)],
         ],
-        unless: &[],
         reason: Reason::Limit("use/forgetting.md", "do not put personal data in a key."),
     },
 ];
@@ -341,7 +174,6 @@ pub(crate) fn allowing(finding: &Finding) -> Option<&'static str> {
     let exception = EXCEPTIONS.iter().find(|exception| {
         exception.symptoms.contains(&finding.symptom)
             && exception.when.iter().all(|facts| has_any(facts))
-            && !has_any(exception.unless)
     })?;
     Some(exception.name)
 }

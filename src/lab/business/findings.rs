@@ -40,6 +40,9 @@ pub(crate) enum Symptom {
     EmptyClosing,
     /// A private field got a value without the signature of one of its readers.
     StrangerWrote,
+    /// A space has changed without a rulebook, a key outside the rulebook has got a value, or an
+    /// unsafe rulebook was proposed.
+    Bypassed,
     /// A copy never gets a value that a direct read has.
     CopyLacks,
     /// A copy keeps something that a direct read does not have.
@@ -79,6 +82,7 @@ impl Symptom {
             | Self::FixedFieldChanged
             | Self::EmptyClosing
             | Self::StrangerWrote => "model",
+            Self::Bypassed => "rulebook",
             Self::CopyLacks | Self::CopyDiffers => "copies",
             Self::ExecutedTwice | Self::AcknowledgedInVain | Self::EffectDenied => "once",
             Self::SilentStall | Self::Stuck | Self::Broken => "progress",
@@ -97,8 +101,6 @@ pub(crate) enum Fact {
     Slip(Slip),
     /// The program whose copy differs.
     Copy(Program),
-    /// The value was written or erased under a rulebook of edition 2.
-    SecondEdition,
     /// The rulebook in effect gives the record's space no private field.
     NoPrivateFields,
     /// The write is meant to follow an erasure.
@@ -131,12 +133,8 @@ pub(crate) enum Fact {
     MayBeUnchecked,
     /// The record had a value that the writer was not entitled to read.
     PartlyUnseen,
-    /// The write has created its record.
-    NewRecord,
     /// Only a proposed rulebook declared the field.
     OnlyProposed,
-    /// The writer's company had approved that rulebook.
-    ApprovedByWriter,
     /// Only an earlier rulebook declared the field.
     Retired,
 

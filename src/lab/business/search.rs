@@ -26,9 +26,6 @@ pub(crate) struct Search {
     /// The first seed.
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     first: u64,
-    /// Use rulebooks of edition 2. Every third ledger begins with format 5, and moves to it.
-    #[arg(long)]
-    second_edition: bool,
     /// The number of steps in each plan [default: about 100].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     steps: Option<u16>,
@@ -109,11 +106,7 @@ impl Search {
         let seed = self.first.wrapping_add(progress.started);
         progress.started += 1;
         let steps = self.steps.map(usize::from);
-        let mut plan = generate::plan(seed, steps, worker.settings.is_real);
-        if self.second_edition {
-            plan.use_second_edition();
-        }
-        Some(plan)
+        Some(generate::plan(seed, steps, worker.settings.is_real))
     }
 
     fn work(&self, worker: &Worker, progress: &Mutex<Progress>, began: Instant) -> Result<()> {

@@ -43,13 +43,10 @@ pub struct Experiment {
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The seed for all randomness.
-    #[doc(hidden)]
     pub seed: u64,
     /// The maximum number of members in an experiment.
-    #[doc(hidden)]
     pub members_max: usize,
     /// The maximum number of trials or seeds per measurement.
-    #[doc(hidden)]
     pub trials_max: u64,
 }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{AdminError, FileError, ports};
 
 /// The default number of members.
-pub const MEMBERS_DEFAULT: usize = 4;
+pub const MEMBERS_DEFAULT: u16 = 4;
 
 /// The settings of a new test ledger.
 #[derive(Clone, Debug)]

@@ -25,15 +25,6 @@ pub enum AdminError {
     },
     #[error("{dir} is not empty and does not contain a ledger")]
     NotEmpty { dir: PathBuf },
-    #[error(
-        "--members {wanted}: the ledger in {dir} has {found} members, and this option cannot \
-         change an existing ledger"
-    )]
-    OtherSize {
-        dir: PathBuf,
-        wanted: usize,
-        found: usize,
-    },
     #[error("cannot find {count} free ports on the loopback interface")]
     NoPorts { count: usize },
     #[error("the address {address} of {member} is in use")]

@@ -20,7 +20,7 @@ use consortium_datadir::config::{default_cache_bytes, load_beside_config};
 use consortium_datadir::shell_quoting::word;
 
 use crate::local_access::{LocalAccess, without_scheme};
-use crate::{AdminError, Cluster, ClusterMember, FileError, LedgerOptions, MEMBERS_DEFAULT, ports};
+use crate::{AdminError, Cluster, ClusterMember, FileError, LedgerOptions, ports};
 
 /// How long to wait for members to stop before killing them.
 const STOP_LIMIT: Duration = Duration::from_secs(8);
@@ -73,16 +73,9 @@ struct Process {
 impl Processes {
     /// Starts the first `AT_ONCE` members of the ledger in `dir`. The `ready` method starts any
     /// others later. The ledger is created if `dir` is missing or empty.
+    ///
+    /// The members run `program`, or this program if it is `None`.
     pub fn start(
-        dir: &Path,
-        options: &LedgerOptions,
-        notify: fn(String),
-    ) -> Result<Self, AdminError> {
-        Self::start_program(None, dir, options, notify)
-    }
-
-    /// Like [`Processes::start`], but the members run `program` if it is given.
-    pub fn start_program(
         program: Option<&Path>,
         dir: &Path,
         options: &LedgerOptions,
@@ -90,16 +83,6 @@ impl Processes {
     ) -> Result<Self, AdminError> {
         let cluster = match Cluster::find(dir)? {
             Some(cluster) => {
-                let found = cluster.members.len();
-                let wanted = usize::from(options.members);
-                if found != wanted && wanted != MEMBERS_DEFAULT {
-                    return Err(AdminError::OtherSize {
-                        dir: dir.into(),
-                        wanted,
-                        found,
-                    });
-                }
-
                 let count = cluster.observers.len();
                 if count != usize::from(options.observers) {
                     notify(format!(

@@ -68,7 +68,7 @@ pub struct Document {
     at: Option<String>,
 }
 
-/// Accepts any value, because applications could add their own field `at` in release 0.4.0.
+/// Accepts any value, because a stored document can have an application's own field `at`.
 fn text_or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let value = serde_json::Value::deserialize(deserializer)?;
     Ok(value.as_str().map(str::to_owned))

@@ -101,7 +101,7 @@ pub async fn set_limit(
     }
 }
 
-/// Like [`set_limit`] for the limit of `rights`. A ledger without limits has none to lift.
+/// Sets or lifts the limit that `rights` describe. A ledger without limits has none to lift.
 pub async fn apply_limit(
     ledger: &Ledger,
     identity: &SecretKey,
@@ -109,7 +109,7 @@ pub async fn apply_limit(
     rights: &Rights,
 ) -> Result<(), LimitError> {
     match set_limit(ledger, identity, name, rights.limit()).await {
-        Err(LimitError::Format(StatusError::OldFormat { .. } | StatusError::OldProgram))
+        Err(LimitError::Format(StatusError::OldFormat { .. }))
             if rights.writes == Writes::All =>
         {
             Ok(())

@@ -7,6 +7,7 @@
 //!
 //! Both halves are steps of the procedures that replace a key, and are safe to repeat.
 
+use consortium_application::records::unstable::successor_name;
 use consortium_application::records::{READERS_MAX, Who};
 use consortium_client::confidential::{Change, ConfidentialError};
 use consortium_crypto::{PublicKey, SecretKey};
@@ -58,12 +59,6 @@ pub struct HandedOver {
     pub acceptance: Acceptance,
 }
 
-/// Returns the temporary client name of `new`. It differs for each key, because writers stop when a
-/// reader's name comes back with another key.
-pub(crate) fn temporary_name(new: &PublicKey) -> String {
-    format!("next-{:.12}", new.to_string())
-}
-
 /// Makes `new` a reader of the spaces that `old` manages, while `old` still has its name.
 /// `identity` is the current key of their member.
 pub(crate) async fn prepare(
@@ -89,7 +84,7 @@ pub(crate) async fn prepare(
         return Ok(());
     }
 
-    let name = temporary_name(&new.public());
+    let name = successor_name(&new.public());
     if member.key_of(&name) != Some(new.public()) {
         let consent = Consent::make(&ledger.chain().await?, &member.name, &name, new);
         let act = Act::ListClient(name.clone(), consent);

@@ -46,8 +46,7 @@ pub struct Obstacle {
     pub down: Vec<String>,
 }
 
-/// Returns why the committee could not form the next view without the member `leaving`. Earlier
-/// releases do not report which members are down, so they pass the check.
+/// Returns why the committee could not form the next view without the member `leaving`.
 pub async fn obstacle(ledger: &Ledger, leaving: Option<MemberId>) -> Option<Obstacle> {
     let answers = ledger
         .every(async |api, limit| api.health(limit).await)

@@ -31,8 +31,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub enum Error {
     #[error("too few members confirm the client's scopes")]
     Unconfirmed,
-    #[error("the scopes were not set, because the member runs an earlier release")]
-    EarlierRelease,
     #[error(transparent)]
     Request(#[from] RequestError),
     #[error(transparent)]
@@ -64,16 +62,13 @@ impl Spread {
     }
 }
 
-/// Returns one member's list of addresses and scopes, or `None` if its release has none.
-pub async fn directory(ledger: &Ledger) -> Result<Option<Directory>, RequestError> {
+/// Returns one member's list of addresses and scopes.
+pub async fn directory(ledger: &Ledger) -> Result<Directory, RequestError> {
     ledger.first(ask).await
 }
 
-async fn ask(api: Api, limit: Duration) -> Result<Option<Directory>, AskError> {
-    match api.access(limit).await {
-        Err(AskError::Problem(problem)) if problem.status == 404 => Ok(None),
-        response => response.map(Some),
-    }
+async fn ask(api: Api, limit: Duration) -> Result<Directory, AskError> {
+    api.access(limit).await
 }
 
 /// Waits while the selected members start, because `systemctl restart` returns before they serve.
@@ -125,24 +120,21 @@ fn backed(mut listings: Vec<Listing>, faults: usize) -> Option<Listing> {
     Some(listings.swap_remove(only))
 }
 
-/// Returns the clients that satisfy `is_wanted`, or `None` if no member's release has scopes.
+/// Returns the clients that satisfy `is_wanted`.
 async fn confirmed(
     ledger: &Ledger,
     is_wanted: impl Fn(&DirectoryClient) -> bool,
-) -> Result<Option<Listing>, Error> {
+) -> Result<Listing, Error> {
     let deadline = Instant::now() + SPREAD_MAX;
     loop {
         let lists = ledger.responses(ledger.every(ask).await)?;
-        let listings = Vec::from_iter(lists.into_iter().flatten().map(|list| Listing {
+        let listings = Vec::from_iter(lists.into_iter().map(|list| Listing {
             clients: list.clients.into_iter().filter(&is_wanted).collect(),
             height: list.height,
         }));
 
-        if listings.is_empty() {
-            return Ok(None);
-        }
         if let Some(listing) = backed(listings, faults(ledger)) {
-            return Ok(Some(listing));
+            return Ok(listing);
         }
 
         if Instant::now() >= deadline {
@@ -154,13 +146,13 @@ async fn confirmed(
 
 /// Returns the scopes of the client `name`, which has the form `MEMBER/CLIENT`.
 pub async fn of(ledger: &Ledger, name: &str) -> Result<Option<Scopes>, Error> {
-    let listing = confirmed(ledger, |client| client.name == name).await?;
-    Ok(listing.and_then(|mut listing| listing.clients.pop()?.may))
+    let mut listing = confirmed(ledger, |client| client.name == name).await?;
+    Ok(listing.clients.pop().and_then(|client| client.may))
 }
 
 /// Returns the limit of the client with `key`, as one member reports it.
 pub async fn limit_of(ledger: &Ledger, key: &PublicKey) -> Option<WriteLimit> {
-    let clients = directory(ledger).await.ok()??.clients;
+    let clients = directory(ledger).await.ok()?.clients;
     clients
         .into_iter()
         .find(|client| client.key == *key)?
@@ -169,7 +161,7 @@ pub async fn limit_of(ledger: &Ledger, key: &PublicKey) -> Option<WriteLimit> {
 
 /// Returns the names and limits of the clients that have one, as one member reports them.
 pub(crate) async fn limits(ledger: &Ledger) -> Vec<(String, WriteLimit)> {
-    let Ok(Some(listing)) = directory(ledger).await else {
+    let Ok(listing) = directory(ledger).await else {
         return Vec::new();
     };
     let clients = listing.clients.into_iter();
@@ -198,9 +190,7 @@ pub(crate) async fn hand_over(
     let prefix = format!("{}/", own.member);
     let is_own =
         |client: &DirectoryClient| client.name.starts_with(&prefix) && client.may.is_some();
-    let Some(Listing { clients, .. }) = confirmed(ledger, is_own).await? else {
-        return Ok(());
-    };
+    let clients = confirmed(ledger, is_own).await?.clients;
 
     let chain = ledger.chain().await?;
     let sign = |client: &DirectoryClient| {
@@ -221,11 +211,7 @@ pub async fn grant(
     scopes: Option<Scopes>,
 ) -> Result<Spread, Error> {
     let chain = ledger.chain().await?;
-    let look = async || {
-        confirmed(ledger, |listed| listed.key == client)
-            .await?
-            .ok_or(Error::EarlierRelease)
-    };
+    let look = async || confirmed(ledger, |listed| listed.key == client).await;
 
     let deadline = Instant::now() + ledger.limit;
     loop {
@@ -266,7 +252,7 @@ pub async fn grant(
 async fn until_spread(ledger: &Ledger) -> Option<Directory> {
     let deadline = Instant::now() + SPREAD_MAX;
     loop {
-        let list = directory(ledger).await.ok()??;
+        let list = directory(ledger).await.ok()?;
         if list
             .members
             .iter()

@@ -260,17 +260,6 @@ impl Column {
         Ok(())
     }
 
-    /// Like [`Column::push`], but appends what release 0.4.0 stored for `cell`.
-    pub(crate) fn push_former(&self, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
-        if self.kind == Kind::Date {
-            let date = self.date(cell)?;
-            json::push_string(&(date.day + date.written_time), out);
-        } else {
-            self.push(cell, Origin::Bare, out)?;
-        }
-        Ok(())
-    }
-
     pub(crate) fn number(&self, cell: &str, origin: Origin) -> Result<String, Problem> {
         let json = if origin.is_number() {
             cell.to_owned()
@@ -339,7 +328,7 @@ impl Column {
         Ok(date.to_text(offset.unwrap_or_default()))
     }
 
-    fn date<'a>(&self, cell: &'a str) -> Result<Date<'a>, Problem> {
+    fn date<'a>(&self, cell: &'a str) -> Result<Date, Problem> {
         // Only a locale can say that a date with points starts with the month.
         let has_points = cell.trim_start_matches(char::is_numeric).starts_with('.');
         let has_local_order = self

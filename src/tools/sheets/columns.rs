@@ -148,29 +148,6 @@ impl Columns {
 
     /// Returns `row` as an object that starts with the `constants`. An empty cell has no field.
     pub(crate) fn value(&self, row: &Row, constants: &[u8]) -> Result<Vec<u8>, Problem> {
-        self.object(row, constants, |column, cell, out| {
-            column.push(cell, row.origin(column.index), out)
-        })
-    }
-
-    /// Returns the object that release 0.4.0 stored for `row`, in which some columns `were_text`.
-    pub(crate) fn former_value(&self, row: &Row, were_text: &[bool]) -> Option<Vec<u8>> {
-        let object = self.object(row, &[], |column, cell, out| {
-            if !were_text[column.index] {
-                return column.push_former(cell, out);
-            }
-            json::push_string(cell, out);
-            Ok(())
-        });
-        object.ok()
-    }
-
-    fn object(
-        &self,
-        row: &Row,
-        constants: &[u8],
-        push: impl Fn(&Column, &str, &mut Vec<u8>) -> Result<(), Problem>,
-    ) -> Result<Vec<u8>, Problem> {
         let mut out = Vec::with_capacity(128);
         out.extend(constants);
         for index in &self.fields {
@@ -178,7 +155,7 @@ impl Columns {
             let cell = column.cell(row)?;
             if !cell.is_empty() {
                 json::push_name(&column.name, &mut out);
-                push(column, &cell, &mut out)?;
+                column.push(&cell, row.origin(column.index), &mut out)?;
             }
         }
 

@@ -41,16 +41,14 @@ pub(crate) struct Form {
 
 /// A day, and possibly a time.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Date<'a> {
+pub(crate) struct Date {
     /// The day in the form `2026-12-31`.
     pub(crate) day: String,
     pub(crate) time: Option<Time>,
-    /// The rest of the cell after the day.
-    pub(crate) written_time: &'a str,
     pub(crate) has_short_year: bool,
 }
 
-impl Date<'_> {
+impl Date {
     /// Returns the text to store. A time without an offset of its own gets `offset`.
     pub(crate) fn to_text(&self, offset: UtcOffset) -> String {
         match &self.time {
@@ -66,12 +64,12 @@ impl Date<'_> {
 }
 
 /// Reads `cell` with the day first, and with the month first.
-pub(crate) fn readings(cell: &str, form: Form) -> [Option<Date<'_>>; 2] {
+pub(crate) fn readings(cell: &str, form: Form) -> [Option<Date>; 2] {
     [Order::DayFirst, Order::MonthFirst].map(|order| parse(cell, Form { order, ..form }))
 }
 
 /// Reads `cell` as a date, which a time can follow.
-pub(crate) fn parse(cell: &str, form: Form) -> Option<Date<'_>> {
+pub(crate) fn parse(cell: &str, form: Form) -> Option<Date> {
     if form.is_stated
         && let Some(date) = compact(cell)
     {
@@ -125,7 +123,6 @@ pub(crate) fn parse(cell: &str, form: Form) -> Option<Date<'_>> {
     Some(Date {
         day: day_text(year, month, number(day)?)?,
         time,
-        written_time,
         has_short_year,
     })
 }
@@ -171,7 +168,7 @@ fn day_text(year: u32, month: u32, day: u32) -> Option<String> {
 }
 
 /// Reads the forms `20261231`, `20261231093000` and `20261231T093000Z`.
-fn compact(cell: &str) -> Option<Date<'_>> {
+fn compact(cell: &str) -> Option<Date> {
     let (date, written_time) = cell.split_at_checked("20261231".len())?;
     let digits = number(date)?;
     let year = digits / 10_000;
@@ -192,7 +189,6 @@ fn compact(cell: &str) -> Option<Date<'_>> {
     Some(Date {
         day: day_text(year, digits / 100 % 100, digits % 100)?,
         time,
-        written_time,
         has_short_year: false,
     })
 }

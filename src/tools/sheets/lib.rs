@@ -14,10 +14,6 @@
 //!   Tested by `a_mistake_is_reported_with_its_line_and_a_next_step`.
 //! - The rows of a text file are not collected in memory. Only the sorter's buffers grow with their
 //!   number, by 4 KiB for every 8 MiB of keys. Enforced by `Reader`, `Spool` and `Sorter`.
-//! - Options that release 0.4.0 had give the keys that it gave, or an error, so that an import
-//!   that it began writes no row twice. The exceptions are keys in which it kept a formula
-//!   such as `="007"` or a byte order mark.
-//!   Tested by `an_import_of_an_earlier_release_is_recognised`.
 //! - Reading an export gives the values that were exported, unless a cell was truncated. Tested by
 //!   `importing_an_export_gives_the_same_values`.
 

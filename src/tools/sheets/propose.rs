@@ -158,8 +158,8 @@ impl Findings {
         }
     }
 
-    /// Fails if all keys are like `101.0`. Dropping the fraction unasked would give other keys than
-    /// earlier imports did.
+    /// Fails if all keys are like `101.0`. Only the user knows whether the fraction belongs to
+    /// them.
     pub(crate) fn check_keys(&self, columns: &Columns) -> Result<(), Error> {
         for (column, survey) in columns.all.iter().zip(&self.surveys) {
             if column.is_key
@@ -210,23 +210,6 @@ impl Findings {
         }
     }
 
-    /// If release 0.4.0 stored other values for the same file and options, returns for each column
-    /// whether it took it for text.
-    pub(crate) fn former_text(&self, columns: &Columns, options: &Options) -> Option<Vec<bool>> {
-        let is_former_command = options.typed_space().is_none()
-            && columns.keys.len() == 1
-            && options.utc_offset.is_none()
-            && options.renamed.is_empty()
-            && options.omitted.is_empty()
-            && options.layout.constants.is_empty();
-
-        let pairs = columns.all.iter().zip(&self.surveys);
-        let were_text =
-            Vec::from_iter(pairs.map(|(column, survey)| column.layout.plain && survey.was_text()));
-        let has_new_forms =
-            were_text.contains(&true) || self.surveys.iter().any(|survey| survey.has_time);
-        (is_former_command && has_new_forms).then_some(were_text)
-    }
 }
 
 /// Returns a note if the proposed decimal sign rests on little evidence.

@@ -30,10 +30,9 @@ pub struct Entry {
     pub written_key: Option<Vec<u8>>,
     /// A JSON object, or whatever value an export contains.
     pub value: Vec<u8>,
-    /// What release 0.4.0 wrote for this row, if that differs. It kept times and amounts with a
-    /// plus sign as they were written. For an export, it is the row without the declared types. A
-    /// key that has this value has already been imported.
-    pub former_value: Option<Vec<u8>>,
+    /// The row of an export without the declared types, if that differs from `value`. A record
+    /// that is older than its fields has this value, and must not change unless it was edited.
+    pub untyped_value: Option<Vec<u8>>,
     /// The version of this key that the row was exported from, if the file says so.
     pub exported_version: Option<u64>,
     /// The private fields that `value` lacks because they were hidden when it was exported.
@@ -75,8 +74,6 @@ struct Ordinary {
     skipped: Patterns,
     /// The lines that are refused as totals, in ascending order.
     total_lines: Vec<u64>,
-    /// See [`Findings::former_text`].
-    former_text: Option<Vec<bool>>,
     /// The record of which the rows are lines. It is dropped if one of them is refused.
     record: Option<Record>,
 }
@@ -256,10 +253,6 @@ impl Ordinary {
         Ok(Self {
             constants: columns::constants(options)?,
             skipped: Patterns::new(&options.layout.skip)?,
-            // Release 0.4.0 read no workbooks.
-            former_text: header
-                .separator
-                .and(findings.former_text(&columns, options)),
             total_lines: findings.total_lines,
             record: options.layout.lines.is_some().then(Record::default),
             columns,
@@ -298,10 +291,6 @@ impl Ordinary {
         let name = columns.key_parts(row).and_then(joined_name);
         let mut entry = Entry::of(row.line, name, columns.value(row, &self.constants), options)?;
         entry.written_key = columns.written_key(row, &entry.key, &options.prefix);
-        if let Some(were_text) = &self.former_text {
-            let former_value = columns.former_value(row, were_text);
-            entry.former_value = former_value.filter(|former| *former != entry.value);
-        }
         Ok(Some(entry))
     }
 }
@@ -330,10 +319,9 @@ fn exported_entry(
         Entry::of(row.line, Ok(name), value, options)?
     };
 
-    // An entry that is older than its fields must not change unless it was edited.
     if !fields.is_empty() {
         let exported = export.value(row, &[], options).ok();
-        entry.former_value = exported.filter(|exported| *exported != entry.value);
+        entry.untyped_value = exported.filter(|exported| *exported != entry.value);
     }
     entry.exported_version = export.version(row, &entry.key);
     entry.hidden_fields = export.hidden_fields(row);
@@ -392,7 +380,7 @@ impl Entry {
             key,
             written_key: None,
             value,
-            former_value: None,
+            untyped_value: None,
             exported_version: None,
             hidden_fields: Vec::new(),
         }

@@ -73,8 +73,8 @@ impl Spool {
         self.file.write_all(&version.to_le_bytes())?;
         write_part(&entry.key, &mut self.file)?;
         write_part(&entry.value, &mut self.file)?;
-        let former_value = entry.former_value.as_deref().unwrap_or_default();
-        write_part(former_value, &mut self.file)?;
+        let untyped_value = entry.untyped_value.as_deref().unwrap_or_default();
+        write_part(untyped_value, &mut self.file)?;
         write_part(entry.hidden_fields.join(" ").as_bytes(), &mut self.file)?;
 
         let offset = self.bytes;
@@ -122,9 +122,9 @@ impl Spool {
 }
 
 fn size_of_record(entry: &Entry) -> u64 {
-    let former_bytes = entry.former_value.as_ref().map_or(0, Vec::len);
+    let untyped_bytes = entry.untyped_value.as_ref().map_or(0, Vec::len);
     let hidden_bytes = entry.hidden_fields.join(" ").len();
-    let parts_bytes = entry.key.len() + entry.value.len() + former_bytes + hidden_bytes;
+    let parts_bytes = entry.key.len() + entry.value.len() + untyped_bytes + hidden_bytes;
     (7 * size_of::<u64>() + parts_bytes) as u64
 }
 
@@ -134,7 +134,7 @@ fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
     let exported_version = Some(read_number(input)?).filter(|version| *version != NO_VERSION);
     let key = read_part(input)?;
     let value = read_part(input)?;
-    let former_value = Some(read_part(input)?).filter(|value| !value.is_empty());
+    let untyped_value = Some(read_part(input)?).filter(|value| !value.is_empty());
     let hidden_fields = String::from_utf8(read_part(input)?).map_err(io::Error::other)?;
 
     Ok(Spooled {
@@ -145,7 +145,7 @@ fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
             key,
             written_key: None,
             value,
-            former_value,
+            untyped_value,
             exported_version,
             hidden_fields: hidden_fields
                 .split_whitespace()

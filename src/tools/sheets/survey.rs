@@ -47,8 +47,6 @@ pub(crate) struct Survey {
     numbers: u64,
     dates: u64,
     booleans: u64,
-    /// The numbers and dates in a form that release 0.4.0 took for text.
-    newer_forms: u64,
     has_code: bool,
     /// The numbers whose decimal sign is certainly a point, and certainly a comma.
     points: u64,
@@ -128,7 +126,6 @@ impl Survey {
             let is_formatted = self.form.locale.is_some() && !number::is_digits(cell);
             if !matches!(origin, Origin::Text | Origin::MergedText) || is_formatted {
                 self.numbers += 1;
-                self.newer_forms += u64::from(is_credit);
             }
         } else if words::boolean(cell).is_some() {
             self.booleans += 1;
@@ -200,10 +197,6 @@ impl Survey {
         self.has_short_year |= date.has_short_year;
         self.has_time |= date.time.is_some();
         self.has_local_time |= date.time.is_some_and(|time| time.offset.is_none());
-
-        if self.form.locale.is_some() && date::readings(cell, Form::default()) == [None, None] {
-            self.newer_forms += 1;
-        }
     }
 
     fn is_most(&self, count: u64) -> bool {
@@ -221,12 +214,6 @@ impl Survey {
         } else {
             Kind::Text
         }
-    }
-
-    /// Returns whether the column has numbers or dates only thanks to the newer forms.
-    pub(crate) fn was_text(&self) -> bool {
-        matches!(self.kind(), Kind::Number | Kind::Date)
-            && !self.is_most(self.numbers + self.dates - self.newer_forms)
     }
 
     /// Returns a cell such as `101.0`, if all cells are whole numbers.

@@ -93,7 +93,7 @@ class Cluster:
         self.genesis = directory / "genesis.json"
         self._directory = directory
         self._environment = {"CONSORTIUM_HOME": str(self.home)}
-        self.administer("init", "--members", str(size), "--dir", directory)
+        self.administer("dev", "--no-start", "--members", str(size), "--dir", directory)
 
         self.founders = [Member(program, directory / f"member-{index}") for index in range(size)]
         self.members = list(self.founders)
@@ -145,6 +145,10 @@ class Cluster:
         ballot = self.administer("member", "join", "--dir", directory, *ledger)["ballot"]
         for voter in self.founders[self.faults :]:
             self.administer("ballot", "approve", ballot, "--dir", voter.directory)
+
+        # Like the founders, the newcomer serves plain HTTP without a credential.
+        settings = directory / "member.toml"
+        settings.write_text(settings.read_text().replace("api_ledger_keys = true", ""))
 
         newcomer = Member(self.program, directory)
         self.members.append(newcomer)

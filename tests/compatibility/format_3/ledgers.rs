@@ -1,4 +1,4 @@
-//! Opens the stored ledgers of format 3, which `script/write_ledgers.py` has written.
+//! Opens the stored ledgers of format 3.
 //!
 //! One was founded with format 3, and the other was upgraded from format 2. In each, the file
 //! `expected.json` lists the results and values that the script asked for. The stored blocks are
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::fixture::{founders, told, unpack};
 use crate::recorded::{
-    fails, kind, read_all, replays_identically, resume, row_keys, run, stop, words,
+    fails, kind, needs_upgrade, replays_identically, resume, row_keys, run, stop, upgrade, words,
 };
 use crate::support::{Place, code};
 
@@ -56,23 +56,12 @@ fn a_ledger_that_was_upgraded_to_format_3_replays_identically() {
 }
 
 #[test]
-fn a_ledger_of_format_3_resumes_with_its_rules_readers_and_open_ballots() {
+fn a_ledger_of_format_3_moves_on_with_its_rules_readers_and_open_ballots() {
     let place = unpack(FOUNDED);
     let (dev, expected) = resume(&place);
-    goes_on(&place, &expected);
-    stop(&place, dev);
-}
+    needs_upgrade(&place, "submit --as bob put _private/alice/deals/5 today");
 
-#[test]
-fn a_ledger_of_format_3_moves_to_format_4_with_everything_intact() {
-    let place = unpack(FOUNDED);
-    let (dev, expected) = resume(&place);
-    // The first new block expires old history in any format, so the comparison starts after it.
-    run(&place, "submit --as bob put bob/today 1");
-    let before = read_all(&place, &expected);
-    let status = place.json(&words("upgrade consent --format 4 --dir ledger"));
-    assert_eq!(status["rules"], json!({"format": 4, "revision": 0}));
-    assert_eq!(read_all(&place, &expected), before);
+    upgrade(&place, &expected);
     goes_on(&place, &expected);
     stop(&place, dev);
 }
@@ -88,10 +77,10 @@ fn goes_on(place: &Place, expected: &Value) {
     let invoice = r#"put invoices/1 {"order":"17","status":"due","cents":500}"#;
     let rule = "only the bank marks an invoice paid";
     fails(place, &format!("submit --as alice {invoice}"), rule);
-    fails(place, "submit --key unknown put a b", "not listed");
+    fails(place, "submit --key unknown put notes/3 b", "not listed");
 
     // The agreement was open in the last stored block, and its deadline has passed since.
-    let accept = format!("accept {} --as carol", text("open_agreement"));
+    let accept = format!("agreement accept {} --as carol", text("open_agreement"));
     fails(place, &accept, "agreement");
     fails(place, "get contracts/2", "");
 
@@ -100,7 +89,7 @@ fn goes_on(place: &Place, expected: &Value) {
     run(place, "submit --as carol put joint/1 x");
     let create = "space create dave/s/ --writers dave --as dave";
     fails(place, create, "dave has used its share of spaces (0)");
-    let approve = format!("member approve {} --dir ledger/alice", text("open_ballot"));
+    let approve = format!("ballot approve {} --dir ledger/alice", text("open_ballot"));
     place.done(&words(&approve));
     run(place, create);
 
@@ -127,6 +116,7 @@ fn goes_on(place: &Place, expected: &Value) {
 }
 
 #[test]
+#[ignore = "a variation of the ledger that was founded with this format"]
 fn a_ledger_that_was_upgraded_to_format_3_resumes() {
     let place = unpack(UPGRADED);
     let (dev, expected) = resume(&place);
@@ -137,7 +127,7 @@ fn a_ledger_that_was_upgraded_to_format_3_resumes() {
         assert_eq!(status["since"], expected["since"]);
 
         // The transactions of a revoked client stay remembered, under an account of their own.
-        let usage = place.json(&["usage", "--dir", &dir]);
+        let usage = place.json(&["quota", "--dir", &dir]);
         let named = |list: &Value, field: &str, name: &str| {
             let mut all = list.as_array().expect("a list").iter();
             all.find(|it| it[field] == name).expect(name).clone()
@@ -146,9 +136,10 @@ fn a_ledger_that_was_upgraded_to_format_3_resumes() {
         let former = named(&transactions["accounts"], "member", "former#keys");
         assert_eq!(former["used"], expected["flood"]);
     }
+
+    upgrade(&place, &expected);
     fails(&place, "submit --as bob put notes/1 today", "both sign");
-    run(&place, "submit --as bob put bob/3 today");
-    assert_eq!(run(&place, "get bob/3"), "today\n");
+    fails(&place, "submit --as bob put bob/3 today", "no space");
     stop(&place, dev);
 }
 

@@ -1,4 +1,4 @@
-//! Opens the stored ledgers of format 6, which `script/write_format_6.py` has written.
+//! Opens the stored ledgers of format 6.
 //!
 //! One was founded with format 6. Release 0.5.0 has founded the other, which was then moved to
 //! format 6 and edition 2. The stored blocks are years old.
@@ -8,7 +8,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::fixture::{founders, unpack, verify};
-use crate::recorded::{fails, kind, replays_identically, resume, row_keys, run, stop, words};
+use crate::recorded::{fails, kind, replays_identically, resume, row_keys, run, stop, upgrade, words};
 use crate::support::Place;
 
 const FOUNDED: &str = "format-6.tar.xz";
@@ -113,6 +113,8 @@ fn a_ledger_of_format_6_resumes_with_its_rulebook_totals_and_erasures() {
     assert_eq!(order("B"), first);
 
     compiles_to_the_stored_terms(&place);
+    upgrade(&place, &expected);
+    run(&place, "submit --as alice set transfers/2 amount:=2");
     stop(&place, dev);
 }
 
@@ -138,6 +140,7 @@ fn compiles_to_the_stored_terms(place: &Place) {
 }
 
 #[test]
+#[ignore = "a variation of the ledger that was founded with this format"]
 fn a_ledger_that_was_upgraded_to_format_6_resumes_with_its_records_of_edition_1() {
     let place = unpack(UPGRADED);
     let (dev, expected) = resume(&place);

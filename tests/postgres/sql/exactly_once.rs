@@ -1,5 +1,7 @@
 //! Each request executes once, whatever happens to the database, the key or a member.
 
+use serde_json::Value;
+
 use super::withholder::Withholder;
 use super::{SHORT_EXPIRY, solo};
 use crate::postgres::run;
@@ -64,7 +66,7 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
     rig.copy_database("backup", "bob");
     rig.outbox(&["--key=erp"]);
     let all = "SELECT id, state FROM ledger.outbox ORDER BY id, state";
-    rig.shows(all, "kept|executed\n|executed\n|pending");
+    rig.shows(all, "kept|executed\n|executed\n|executed");
     assert_says(&member.release(&first), "expired");
     let again = rig.local("SELECT ledger.put('lost', 't/lost', '1')");
     assert_eq!(again, "executed");
@@ -74,6 +76,34 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
     rig.local(salted);
     assert_eq!(rig.settled(), executed);
     assert_eq!(rig.versions("people/1"), 1);
+}
+
+#[test]
+fn another_write_of_the_key_whose_number_looks_like_a_request_is_not_pending() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.cli("space create people/ --writers bob --forgettable");
+    rig.outbox(&[]);
+    rig.kill("apply");
+    rig.cli("submit put people/1 Ada");
+
+    // One in 256 random sequence numbers has the outbox's tag, so give it the tag of this one.
+    let events = rig.cli("tail --from 0 -o json");
+    let event: Value = serde_json::from_str(events.lines().last().expect("events")).expect("JSON");
+    let number = event["client_sequence"].to_string();
+    let number: u64 = number.trim_matches('"').parse().expect("a number");
+    let tag = (number >> 2) & 0xff;
+    rig.local(&format!(
+        "UPDATE consortium.outbox
+        SET identity = overlay(identity::text PLACING '{tag:02x}' FROM 1)::uuid"
+    ));
+
+    rig.outbox(&[]);
+    rig.local("SELECT ledger.put('a', 't/a', '1')");
+    rig.arrives("(SELECT state = 'executed' FROM ledger.outbox WHERE id = 'a')");
+    let others = "SELECT DISTINCT state FROM ledger.outbox WHERE id IS NULL";
+    assert_eq!(rig.local(others), "executed");
 }
 
 #[test]

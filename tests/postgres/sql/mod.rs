@@ -3,8 +3,8 @@
 //! Most tests have the single member bob, whose named clients play the other parties.
 
 mod computed;
+mod declarations;
 mod drivers;
-mod editions;
 mod exactly_once;
 mod history;
 mod own_objects;
@@ -32,7 +32,7 @@ const SHORT_EXPIRY: u32 = 20;
 /// Starts a ledger of bob alone with the space `t/`, and with the clients `erp` and `shop`.
 fn solo(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
     let mut rig = destination()?;
-    rig.done(&[&["init", "--names=bob", "--dir=."], init].concat());
+    rig.done(&[&["dev", "--no-start", "--names=bob", "--dir=."], init].concat());
     for file in ["genesis.json", "bob/genesis.json"] {
         let text = fs::read(rig.path(file)).expect("a genesis file");
         let mut genesis: Value = serde_json::from_slice(&text).expect("JSON");

@@ -11,6 +11,7 @@ use crate::tables::MEMBERS;
 use crate::{Rig, assert_says, destination_of};
 
 const RULEBOOK: &str = "
+edition = 2
 members = ['alice', 'bob']
 
 [spaces.invoices]
@@ -375,7 +376,7 @@ fn a_request_waits_for_a_partners_new_key(rig: &mut Rig, record: &str) {
     let (key, _) = rest.split_once('`').expect(&messages);
 
     // After this write, bob's member has certainly seen the new key.
-    rig.cli("submit put ready again");
+    rig.cli("client add later --as bob");
     rig.local(&format!("SELECT ledger.put('a', 'invoices/3', '{record}')"));
     let request = "SELECT state, code, message ~ 'client accept alice KEY'
         FROM ledger.outbox WHERE id = 'a'";
@@ -420,9 +421,9 @@ fn the_outbox_writes_whole_records_and_no_mistake_publishes_a_private_field() {
         COMMIT"#
     ));
     let want = "a|executed|\nb|executed|\nc|executed|\nd|executed|\ne|rejected|unmet\n\
-        f|executed|\ng|rejected|mismatch\nh|rejected|invalid_record\ni|rejected|invalid_record\n\
-        j|rejected|invalid_record\nk|rejected|rule\nl|rejected|near_miss\n\
-        l2|rejected|invalid_record\nm|rejected|invalid\n\
+        f|executed|\ng|rejected|mismatch\nh|rejected|invalid_record\ni|rejected|undeclared\n\
+        j|rejected|undeclared\nk|rejected|rule\nl|rejected|undeclared\n\
+        l2|rejected|undeclared\nm|rejected|invalid\n\
         n|executed|\no|executed|";
     let settled = rig.settled();
     assert_eq!(settled, want, "{}", rig.local("TABLE ledger.outbox"));

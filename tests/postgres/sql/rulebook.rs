@@ -3,10 +3,11 @@
 use std::fs;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consortium::api::Wait;
-use consortium::application::records::{Operation, RulebookProposal};
+use consortium::application::records::{Declarations, Operation, RulebookProposal};
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use serde_json::json;
 
 use super::solo;
@@ -27,7 +28,8 @@ pub(super) fn space(name: &str, settings: &str, fields: &str) -> String {
 impl Rig {
     /// Puts a rulebook with these spaces into effect.
     pub(super) fn declare(&self, spaces: &[String]) {
-        fs::write(self.path("rulebook.toml"), spaces.concat()).expect("the file is written");
+        let text = format!("edition = 2\n{}", spaces.concat());
+        fs::write(self.path("rulebook.toml"), text).expect("the file is written");
         self.cli("rulebook propose rulebook.toml --as bob");
     }
 
@@ -35,15 +37,16 @@ impl Rig {
     fn declare_unchecked(&self, replaced: u64, text: &str) {
         let genesis = fs::read_to_string(self.path("genesis.json")).expect("a genesis file");
         let genesis = Genesis::from_json(&genesis).expect("a valid genesis file");
-        let rules = Rules::of(&genesis).expect("rules");
+        let rules = TrustRoot::of(&genesis).expect("rules");
         let key = consortium_datadir::keys::identity(&self.path("bob")).expect("his key");
         let basis = RulebookProposal::basis_of(replaced, []);
-        let proposal = RulebookProposal::new(basis, text.into(), Vec::new());
+        let mut proposal = RulebookProposal::new(basis, text.into(), Vec::new());
+        proposal.declarations = Some(Declarations::new(Vec::<(Bytes, Vec<String>)>::new()));
         let proposal = Operation::ProposeRulebook(proposal.into()).to_bytes();
 
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(async {
-            let doors = Arc::new(Doors(vec![Api::new(&self.bob_url()).expect("an address")]));
+            let doors = Arc::new(HttpTransport(vec![Api::new(&self.bob_url()).expect("an address")]));
             let client = Client::new(doors, rules, &genesis.parameters, key, Options::default());
             let submit = async |operation: Vec<u8>| {
                 let submitted = client.submit(operation.into(), Wait::Durable).await;
@@ -250,6 +253,7 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
     rig.shows(STATES, "a|current\nhistory_|current\nmine_|current");
     rig.local(r#"SELECT ledger.put(1, 'a/1', '{"n": 1}')"#);
     assert_eq!(rig.settled(), "1|executed|");
+    rig.cli(r#"submit put history/4 {"n":4}"#);
 
     // This also leaves out one space, and corrects the kind of another that is still empty.
     rig.declare(&[
@@ -257,7 +261,7 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
         numbers("a", "prefix = 'other/'"),
         numbers("mine", "forgettable = true"),
     ]);
-    for (key, n) in [("a/2", 2), ("other/3", 3), ("history/4", 4), ("mine/5", 5)] {
+    for (key, n) in [("a/2", 2), ("other/3", 3), ("mine/5", 5)] {
         rig.cli(&format!(r#"submit put {key} {{"n":{n}}}"#));
     }
     let sums = ["a", "b", "a_", "history_", "mine_"]
@@ -279,8 +283,8 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
     rig.warns("apply cannot read the ledger's rulebook");
     rig.local("DROP TABLE ledger.b");
     rig.apply(&["--rulebook", "--outbox", "--history", "--forgettable"]);
-    rig.local(r#"SELECT ledger.put(2, 'a/6', '{"n": 6}')"#);
-    rig.shows("SELECT sum(n) FROM ledger.a", "9");
+    rig.local("SELECT ledger.delete(2, 'a/2')");
+    rig.shows("SELECT sum(n) FROM ledger.a", "1");
     rig.shows("SELECT count(*) FROM ledger.spaces", "4");
     rig.shows(
         problems,

@@ -1,16 +1,13 @@
 //! The functions of the outbox, and the outcomes that they get.
 
-use consortium_testing::tiered;
-
 use super::solo;
-use crate::assert_says;
 use crate::postgres::run;
 use crate::source::Session;
+use crate::{assert_says, destination};
 
 #[test]
 fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
-    for format in tiered(&["--format=3"][..], &["--format=3", "--format=4"]) {
-        let Some(mut rig) = solo(&[format], 100_000) else {
+        let Some(mut rig) = solo(&[], 100_000) else {
             return;
         };
         // `apply` needs no more than this, and only a role that was allowed to can make requests.
@@ -68,7 +65,23 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
         let row = rig.local("SELECT raw, signers FROM ledger.t WHERE key = 't/j'");
         assert_eq!(row, r"\x00ff|{bob/erp,bob/shop}");
         rig.passes_check();
-    }
+}
+
+#[test]
+fn a_request_waits_until_an_old_ledger_has_been_upgraded() {
+    let Some(mut rig) = destination() else {
+        return;
+    };
+    rig.new_ledger(&["bob"], &["--format=5"]);
+    rig.apply(&["--outbox"]);
+    rig.arrives("NOT EXISTS (SELECT FROM ledger.outbox)");
+    rig.local("SELECT ledger.put('a', 't/a', '1')");
+    let request = "SELECT state, code, message ~ 'consortium upgrade' FROM ledger.outbox
+        WHERE id = 'a'";
+    rig.shows(request, "pending|waiting|t");
+
+    rig.upgrade_ledger("bob");
+    assert_eq!(rig.settled(), "a|executed|");
 }
 
 #[test]
@@ -166,7 +179,7 @@ fn secrets_are_encrypted_for_the_current_epoch_and_forgettable_values_are_upload
         "space create _private/bob/e/ {readers} --forgettable"
     ));
     rig.cli("space create people/ --writers bob --forgettable");
-    rig.cli("client allow erp --writes-under _private/bob/,people/");
+    rig.cli("client allow erp --writes _private/bob/,people/");
     rig.apply(&["--outbox", "--key=erp"]);
     rig.arrives("NOT EXISTS (SELECT FROM ledger.outbox)");
     let keys = ["_private/bob/s/1", "_private/bob/e/1", "people/1"];

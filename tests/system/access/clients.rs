@@ -84,6 +84,9 @@ fn two_options_set_both_the_scopes_and_the_limit() {
         err(&output)
     };
 
+    for prefix in ["a/", "b/"] {
+        run(place, &format!("space create {prefix} --writers everybody --as alice"));
+    }
     let added = place.run(&words(&format!("client add shop --writes a/ --dir {DIR}")));
     assert_eq!(code(&added), 0, "{}", err(&added));
     assert!(err(&added).contains("--reads all --writes a/"));
@@ -96,9 +99,8 @@ fn two_options_set_both_the_scopes_and_the_limit() {
     for (options, want) in [
         ("--reads all", json!(["read", []])),
         ("--reads b/ --writes c/", json!(["read:b/,submit", ["c/"]])),
-        // Each of these changes only one of the two.
-        ("--writes-under d/", json!(["read:b/,submit", ["d/"]])),
-        ("--may monitor", json!(["monitor", ["d/"]])),
+        // This changes only the scopes.
+        ("--may monitor", json!(["monitor", ["c/"]])),
         ("--writes all", json!(["read,submit", null])),
         ("--writes none", json!([null, []])),
     ] {

@@ -13,8 +13,7 @@ use super::*;
 #[test]
 fn bad_input_is_rejected_with_its_cause() {
     let place = Place::new();
-    let created = place.run(&words("init --names alice --dir ledger"));
-    assert!(err(&created).contains("any key may submit"));
+    found_alice(&place);
     for (line, exit, cause) in [
         (
             "token add a --may write",
@@ -34,14 +33,15 @@ fn bad_input_is_rejected_with_its_cause() {
     }
     assert!(!place.path(DIR).join("tokens.toml").exists());
 
-    // This address is reserved for documentation, so a member that got past the check could not
-    // listen on it.
+    // This port is taken, so a member that got past the check could not listen on it.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let exposed = format!("0.0.0.0:{}", taken.local_addr().expect("it is bound").port());
     let settings = read(&place, "member.toml");
     let local = stranger(&place).address;
     write(
         &place,
         "member.toml",
-        &settings.replace(&local, "192.0.2.1:7200"),
+        &settings.replace(&local, &exposed),
     );
     fails(
         &place,
@@ -65,7 +65,7 @@ fn bad_input_is_rejected_with_its_cause() {
         "access_config: but it requires no credentials",
     );
     // `config check` also tries the address, so from here on it must be one of this machine.
-    let protected = read(&place, "member.toml").replace("192.0.2.1:7200", "0.0.0.0:0");
+    let protected = read(&place, "member.toml").replace(&exposed, "0.0.0.0:0");
     write(
         &place,
         "member.toml",
@@ -141,7 +141,7 @@ fn bad_input_is_rejected_with_its_cause() {
 #[test]
 fn a_running_member_reloads_its_files_and_keeps_the_old_ones_if_that_fails() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     run(
         &place,
         "certificate create --host localhost --host *.alice.example",
@@ -223,7 +223,7 @@ impl TimeProvider for Stopped {
 #[test]
 fn an_expired_certificate_is_reported_but_does_not_keep_a_member_from_starting() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     run(&place, "certificate create --for 1ms");
     let cause = "api.crt: the certificate expired at";
     fails(

@@ -39,7 +39,7 @@ fn negotiate(place: &Place, provider: CryptoProvider) -> NamedGroup {
 
 fn member_with_tls() -> (Place, Running) {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     run(&place, "certificate create");
     let member = start(&place);
     (place, member)

@@ -12,12 +12,7 @@ use super::*;
 /// Founds a closed ledger whose members, separated by commas, accept its keys.
 pub(crate) fn found(names: &str) -> Place {
     let place = Place::new();
-    place.done(&words(&format!(
-        "init --names {names} --clients members --dir ledger"
-    )));
-    for name in names.split(',') {
-        configure(&place, name, "api_ledger_keys = true");
-    }
+    place.done(&words(&format!("init --names {names} --dir ledger")));
     place
 }
 
@@ -108,6 +103,7 @@ fn members_admit_exactly_the_named_keys_with_their_current_scopes() {
     let place = &found("alice,bob,carol,dave");
     configure(place, "carol", "api_company_rate = 1");
     let mut members = start_all(place, "alice,bob,carol,dave");
+    run(place, "space create a/ --writers everybody --as alice");
     run(place, "submit put a/1 one --as alice");
     let consent = place.done(&words(
         "client consent alice/billing --genesis ledger/genesis.json",
@@ -319,7 +315,7 @@ fn revocation_and_removal_end_open_streams(place: &Place) {
 #[test]
 fn a_member_admits_no_key_until_its_operator_allows_it() {
     let place = &Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(place);
     run(place, "certificate create");
     let _member = start(place);
     run(place, "client add billing --may read");

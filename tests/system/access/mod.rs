@@ -34,6 +34,14 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
+/// Founds a scratch pad whose only member serves plain HTTP, and signs for nobody.
+fn found_alice(place: &Place) {
+    place.found(&["--names", "alice"]);
+    let settings = read(place, "member.toml");
+    let changed = settings.replace("signs_operations = true", "signs_operations = false");
+    write(place, "member.toml", &changed);
+}
+
 /// Runs a command on the member's directory, and returns its output.
 fn run(place: &Place, line: &str) -> String {
     let output = place.done(&words(&format!("{line} --dir {DIR}")));

@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn config_check_rejects_a_certificate_that_clients_would_reject() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     run(&place, "certificate create --for 6days");
     assert!(!run(&place, "config check").contains("expires at"));
     let (certificate, key) = Authority::new("company").issue("localhost", 2100);
@@ -24,7 +24,7 @@ fn config_check_rejects_a_certificate_that_clients_would_reject() {
 #[test]
 fn a_client_follows_renewed_files_and_a_token_is_announced_before_it_expires() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     run(&place, "certificate create");
     let authority = Authority::new("clients");
     authority.install(&place);

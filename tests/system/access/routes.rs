@@ -97,7 +97,7 @@ fn walk(caller: &mut Caller, expected: &Expected, is_starting: bool) {
 #[test]
 fn every_route_admits_only_its_scopes_during_and_after_startup() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     let member = place.start(DIR);
     run(&place, "client add shop");
     run(&place, "submit put a/1 one");

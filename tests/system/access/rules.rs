@@ -26,7 +26,7 @@ fn succeeds(caller: &mut Caller, operation: Value) {
 #[test]
 fn a_token_reads_no_other_keys_through_rules() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     let _member = start(&place);
     run(&place, "client add shop");
     run(&place, &format!("submit put hr/1 \"{SALARY}\""));

@@ -12,11 +12,10 @@ const HIDDEN: &str = "hidden";
 #[test]
 fn scopes_limit_what_a_caller_learns_and_does() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
-    set_signs_operations(&place);
+    place.found(&["--names", "alice"]);
     let _member = place.start(DIR);
     run(&place, "client add shop");
-    for space in ["a/1s/", "a/2s/", "a0hidden/", "f/ --forgettable"] {
+    for space in ["a/1s/", "a/2s/", "a0hidden/"] {
         run(&place, &format!("space create {space} --writers alice"));
     }
 
@@ -41,19 +40,13 @@ fn scopes_limit_what_a_caller_learns_and_does() {
 
     reads_stay_within_the_prefixes(&mut billing);
     events_stay_within_the_prefixes(&mut billing);
-    spaces_are_filtered(&place, &mut billing);
     results_reveal_only_readable_keys(&place, &mut billing);
     only_sign_as_gets_operations_signed(&place, &mut billing);
     a_dry_run_needs_the_keys_that_its_rules_read(&place, &mut billing);
     agreements_stay_within_the_prefixes(&place, &mut billing);
     a_rate_counts_transactions(&place);
+    spaces_are_filtered(&place, &mut billing);
     revocation_and_expiry_end_open_streams(&place, billing);
-}
-
-fn set_signs_operations(place: &Place) {
-    let settings = read(place, "member.toml");
-    let changed = settings.replace("signs_operations = false", "signs_operations = true");
-    write(place, "member.toml", &changed);
 }
 
 fn a_dry_run_needs_the_keys_that_its_rules_read(place: &Place, billing: &mut Caller) {
@@ -84,7 +77,7 @@ fn agreements_stay_within_the_prefixes(place: &Place, billing: &mut Caller) {
         let transact = json!({ "transact": it });
         run(
             place,
-            &format!("propose --as alice --with alice/shop {transact}"),
+            &format!("agreement propose --as alice --with alice/shop {transact}"),
         )
     });
     let found = |caller: &mut Caller, query: &str| {
@@ -235,13 +228,15 @@ fn events_stay_within_the_prefixes(billing: &mut Caller) {
 }
 
 fn spaces_are_filtered(place: &Place, billing: &mut Caller) {
+    // From here on, the ledger is no longer a scratch pad.
+    run(place, "space create f/ --forgettable --writers alice");
     let page = |caller: &mut Caller, query: &str| {
         let page = caller.get(&format!("/v1/spaces?{query}")).ok();
         let spaces = page["spaces"].as_array().expect("a list").iter();
         let prefixes: Vec<&Value> = spaces.map(|space| &space["prefix"]).collect();
         json!([prefixes, page["next"]])
     };
-    assert_eq!(page(billing, "limit=2"), json!([["a/1s/", "a/2s/"], "f/"]));
+    assert_eq!(page(billing, "limit=3"), json!([["a/1s/", "a/2s/", "a/r/"], "f/"]));
     assert_eq!(page(billing, "prefix=a0hidden/1"), json!([[], null]));
     let reader = &mut holder(place, "reader", "read:a/2s/x");
     assert_eq!(page(reader, "limit=1"), json!([["a/2s/"], null]));
@@ -374,12 +369,12 @@ fn revocation_and_expiry_end_open_streams(place: &Place, mut billing: Caller) {
 }
 
 #[test]
-fn a_sign_as_token_stops_working_when_its_client_is_struck() {
+fn a_sign_as_token_stops_working_when_its_client_is_revoked() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     let _member = place.start(DIR);
     run(&place, "client add shop");
-    run(&place, "client strike shop");
+    run(&place, "client revoke shop");
     let write = json!({"put": {"key": "a", "value": "1"}});
     let response = holder(&place, "shop", "sign-as:shop").operate(write.clone());
     response.is(403, "forbidden", "not registered");
@@ -392,7 +387,7 @@ fn a_sign_as_token_stops_working_when_its_client_is_struck() {
 #[test]
 fn a_member_that_signs_recognises_the_id_of_a_replaced_key() {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     let _member = place.start(DIR);
     let send = |caller: &mut Caller, id: &str, value: &str| {
         let body = json!({"id": id, "operation": {"put": {"key": "a", "value": value}}});

@@ -24,7 +24,7 @@ fn an_application_that_wraps_records_keeps_lists_erasure_and_prefix_tokens() {
     let run = |line: &str| done(place, &format!("{line} --dir {DIR}"));
     done(
         place,
-        "init --names alice --application checklist --dir ledger",
+        "dev --no-start --names alice --application checklist --dir ledger",
     );
     let mut start = checklist(place, &format!("start --dir {DIR}"));
     let log = fs::File::create(place.log_file(DIR)).expect("a log file");
@@ -40,6 +40,7 @@ fn an_application_that_wraps_records_keeps_lists_erasure_and_prefix_tokens() {
         (response.status == 200).then_some(())
     });
     run("client add shop");
+    run("space create todo/ --writers everybody");
     run("submit put other/1 open");
     run("submit put todo/1 open");
     assert!(run("list todo/ --proof list.proof").contains("todo/1"));
@@ -83,5 +84,5 @@ fn an_application_that_wraps_records_keeps_lists_erasure_and_prefix_tokens() {
     assert!(shop.get("/v1/kv/todo/1?certified=true").ok()["proof"].is_object());
     shop.get("/v1/events").ok();
     let events = shop.stream_until("tick");
-    assert_eq!(events.matches("data: ").count(), 2, "{events}");
+    assert_eq!(events.matches("data: ").count(), 3, "{events}");
 }

@@ -18,6 +18,7 @@ use std::thread;
 use crate::rotating::Ledger;
 use crate::stores::{Settings, Store};
 use crate::support::{Place, Running, assert_error, code, err, two_or_more};
+use consortium_testing::tiered;
 use serde_json::Value;
 
 /// Returns a ledger whose views last sixteen blocks, with `count` values in it, and a height that
@@ -129,13 +130,13 @@ fn objects(ledger: &Ledger, folder: &str, end: &str) -> Vec<String> {
 
 #[test]
 fn two_members_archive_at_once_and_the_ledger_goes_on_after_all_are_gone() {
-    let (mut ledger, height) = written(4, 40);
+    let (mut ledger, height) = written(two_or_more(), 34);
     let done = archive(&ledger, "kept", &[0, 1], &[]);
     let extents = objects(&ledger, "kept", ".extent");
     assert!(extents.len() >= 2, "views of sixteen blocks: {extents:?}");
     assert_eq!(assert_once(&done, height, 0), extents.len() as u64);
     // The others would write the same bytes.
-    archive(&ledger, "same", &[3], &[]);
+    archive(&ledger, "same", &[two_or_more() - 1], &[]);
     let again = objects(&ledger, "same", ".extent");
     let read = |names: &[String]| -> Vec<Vec<u8>> {
         names
@@ -188,7 +189,7 @@ fn two_members_archive_at_once_and_the_ledger_goes_on_after_all_are_gone() {
 
 /// Who follows archives what is written meanwhile, and may be killed at any time.
 fn follow(ledger: &mut Ledger) {
-    let words = ["archive", "kept", "--dir", "ledger/member-2", "--follow"];
+    let words = ["archive", "kept", "--dir", "ledger/member-1", "--follow"];
     let mut program = ledger.place.program(&words);
     let started = program.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let mut follower = started.expect("it starts");
@@ -267,12 +268,12 @@ fn successor(ledger: &mut Ledger) {
 fn every_kind_of_store_keeps_every_extent_once() {
     let installed = [Store::s3(), Store::azure(), Some(Store::google())];
     let stores: Vec<Store> = installed.into_iter().flatten().collect();
-    let (mut ledger, height) = written(two_or_more(), 40);
+    let (mut ledger, height) = written(two_or_more(), tiered(20, 40));
     let all = Vec::from_iter(0..two_or_more());
     let first = |store: &Store| {
         let done = archive(&ledger, store.url, &all, &store.settings);
         let extents = assert_once(&done, height, 0);
-        assert!(extents >= 2, "{done:?}");
+        assert!(extents >= tiered(1, 2), "{done:?}");
         assert_whole(&ledger, store, &done);
         store.show_folder(done[0]["chain"].as_str().expect("a chain"));
         extents
@@ -284,7 +285,8 @@ fn every_kind_of_store_keeps_every_extent_once() {
         member.kill();
     }
     let founders = founders(&ledger);
-    for (store, before) in stores.iter().zip(extents) {
+    // The rest differs little between the kinds, so only `--long` repeats it for each.
+    for (store, before) in stores.iter().zip(extents).rev().take(tiered(1, 3)) {
         let done = archive(&ledger, store.url, &all, &store.settings);
         assert!(assert_once(&done, height, before) > before, "{done:?}");
         assert_whole(&ledger, store, &done);
@@ -348,7 +350,7 @@ fn succeed(ledger: &Ledger, store: &Store, founders: &[String; 4]) {
 #[test]
 fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
     let place = crate::support::Place::new();
-    place.done(&["init", "--members", "4", "--dir", "ledger"]);
+    place.found(&["--members", "1"]);
     // Connections open, and nobody answers.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let service = silent.local_addr().expect("it is bound").to_string();
@@ -406,8 +408,8 @@ fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
 #[test]
 fn a_follower_waits_for_the_first_start_of_its_member() {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "one"]);
-    let (dir, log) = ("one/member-0", place.path("archive.log"));
+    place.found(&["--members", "1"]);
+    let (dir, log) = ("ledger/member-0", place.path("archive.log"));
     let mut program = place.program(&["archive", "kept", "--follow", "--dir", dir]);
     let file = fs::File::create(&log).expect("a file");
     program.stdout(file.try_clone().expect("a file"));

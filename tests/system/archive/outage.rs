@@ -33,7 +33,7 @@ impl Ledger {
     fn start() -> Self {
         let place = Place::new();
         place.done(&words(
-            "init --names alice,bob --dir ledger --checkpoint-blocks 8 --rotation-blocks 40",
+            "dev --no-start --names alice,bob --dir ledger --checkpoint-blocks 8 --rotation-blocks 40",
         ));
         let members = [("ledger/alice", "2"), ("ledger/bob", "")].map(|(dir, mib)| {
             let mut start = place.program(&["start", "--dir", dir]);
@@ -64,7 +64,7 @@ impl Ledger {
 
     fn put(&self, value: &str) -> u64 {
         number(
-            &self.json("alice", &format!("submit put scan {value}")),
+            &self.json("alice", &format!("submit put open/scan {value}")),
             "height",
         )
     }
@@ -179,6 +179,7 @@ fn survive_an_outage(stores: &[Store]) {
         settings: &it.settings,
         ..local(it.url)
     }));
+    ledger.json("alice", "space create open/ --writers everybody --as alice");
     ledger.json(
         "alice",
         "space create people/ --writers everybody --forgettable --as alice",
@@ -273,7 +274,7 @@ fn the_log_and_agreements_are_read(ledger: &Ledger, archive: &Archive<'_>) {
     ledger.json("alice", "client add till");
     let proposed = ledger.json(
         "alice",
-        "agreement propose --with bob --as alice put deal done",
+        "agreement propose --with bob --as alice put open/deal done",
     );
     let id = proposed["id"].as_str().expect("an id");
     ledger.json("bob", &format!("agreement accept {id} --as bob"));
@@ -322,7 +323,7 @@ fn every_kind_of_store_survives_an_outage() {
 #[test]
 fn https_proxy_is_used_unless_no_proxy_exempts_the_store() {
     let place = Place::new();
-    place.done(&words("init --members 1 --dir ledger"));
+    place.found(&["--members", "1"]);
     for no_proxy in ["", "127.0.0.1"] {
         let [proxy, store] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [proxy_at, store_at] = [&proxy, &store].map(|it| it.local_addr().unwrap());

@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use consortium_testing::tiered;
 use serde_json::json;
 
 use super::calls::put;
@@ -25,6 +26,8 @@ pub(crate) struct Topic {
     dev: Option<Dev>,
     members: Vec<Running>,
     place: Place,
+    /// The clients that run the rows, unless `TEST_CLIENT` selects others.
+    clients: Vec<&'static str>,
 }
 
 impl Topic {
@@ -46,6 +49,7 @@ impl Topic {
             dev: Some(dev),
             members: Vec::new(),
             place,
+            clients: drivers::NAMES.into(),
         }
     }
 
@@ -55,7 +59,15 @@ impl Topic {
             dev: None,
             members,
             place,
+            clients: drivers::NAMES.into(),
         }
+    }
+
+    /// Leaves all clients except Rust and `others` to `./test --long`.
+    pub(crate) fn quick_with(mut self, others: &[&str]) -> Self {
+        let is_quick = |name: &str| name == "rust" || others.contains(&name);
+        self.clients.retain(|name| tiered(is_quick(name), true));
+        self
     }
 
     /// Runs `step` once with the Rust client, to create what all clients and rows share.
@@ -72,7 +84,11 @@ impl Topic {
 
     /// Like [`Topic::check`], but keeps the ledger for further steps.
     pub(crate) fn then(self, rows: &[(&str, Behaviour)]) -> Self {
-        let clients = selected("TEST_CLIENT", &drivers::NAMES, |name| name);
+        let candidates = match std::env::var_os("TEST_CLIENT") {
+            Some(_) => &drivers::NAMES[..],
+            None => &self.clients,
+        };
+        let clients = selected("TEST_CLIENT", candidates, |name| name);
         let rows = selected("TEST_ROW", rows, |row| row.0);
         let mut failed = Vec::new();
         for client in clients {
@@ -127,7 +143,10 @@ impl Topic {
         let api = format!("http://{}", place.api_address(DIR));
         let cluster = json!({ "members": [{ "api": api }] }).to_string();
         fs::write(place.path("ledger/cluster.json"), cluster).expect("written");
-        Self::of(place, vec![member])
+        Self {
+            clients: self.clients,
+            ..Self::of(place, vec![member])
+        }
     }
 }
 

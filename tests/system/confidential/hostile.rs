@@ -304,7 +304,7 @@ fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Ledger) {
 fn a_replaced_key_stops_writers_until_they_trust_it(four: &Ledger) {
     let (shell, place) = (four.shell(), &four.place);
     let put = format!("submit --as bob put {DEAL} fourth");
-    place.done(&["client", "strike", "shop", "--dir", "ledger/bob"]);
+    place.done(&["client", "revoke", "shop", "--dir", "ledger/bob"]);
     name_shop(&shell, "renewed");
     shell.done("reading-key announce --key renewed");
     shell.fails(&put, "reader_revoked");

@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use consortium::blocks::Genesis;
 use consortium::client::confidential::DisclosureFile;
-use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium_datadir::keys;
 use serde_json::{Value, json};
 
@@ -26,7 +26,6 @@ mod hostile;
 mod names;
 mod replacing;
 mod unlisted;
-mod upgrading;
 
 const DEALS: &str = "_private/alice/deals/";
 const DEAL: &str = "_private/alice/deals/17";
@@ -45,6 +44,7 @@ const SECRETS: [&str; 8] = [
 /// A plain value, which shows that the search looks in the right places.
 const CONTROL: &str = "in the open";
 
+const OPEN_SPACE: &str = "space create open/ --writers everybody --as alice";
 const FOUR: [&str; 2] = ["--names", "alice,bob,carol,dave"];
 
 /// A `dev` ledger.
@@ -83,9 +83,9 @@ impl Ledger {
     fn client_at(&self, name: &str, urls: &[String]) -> Client {
         let apis = urls.iter().map(|url| Api::new(url).expect("a URL"));
         let secret = keys::identity(&self.place.path("ledger").join(name)).expect("a key");
-        let (genesis, apis) = (self.genesis(), Arc::new(Doors(apis.collect())));
-        let rules = Rules::of(&genesis).expect("a valid genesis file");
-        Client::new(apis, rules, &genesis.parameters, secret, Options::default())
+        let (genesis, apis) = (self.genesis(), Arc::new(HttpTransport(apis.collect())));
+        let trust = TrustRoot::of(&genesis).expect("a valid genesis file");
+        Client::new(apis, trust, &genesis.parameters, secret, Options::default())
     }
 
     /// Like [`Ledger::client_at`], for the members in [`FOUR`].
@@ -211,7 +211,8 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     // Every command goes through carol, who is not a reader and records all requests and responses.
     let carol = Front::new(&four.api("carol"));
     let (shell, place) = (four.through(&[&carol]), &four.place);
-    shell.done(&format!("submit put control '{CONTROL}'"));
+    shell.done(OPEN_SPACE);
+    shell.done(&format!("submit put open/control '{CONTROL}'"));
     visible_names(&shell);
     hidden_names(&shell);
     plain_values_are_refused(&shell);
@@ -238,7 +239,7 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
         let printed = shell.done(&format!("{line} -o json"));
         assert!(printed.contains(CONTROL), "{line}: {printed}");
     }
-    let height = shell.json("get control")["height"]
+    let height = shell.json("get open/control")["height"]
         .as_u64()
         .expect("a height");
     (1..=height).for_each(|height| carol.get(&format!("/v1/blocks/{height}")));
@@ -341,8 +342,8 @@ fn visible_names(shell: &Shell<'_>) {
 /// Changes the last digit of each field of a disclosure, and any digit in every 97th place.
 fn no_changed_digit_passes(shell: &Shell<'_>, file: &str) {
     let genesis = fs::read_to_string(shell.place.path("ledger/genesis.json")).expect("a ledger");
-    let rules = Rules::of(&Genesis::from_json(&genesis).expect("JSON")).expect("a genesis file");
-    let check = |text: &str| DisclosureFile::from_json(text)?.verify(&rules);
+    let trust = TrustRoot::of(&Genesis::from_json(&genesis).expect("JSON")).expect("a genesis file");
+    let check = |text: &str| DisclosureFile::from_json(text)?.verify(&trust);
     assert_eq!(check(file).expect("it is valid").value, "price 120");
     let digits = file.match_indices(|letter: char| letter.is_ascii_digit());
     for (at, digit) in digits.filter(|(at, _)| at % 97 == 0 || file[at + 1..].starts_with("\",\n"))
@@ -361,7 +362,7 @@ fn hidden_names(shell: &Shell<'_>) {
         ["zeppelin/1", "zeppelin/2", "submarine"].map(|it| BIDS.to_owned() + it);
     let both = json!({"transact": {
         "if": [{"value": {"key": one, "value": "margin 4.25"}}],
-        "do": [{"put": {"key": one, "value": "margin 7.50"}}, {"put": {"key": "k", "value": ""}}],
+        "do": [{"put": {"key": one, "value": "margin 7.50"}}, {"put": {"key": "open/k", "value": ""}}],
     }});
     let lines = format!("put {two} b\nput {one} margin 4.25\nput {other} c\n{both}\ndel {other}\n");
     let (code, _, said) = shell.run("submit --as alice -", &lines);

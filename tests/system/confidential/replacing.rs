@@ -39,6 +39,7 @@ impl Shell<'_> {
 fn spaces_and_agreements_follow_their_keys() {
     let four = Ledger::start(&FOUR);
     for line in [
+        OPEN_SPACE.to_owned(),
         "client add shop --may read,submit --as bob".to_owned(),
         format!("space create {OWN} --readers alice --writers bob --hide-keys --key shop"),
         format!("submit put {OWN}1 first --key shop"),
@@ -47,7 +48,7 @@ fn spaces_and_agreements_follow_their_keys() {
         format!("submit put {DEALS}1 early --as alice"),
         format!("space change {DEALS} --add-readers bob/shop --from-now --as alice"),
         format!("submit put {DEALS}2 late --as alice"),
-        "agreement propose --with carol put a 1 --key shop".to_owned(),
+        "agreement propose --with carol put open/a 1 --key shop".to_owned(),
         format!("agreement propose --with carol put {DEAL} 1 --as alice"),
     ] {
         four.shell().done(&line);
@@ -172,7 +173,7 @@ fn a_new_identity_keeps_its_spaces(four: &Ledger) {
 
 fn a_revoked_reader_is_removed(four: &Ledger) {
     four.at("alice")
-        .done("agreement propose --with bob/shop,carol put a 2");
+        .done("agreement propose --with bob/shop,carol put open/a 2");
     let bob = four.at("bob");
     let remains = bob.json("client revoke shop")["remains"].to_string();
     assert!(
@@ -199,7 +200,7 @@ fn a_revoked_reader_is_removed(four: &Ledger) {
         four.at(member).done("member client admit members");
     }
     four.at("bob").fails(
-        "submit put a 3 --key shop",
+        "submit put open/a 3 --key shop",
         "not_listed: this key of bob/shop was revoked",
     );
 }
@@ -283,7 +284,7 @@ fn a_repeated_revocation_spares_what_the_key_proposes_under_another_name() {
         "client add till --as alice",
         "client revoke till --as alice",
         "client add cashier till --as alice",
-        "agreement propose --with bob put a 1 --key till",
+        "agreement propose --with bob put open/a 1 --key till",
         "client revoke till --as alice",
     ] {
         shell.done(line);

@@ -18,7 +18,7 @@ use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
 use consortium::client::entries::Content;
 use consortium::client::{
-    Api, Client, ClientError, Credentials, Doors, Keystore, Members, Options, Rules,
+    Api, Client, ClientError, Credentials, HttpTransport, Keystore, Members, Options, TrustRoot,
 };
 use consortium::crypto::SecretKey;
 use hyper::Method;
@@ -72,8 +72,8 @@ fn client(genesis: &Genesis, apis: Vec<Api>) -> Client {
         limit: FOREVER,
         ..Options::default()
     };
-    let (rules, key) = (Rules::of(genesis), SecretKey::from_seed([7; 32]));
-    let (doors, rules) = (Arc::new(Doors(apis)), rules.expect("valid rules"));
+    let (rules, key) = (TrustRoot::of(genesis), SecretKey::from_seed([7; 32]));
+    let (doors, rules) = (Arc::new(HttpTransport(apis)), rules.expect("valid rules"));
     Client::new(doors, rules, &genesis.parameters, key, options)
 }
 
@@ -249,7 +249,7 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
 
 async fn one_member_that_accepts_the_client_is_enough(place: &Place, fronts: &[Front; 4]) {
     let genesis = genesis(place);
-    let rules = Rules::of(&genesis).expect("valid rules");
+    let rules = TrustRoot::of(&genesis).expect("valid rules");
     let token = Credentials::default().with_token("t").expect("a token");
     let api = |front: &Front| Api::with_credentials(&front.url, &token).expect("an address");
     let apis: Vec<Api> = fronts.iter().map(api).collect();

@@ -41,7 +41,7 @@ fn apis(place: &Place, name: &str) -> Vec<Api> {
 #[test]
 fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     let place = Place::new();
-    done(&place, "init --members 4 --dir ledger");
+    place.found(&["--members", "4"]);
     for dir in MEMBERS {
         done(
             &place,
@@ -59,6 +59,10 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     let _dev = Dev::start(&place, &[]);
 
     // The certificates do not name 127.0.0.1, so this works only because they are pinned.
+    for prefix in ["wages/", "bills/open/", "bills/scans/"] {
+        let line = format!("--dir ledger space create {prefix} --writers everybody");
+        done(&place, &line);
+    }
     done(&place, "--dir ledger submit put wages/1 secret");
     done(
         &place,
@@ -115,16 +119,16 @@ fn a_prefix_token_reads_a_document(place: &Place) {
     fs::write(place.path("scan.pdf"), "scanned").expect("written");
 
     // This is the prefix's last key, so the proof of a query would show a foreign one.
-    done(place, "--dir ledger file put bills/zzz scan.pdf");
-    let shown = done(place, &billing("file get bills/zzz"));
+    done(place, "--dir ledger file put bills/scans/1 scan.pdf");
+    let shown = done(place, &billing("file get bills/scans/1"));
     assert!(shown.contains("scan.pdf"), "{shown}");
 }
 
 fn a_prefix_token_works_on_the_command_line(place: &Place) {
     let billing = |line: &str| format!("{VERIFIED} billing.json {line}");
-    done(place, &billing("submit --proof proof put bills/1 open"));
-    done(place, &billing("submit cas bills/1 open paid"));
-    assert_eq!(done(place, &billing("get bills/1 --certified")), "paid\n");
+    done(place, &billing("submit --proof proof put bills/open/1 open"));
+    done(place, &billing("submit cas bills/open/1 open paid"));
+    assert_eq!(done(place, &billing("get bills/open/1 --certified")), "paid\n");
     done(place, &billing("submit put bills/private/1 erasable"));
     assert_eq!(done(place, &billing("get bills/private/1")), "erasable\n");
     let events = done(place, &billing("tail --from 0 --prefix bills/ -o json"));
@@ -134,8 +138,8 @@ fn a_prefix_token_works_on_the_command_line(place: &Place) {
         "{events}"
     );
     for (line, cause) in [
-        ("get bills/2", "absent"),
-        ("get bills/2 --certified", "proof_withheld"),
+        ("get bills/open/2", "absent"),
+        ("get bills/open/2 --certified", "proof_withheld"),
         ("get wages/1", "forbidden: scope"),
         ("list bills/ --certified", "proof_withheld"),
         ("list bills/ --proof list.proof", "proof_withheld"),
@@ -152,21 +156,21 @@ fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
     let billing = |line: &str| done(place, &format!("{VERIFIED} billing.json {line}"));
     fs::write(place.path("rows.csv"), "id,item\na,gears\nb,bolts\n").expect("written");
     for _ in 0..2 {
-        billing("import rows.csv --prefix bills/rows/ --key-column id");
+        billing("import rows.csv --prefix bills/open/rows/ --key-column id");
     }
 
     for name in ["buyer", "seller"] {
         done(place, &format!("client add {name} --dir {}", MEMBERS[0]));
     }
-    let id = billing("agreement propose --with member-0/seller --key buyer put bills/deal 7");
+    let id = billing("agreement propose --with member-0/seller --key buyer put bills/open/deal 7");
     let id = id.trim();
     assert!(billing("agreement list member-0").contains(id));
     assert!(billing(&format!("agreement accept {id} --key seller")).contains("executed"));
 
     for line in [
         "list bills/",
-        "list bills/rows/ --from bills/x",
-        "history bills/1",
+        "list bills/open/rows/ --from bills/open/x",
+        "history bills/open/1",
         &format!("agreement show {id}"),
     ] {
         let proved = done(place, &format!("{VERIFIED} audit.json {line}"));
@@ -237,8 +241,8 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
 /// Returns the entries that the owner of the spaces reaches through `apis`.
 fn entries_of_owner(place: &Place, apis: &[Api]) -> Entries {
     let genesis = genesis(place);
-    let members = Arc::new(Doors(apis.to_vec()));
-    let trust = Rules::of(&genesis).expect("valid rules");
+    let members = Arc::new(HttpTransport(apis.to_vec()));
+    let trust = TrustRoot::of(&genesis).expect("valid rules");
     let key = keys::identity(&place.path(MEMBERS[0])).expect("a key");
     let client = Client::new(members, trust, &genesis.parameters, key, Options::default());
     let keystore = Keystore::at(place.path("ids"));
@@ -285,7 +289,7 @@ async fn a_prefix_token_reads_and_forgets_closed_entries(place: &Place) {
 async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
     const ERASABLE: &str = "bills/private/5";
     let entries = entries_of_owner(place, &apis(place, "billing.json"));
-    for key in ["bills/5", ERASABLE] {
+    for key in ["bills/open/5", ERASABLE] {
         let write = entries.write(key, "open").with_id(key);
         write.await.expect("it is written");
 
@@ -314,14 +318,14 @@ async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
     retry.await.expect("it has executed");
     assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
 
-    entries.delete("bills/5").await.expect("it exists");
-    assert_eq!(content(&entries, "bills/5").await, Content::Absent);
+    entries.delete("bills/open/5").await.expect("it exists");
+    assert_eq!(content(&entries, "bills/open/5").await, Content::Absent);
 }
 
 async fn a_prefix_token_works_in_rust(place: &Place) {
     let genesis = genesis(place);
     let all = apis(place, "billing.json");
-    for (key, apis) in [(b"bills/3", all.clone()), (b"bills/4", all[..1].to_vec())] {
+    for (key, apis) in [(b"bills/open/3", all.clone()), (b"bills/open/4", all[..1].to_vec())] {
         let client = client(&genesis, apis.clone());
         assert_eq!(client.get_value(key).await, Ok(None));
         let withheld = client.get(key).await.expect_err("absence has no proof");
@@ -334,7 +338,7 @@ async fn a_prefix_token_works_in_rust(place: &Place) {
         assert_eq!(code, "proof_withheld");
         let status = apis[0].status(FOREVER).await.expect("any token may ask");
         client
-            .put(b"other", b"v")
+            .put(b"wages/other", b"v")
             .await
             .expect("it may write anywhere");
         let written = client.cas(key, None, b"new").await.expect("it may read it");
@@ -342,7 +346,7 @@ async fn a_prefix_token_works_in_rust(place: &Place) {
         let mut filter = EventFilter::default();
         filter.prefix = key.to_vec().into();
         let events = Members::new(apis, FOREVER).events(status.tip.sequence);
-        let rules = Rules::of(&genesis).expect("valid rules");
+        let rules = TrustRoot::of(&genesis).expect("valid rules");
         let event = events.only(filter).verified(&rules).next().await;
         assert_eq!(event.expect("it is proved").height, written.height);
         assert_eq!(client.get_value(key).await, Ok(Some("new".into())));
@@ -353,13 +357,13 @@ async fn a_prefix_token_works_in_rust(place: &Place) {
 }
 
 async fn a_stream_survives_a_new_token_and_ends_with_a_revoked_one(place: &Place) {
-    let rules = Rules::of(&genesis(place)).expect("valid rules");
+    let rules = TrustRoot::of(&genesis(place)).expect("valid rules");
     let members = Members::new(apis(place, "audit.json"), FOREVER);
     let mut events = members.events(0).verified(&rules);
     events.next().await.expect("the first event");
     issue(place, "audit-2", "read", "audit");
     revoke(place, "audit");
-    done(place, "--dir ledger submit put last renewed");
+    done(place, "--dir ledger submit put wages/last renewed");
     loop {
         let event = events.next().await.expect("the new token is used");
         if event.operation.to_string().contains("renewed") {

@@ -347,7 +347,7 @@ async fn terms_that_a_form_would_not_produce_are_shown_as_they_are() {
     // The string would look like a number, and the second key lies in no space.
     let terms = json!({"transact": {"do": [
         {"put": {"key": "notes/1", "value": r#"{"text":"","amount":"5"}"#}},
-        {"put": {"key": "elsewhere", "value": "x"}},
+        {"del": {"key": "elsewhere"}},
     ]}});
     let id = world.run(
         "bob",

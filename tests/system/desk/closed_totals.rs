@@ -29,7 +29,7 @@ fields.net = { type = "integer", readers = ["alice"] }
 /// Starts one member, which serves the books in the empty directory `served`.
 fn start() -> World {
     let place = Place::new();
-    place.done(&["init", "--names", "alice", "--dir", "ledger"]);
+    place.found(&["--names", "alice"]);
     let path = place.path("ledger/alice/member.toml");
     let settings = fs::read_to_string(&path).unwrap();
     fs::write(path, format!("closed_books = '../../served'\n{settings}")).unwrap();
@@ -39,7 +39,6 @@ fn start() -> World {
     let dev = Dev::start(&place, &[]);
     let world = World { place, dev };
     run(&world, "rulebook propose rulebook.toml");
-    run(&world, "desk setup");
     world
 }
 

@@ -75,7 +75,6 @@ fn first_year() -> World {
             &format!("rulebook propose rulebook.toml --as {company}"),
         );
     }
-    world.run("sparks", "desk setup --as sparks");
 
     let item = json!({"ref": "1", "description": "Cable", "quantity": 4, "unit": "m", "rate": 9});
     let order = json!({

@@ -119,7 +119,7 @@ async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
             "key": "1",
             "version": 1,
             "fields": {"guest": guest},
-            "expected": {"guest": null},
+            "erasures": 1,
         })
     };
     let later = clerk.propose("bob", &[refill("copied")]).await.unwrap();

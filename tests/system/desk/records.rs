@@ -3,7 +3,7 @@
 use consortium_testing::until_async;
 use serde_json::{Value, json};
 
-use super::world::{World, pack, problem, put, set, text};
+use super::world::{Caller, World, pack, problem, put, set, text};
 
 fn keys(list: &Value) -> Vec<&str> {
     let records = list["records"].as_array().unwrap().iter();
@@ -320,7 +320,7 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     let file = "key,host,guest\n1,alice,Inspector 2\n";
     assert_eq!(erp.upload(preview, file).await.unwrap()["kept"], 1);
 
-    // Nor does a program that has read the record before, unless it expects the erasure.
+    // Nor does a program that has read the record before, unless it states the erasure.
     let fields = json!({"host": "alice", "guest": "Inspector 2"});
     let mut refill = set("visits", &["1"], fields.clone());
     refill["version"] = 2.into();
@@ -336,7 +336,7 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     assert_eq!(tried["problem"]["field"], "guest", "{tried}");
     assert_eq!(problem(erp.write(&[passed_on]).await), "changed");
 
-    refill["expected"] = json!({"guest": null});
+    refill["erasures"] = 1.into();
     erp.write(&[refill]).await.unwrap();
 
     world.run("alice", "submit del visits/1 --as alice");
@@ -371,22 +371,13 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
         };
         until_async("a skipped row", is_kept).await;
     }
+
+    a_change_follows_only_the_erasures_that_its_caller_has_read(&world, &office).await;
 }
 
-#[tokio::test]
-async fn a_change_follows_only_the_erasures_that_its_caller_has_read() {
-    let rulebook = include_str!("rulebook.toml");
-    let world = World::with_rulebook(&format!("edition = 2\n{rulebook}"));
-    let desk = world.desk("alice", "");
-    let office = desk.program("office --write people");
+async fn a_change_follows_only_the_erasures_that_its_caller_has_read(world: &World, office: &Caller) {
     let path = "/v1/spaces/people/record?key=1";
-    let ada = |version| put("people", "1", version, json!({"name": "Ada"}));
-
-    office.write(&[ada(0)]).await.unwrap();
-    world.run("alice", "forget people/1 --as alice");
-    assert_eq!(problem(office.write(&[ada(1)]).await), "changed");
-
-    let mut rewrite = ada(1);
+    let mut rewrite = put("people", "1", 1, json!({"name": "Ada"}));
     rewrite["erasures"] = office.get(path).await.unwrap()["erasures"].take();
     assert_eq!(rewrite["erasures"], 1);
     office.write(&[rewrite.clone()]).await.unwrap();

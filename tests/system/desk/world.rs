@@ -45,7 +45,7 @@ pub(super) struct Caller {
 }
 
 impl World {
-    /// Starts Alice and Bob, and gives each a key for its desk.
+    /// Starts Alice and Bob, and gives Alice a key for her desk.
     pub(super) fn new() -> Self {
         Self::with_rulebook(RULEBOOK)
     }
@@ -58,11 +58,9 @@ impl World {
         };
 
         fs::write(world.place.path("rulebook.toml"), rulebook).unwrap();
+        world.run("alice", "desk setup --as alice");
         world.run("alice", "rulebook propose rulebook.toml --as alice");
         world.run("bob", "rulebook approve rulebook.toml --as bob");
-        for company in ["alice", "bob"] {
-            world.run(company, &format!("desk setup --as {company}"));
-        }
         world
     }
 
@@ -91,6 +89,10 @@ impl World {
 
     /// Starts a desk with the usual groups and these further `settings`.
     pub(super) fn desk(&self, company: &'static str, settings: &str) -> Desk<'_> {
+        if !self.place.path(&format!("{company}/home/desk.key")).exists() {
+            self.run(company, &format!("desk setup --as {company}"));
+        }
+
         let dir = self.place.path(&format!("{company}/desk"));
         fs::create_dir_all(&dir).unwrap();
         let mut text = format!("{settings}\n{GROUPS}");

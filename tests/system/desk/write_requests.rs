@@ -72,7 +72,7 @@ fn kind_of(path: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns a proxy for each member. Like release 0.5.0, it lacks the routes for batches.
+/// Returns a proxy for each member. It lacks the routes for batches, so each request shows.
 fn counting_fronts(world: &World, members: &[Arc<Requests>; 2]) -> Vec<Liar> {
     let mut fronts = Vec::new();
     for (url, requests) in world.member_urls().into_iter().zip(members.clone()) {

@@ -119,7 +119,6 @@ pages! {
     use_forgetting: "docs/use/forgetting.md",
     use_closing: "docs/use/closing.md",
     use_clients: "docs/use/clients.md",
-    use_older_ledgers: "docs/use/older-ledgers.md",
     use_client: "docs/use/write-a-client.md",
     use_entries: "docs/use/entries.md",
     use_python: "docs/use/python.md",

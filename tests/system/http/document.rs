@@ -22,7 +22,7 @@ use super::*;
 const ADDRESS: &str = "https://door/openapi.json";
 
 /// Responses that only other tests provoke, because they need a fault, a limit or a rulebook.
-const BEYOND: [&str; 21] = [
+const BEYOND: [&str; 20] = [
     "already_executed",
     "already_rejected",
     "behind",
@@ -34,7 +34,6 @@ const BEYOND: [&str; 21] = [
     "id_in_use",
     "not_listed",
     "not_ready",
-    "private_field",
     "undeclared",
     "pruned",
     "rate_limited",
@@ -316,9 +315,10 @@ fn a_member_answers_as_its_document_says() {
     refused(&place, &mut door);
     operations_of_records(&mut door);
     pages(&place, &mut door);
+    dry_runs(&mut door);
+    // From here on, the ledger is no longer a scratch pad.
     forgettable(&place, &mut door);
     closed(&place, &mut door);
-    dry_runs(&mut door);
     files(&mut door);
     orders(&mut door);
     key_access(&mut door);

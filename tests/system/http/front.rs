@@ -72,7 +72,10 @@ async fn pass_on(
         .uri
         .path_and_query()
         .map_or("", |target| target.as_str());
-    for (from, to) in [("/moved", PREFIX), ("/away", "https://ledger.example")] {
+    // This is the same server under another host name.
+    let host = head.headers["host"].to_str().expect("text");
+    let other_host = format!("https://{}", host.replace("localhost", "127.0.0.1"));
+    for (from, to) in [("/moved", PREFIX), ("/away", &other_host)] {
         if let Some(path) = target.strip_prefix(from) {
             let moved = Response::builder().status(StatusCode::PERMANENT_REDIRECT);
             let moved = moved.header("location", format!("{to}{path}"));
@@ -138,7 +141,7 @@ fn redirections_are_followed_on_one_host(place: &Place, port: u16) {
     );
     let away = ["--ca", CA, "--api", &format!("{site}/away"), "get", "a//b"];
     let refused = place.run(&away);
-    let told = format!("{site}/away redirects to https://ledger.example; use that address instead");
+    let told = format!("{site}/away redirects to https://127.0.0.1:{port}; use that address instead");
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains(&told), "{}", err(&refused));
 }
@@ -207,7 +210,9 @@ fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
             err(&output)
         );
     };
-    let nowhere = "http://127.0.0.1:1";
+    // This proxy never responds, so a command that used it would fail.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let nowhere = &*format!("http://{}", silent.local_addr().expect("it is bound"));
     let proxy = format!("http://{}", runtime.block_on(tunnel()));
     let named = format!("https://ledger.example:{port}{PREFIX}");
     with(&get, &[("CONSORTIUM_CA", CA)]);

@@ -105,7 +105,7 @@ fn every_kind_of_space_takes_a_file_once_and_gives_it_back_as_an_export() {
             ledger.done(&format!("forget {prefix}008"));
             let again = ledger.import(&format!("{options} --existing replace"));
             assert_eq!(again, [0, 0, 1, 1], "{prefix}");
-            for later in ["del KEY", "put KEY other"] {
+            for later in ["del KEY", "put KEY other --rewrite-erased"] {
                 let later = later.replace("KEY", &format!("{prefix}008"));
                 ledger.done(&format!("submit {later}"));
                 let again = ledger.import(&format!("{options} --existing replace"));
@@ -113,11 +113,12 @@ fn every_kind_of_space_takes_a_file_once_and_gives_it_back_as_an_export() {
             }
         }
     }
+    ledger.done("space create copy/ --writers alice");
     let copy = "export.csv --prefix copy/ --key-column id";
     assert_eq!(ledger.import(copy), [2, 0, 0, 0]);
     assert_eq!(ledger.done("get copy/007").trim(), FIRST);
     let mistyped = "import claims.csv --prefix People/ --key-column id";
-    ledger.fails(mistyped, 1, "near_miss");
+    ledger.fails(mistyped, 1, "undeclared");
 }
 
 #[test]
@@ -158,7 +159,8 @@ fn the_rulebook_gives_keys_and_types_and_checks_values_that_members_cannot_see()
              fields = {{ id = 'text', name = 'text', amount = 'decimal', due = 'date' }}\n"
         )
     };
-    let rulebook = space("open", "") + &space("erasable", "forgettable = true");
+    let spaces = space("open", "") + &space("erasable", "forgettable = true");
+    let rulebook = format!("edition = 2\n{spaces}");
     ledger.write("rulebook.toml", rulebook);
     ledger.done("rulebook propose rulebook.toml");
 
@@ -207,7 +209,7 @@ fn the_rulebook_gives_keys_and_types_and_checks_values_that_members_cannot_see()
 }
 
 #[test]
-fn a_bank_statement_passes_a_rule_about_times_and_continues_an_earlier_import() {
+fn a_bank_statement_passes_a_rule_about_times() {
     let ledger = Ledger::of("alice");
     let rule = "\"booked in time\" = 'timestamp(new.at) < timestamp(\"2026-03-14T15:00:00Z\")'";
     ledger.write("rules.toml", rule);
@@ -226,15 +228,6 @@ fn a_bank_statement_passes_a_rule_about_times_and_continues_an_earlier_import() 
     assert_eq!(ledger.import(&skipping), [2, 0, 0, 0]);
     let want = r#"{"at":"2026-03-14T09:30:00-05:00","betrag":-50.00,"konto":"A","nr":"1"}"#;
     assert_eq!(ledger.done("get bank/A/1").trim(), want);
-
-    // Release 0.4.0 kept times as they were written.
-    ledger.write("value", r#"{"at":"2026-03-14 09:30","key":"old/1"}"#);
-    ledger.done("submit put old/1 --value-file value");
-    let rows = "key,at\nold/1,2026-03-14 09:30\nold/2,2026-03-14 09:45\n";
-    ledger.write("old.csv", rows);
-    assert_eq!(ledger.import("old.csv --existing replace"), [1, 0, 1, 0]);
-    let converting = "old.csv --existing replace --utc-offset UTC";
-    assert_eq!(ledger.import(converting), [0, 1, 1, 0]);
 }
 
 #[test]
@@ -313,7 +306,8 @@ fn a_killed_import_is_finished_without_writing_a_row_twice() {
 fn an_interrupted_import_finishes_the_uploads_that_no_later_run_could() {
     const PREFIX: &str = "_private/alice/once/";
     let ledger = Ledger::of("alice");
-    let rows = (0..200).map(|number| format!("{number:04},name {number}\n"));
+    let count = consortium_testing::tiered(60, 200);
+    let rows = (0..count).map(|number| format!("{number:04},name {number}\n"));
     ledger.write("rows.csv", format!("key,name\n{}", String::from_iter(rows)));
     let terms = "--writers alice --readers alice --forgettable --once";
     ledger.done(&format!("space create {PREFIX} {terms}"));
@@ -333,12 +327,12 @@ fn an_interrupted_import_finishes_the_uploads_that_no_later_run_could() {
     assert_eq!(export.matches("\"name ").count(), written);
 
     // A kill can lose some values, which must not block the other rows.
-    if written < 200 {
+    if written < count {
         start(written).kill();
     }
     let [_, replaced, ..] = ledger.import(&format!("{options} --existing keep"));
     assert_eq!(replaced, 0);
-    assert_eq!(ledger.versions(PREFIX), vec![json!(1); 200]);
+    assert_eq!(ledger.versions(PREFIX), vec![json!(1); count]);
 }
 
 #[test]
@@ -346,6 +340,7 @@ fn rows_are_proposed_together_or_not_at_all() {
     let ledger = Ledger::of("alice");
     ledger.done("client add partner");
     ledger.done("space create people/ --writers alice --forgettable");
+    ledger.done("space create c/ --writers alice");
     let import = "import rows.csv --with alice/partner --prefix";
     let write = |count: u32| {
         let rows = (0..count).map(|number| format!("{number},Ada\n"));

@@ -7,6 +7,7 @@ use crate::forgetting::holding;
 use crate::support::err;
 
 const RULEBOOK: &str = r#"
+edition = 2
 members = ["alice", "bob"]
 
 [spaces.invoices]
@@ -46,12 +47,6 @@ pub(crate) fn invoices() -> Ledger {
     let ledger = Ledger::of("alice,bob");
     ledger.write("rulebook.toml", RULEBOOK);
     ledger.done("rulebook propose rulebook.toml");
-
-    // Nothing would encrypt the total before the last approval.
-    ledger.write("early.csv", "key,Total\n1,7770000\n");
-    let pattern = "would_publish: total is private only in the rulebook that alice has proposed";
-    ledger.fails("import early.csv --prefix invoices/ --dry-run", 1, pattern);
-
     ledger.done("rulebook approve rulebook.toml --as bob");
     ledger
 }
@@ -176,21 +171,14 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
 
     // Neither a key nor a row outside the space may publish a private field.
     ledger.write("keyless.csv", "seller,buyer,status,total\nalice,bob,due,5");
-    for columns in ["total", "buyer,total --allow-near-miss"] {
+    for columns in ["total", "buyer,total"] {
         let line = format!("import keyless.csv --prefix invoices/ --key-column {columns}");
         ledger.fails(&line, 1, "would_publish: total is private");
     }
     for prefix in ["invoices", "bills/"] {
         let line = format!("import invoices.csv --prefix {prefix}");
-        ledger.fails(&line, 1, "near_miss: would publish the private field total");
+        ledger.fails(&line, 1, "undeclared: line 2");
     }
-    ledger.done("import invoices.csv --prefix bills/ --allow-near-miss --dry-run");
-
-    // One common name does not make a record of another space, but it can be an update of one.
-    ledger.write("menu.csv", "item,price\ntea,5");
-    let menu = "import menu.csv --prefix menu/ --key-column item --dry-run";
-    ledger.done(menu);
-    ledger.fails(&format!("{menu} --existing update"), 1, "near_miss");
 
     // A space may declare a public field that is private in another one.
     ledger.write("offers.csv", "key,buyer,status,price\n1,bob,offered,5");

@@ -27,10 +27,16 @@ HOSTS = """
 127.0.0.2 ledger.alice.example member desk
 """
 RULEBOOK = """
+edition = 2
+
 [spaces.invoices]
 owner = "alice"
 writers = ["alice/desk"]
 fields = { cents = "integer" }
+
+[spaces.people]
+owner = "alice"
+forgettable = true
 """
 
 member = Pod("member")
@@ -122,7 +128,7 @@ def found_ledger() -> None:
         public = run("bin/consortium", "key", "generate", "--dir", name, *addresses)
         Path(f"{name}.json").write_text(public)
     founders = [f"{name}.json" for name in ["alice", *PARTNERS]]
-    run("bin/consortium", "init", "--founder", *founders, "--clients", "members")
+    run("bin/consortium", "init", "--founder", *founders)
 
     for words in ["cp genesis.json member-0", "member join", ">backup.tar", "delete pod member-0"]:
         follow(words)

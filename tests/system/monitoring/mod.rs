@@ -23,7 +23,7 @@ const ALICE: &str = "ledger/alice";
 
 fn found_ledger() -> Place {
     let place = Place::new();
-    place.done(&["init", "--names", "alice,bob,carol,dave", "--dir", "ledger"]);
+    place.found(&["--names", "alice,bob,carol,dave"]);
     place
 }
 
@@ -255,8 +255,7 @@ fn a_frozen_partner_and_one_that_was_down_before_our_start_are_both_noticed() {
 #[test]
 fn a_waiting_decision_is_supported_only_once_more_than_f_members_approve() {
     let place = Place::new();
-    let init = "init --names alice,bob,carol,dave --format 2 --dir ledger";
-    place.done(&init.split(' ').collect::<Vec<_>>());
+    place.found(&["--names", "alice,bob,carol,dave", "--format", "6"]);
     let _members = ["alice", "bob", "carol"].map(|name| place.start(&format!("ledger/{name}")));
     let settings = place.json(&["config", "print", "--dir", ALICE]);
     let address = settings["listen_api"].as_str().expect("an address");

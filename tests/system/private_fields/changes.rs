@@ -9,10 +9,6 @@ const TERMS: &str = r#"terms = { type = "text", optional = true, readers = ["sel
 
 const BOTH: &str = r#""seller", "buyer""#;
 const PUBLIC_SPACES: &str = "
-[spaces.notes]
-owner = 'alice'
-writers = ['alice', 'bob', 'carol']
-
 [spaces.packs]
 owner = 'alice'
 fields = { holder = 'member' }
@@ -44,7 +40,6 @@ fn no_change_loses_or_discloses_a_private_field() {
     shell.adopt(&rulebook(BOTH));
     a_record_outside_its_space_is_refused(&shell);
     a_handover_that_would_be_rejected_is_not_sent(&shell);
-    a_field_that_is_about_to_become_private_is_not_imported(&shell);
     a_closed_record_can_be_erased(&shell);
     a_former_party_does_not_erase_the_document_of_the_new_one(&shell);
     a_field_with_new_readers_survives_writes_and_agreements(&shell);
@@ -58,28 +53,13 @@ fn no_change_loses_or_discloses_a_private_field() {
 fn a_record_outside_its_space_is_refused(shell: &Shell) {
     let record = invoice(r#""total":5,"terms":"hush""#);
     for words in [
-        format!("submit put notes/1 '{record}'"),
         format!("submit put 2027/1 '{record}'"),
-        r#"submit put packs/1 '{"terms":"hush"}'"#.to_owned(),
-        "submit set packs/1 terms=hush".to_owned(),
         "submit set packs/1 --if terms=hush holder=bob".to_owned(),
-        format!("submit --dry-run put alice/invoices/1 '{record}'"),
-        format!("agreement propose --with bob put notes/1 '{record}'"),
+        format!("agreement propose --with bob put packs/1 '{record}'"),
     ] {
-        let line = format!("{words} --as alice");
-        let printed = shell.fails(&line, 1, "invalid_record: looks like a record of invoices/");
+        let printed = shell.fails(&format!("{words} --as alice"), 1, "undeclared");
         assert_lacks(&printed, &["hush"]);
     }
-
-    let swapped = format!("submit put '{record}' invoices/1 --as alice");
-    let printed = shell.fails(&swapped, 2, "invalid_value: the key comes before the value");
-    assert_lacks(&printed, &["hush"]);
-
-    // One field with the same name is no sign of a slip.
-    shell.run(r#"submit put notes/1 '{"total":5}' --as alice"#, 0);
-    let meant = invoice(r#""total":5"#);
-    let line = format!("submit put notes/2 '{meant}' --as alice --allow-near-miss");
-    shell.run(&line, 0);
 }
 
 fn a_handover_that_would_be_rejected_is_not_sent(shell: &Shell) {
@@ -105,24 +85,6 @@ fn a_handover_that_would_be_rejected_is_not_sent(shell: &Shell) {
     let line = "submit set invoices/1 buyer=carol total:=3 terms=agreed --as alice";
     shell.run(line, 0);
     shell.says("get invoices/1 --as carol", 0, &["agreed"]);
-}
-
-fn a_field_that_is_about_to_become_private_is_not_imported(shell: &Shell) {
-    let public = r#"note = { type = "text", optional = true }"#;
-    let private = r#"note = { type = "text", optional = true, readers = ["seller"] }"#;
-    let proposed = rulebook(BOTH).replace(public, private);
-    shell.write("proposed", &proposed);
-    shell.run("rulebook propose proposed --as alice", 0);
-
-    let rows = "id,seller,buyer,status,total,note\n9,alice,bob,due,5,hush\n";
-    shell.write("rows.csv", rows);
-    let import = "import rows.csv --prefix invoices/ --key-column id --as alice";
-    shell.fails(
-        import,
-        1,
-        "would_publish: note is private only in the rulebook",
-    );
-    shell.run("rulebook reject proposed --as bob", 0);
 }
 
 fn a_closed_record_can_be_erased(shell: &Shell) {

@@ -17,7 +17,13 @@ use crate::support::{Dev, Place};
 
 const NAMES: [&str; 3] = ["alice", "bob", "carol"];
 
-const RULEBOOK: &str = r#"
+pub(super) const RULEBOOK: &str = r#"
+edition = 2
+
+[spaces.notes]
+owner = "alice"
+fields.terms = { type = "text", optional = true }
+
 [spaces.invoices]
 owner = "alice"
 writers = ["alice", "bob", "carol"]
@@ -72,7 +78,6 @@ impl Companies {
         fs::write(self.place.path("rulebook.toml"), edit(RULEBOOK)).expect("a file");
         for name in NAMES {
             self.run(&format!("rulebook propose rulebook.toml --as {name}"));
-            self.run(&format!("reading-key announce --as {name}"));
         }
     }
 
@@ -142,6 +147,15 @@ impl Companies {
 }
 
 impl Company {
+    /// Returns the same view, whose writes may follow an erasure.
+    pub(super) fn rewriting_erased(&self) -> Self {
+        Self {
+            client: self.client.clone(),
+            entries: self.entries.rewriting_erased(),
+            keyring: self.keyring.clone(),
+        }
+    }
+
     pub(super) async fn read(&self, key: &str) -> Entry {
         self.entries.read(key).await.expect("an answer")
     }

@@ -5,7 +5,7 @@ use std::fs;
 use consortium::client::entries::{Change, Entry, Follower};
 use serde_json::{Value, json};
 
-use super::companies::{Companies, invoice};
+use super::companies::{Companies, RULEBOOK, invoice};
 use super::guards::{force, unchecked};
 
 const RECORDS: usize = 120;
@@ -34,9 +34,9 @@ async fn follow(ledger: &Companies, follower: &mut Follower, count: usize) -> (V
 
 #[tokio::test]
 async fn a_follower_makes_no_request_for_each_record_or_block() {
-    let ledger = Companies::start();
     // A rule about the old version needs a record's history, which no transaction has.
-    ledger.adopt(|text| text.replace("old == null || new.total <= old.total", "new.total > 0"));
+    let rulebook = RULEBOOK.replace("old == null || new.total <= old.total", "new.total > 0");
+    let ledger = Companies::with_rulebook(&rulebook);
     let [alice, bob] = ["alice", "bob"].map(|name| ledger.identity(name));
     let listing = bob.entries.list("invoices/").await.expect("a listing");
     let follower = bob.entries.follow("invoices/", listing.position());

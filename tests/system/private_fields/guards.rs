@@ -8,7 +8,7 @@ use consortium::client::api::Wait;
 use consortium::client::entries::{Change, Error, Hidden};
 use serde_json::{Value, json};
 
-use super::companies::{Companies, Company, assert_refused, invoice, total_and_terms};
+use super::companies::{Companies, Company, RULEBOOK, assert_refused, invoice, total_and_terms};
 
 /// Returns a transaction that gives `key` this `part` from alice to bob, without any check.
 pub(super) fn unchecked(key: &str, number: u8, status: &str, part: Value) -> Transaction {
@@ -123,18 +123,10 @@ async fn no_slip_publishes_a_private_field() {
         entries.write("invoices/2", r#"{"terms":"hush","#).await,
         "JSON object",
     );
-    assert_refused(
-        entries.write_json("Invoices/2", &good).await,
-        "did you mean 'invoices/2'",
-    );
-    let stray = alice.client.allowing_near_misses().entries();
-    stray.write("invoices23", "a note").await.expect("a write");
-    for key in ["invoices2", "Invoices-2", "/invoices2"] {
-        let meant = "did you mean 'invoices/2'";
-        assert_refused(entries.write(key, r#"{"terms":"hush",}"#).await, meant);
-        assert_refused(entries.set(key, &json!({"terms": "hush"})).await, meant);
+    for key in ["Invoices/2", "invoices", "notes/2"] {
+        assert_refused(entries.write_json(key, &good).await, "undeclared");
+        assert_refused(entries.set(key, &json!({"total": "hush"})).await, "undeclared");
     }
-    assert_refused(entries.write_json("invoices", &good).await, "did you mean");
     assert_refused(
         entries.set("invoices/1", &json!({"trems": "hush"})).await,
         "no other fields",
@@ -151,18 +143,18 @@ async fn no_slip_publishes_a_private_field() {
     let compared = Condition::Value(invoice(json!({"terms": "hush-3"})).to_string().into());
     let guarded = Transaction::default()
         .only_if("invoices/1", compared)
-        .put("notes/1", "1");
+        .put("notes/1", "{}");
     assert_refused(entries.transact(guarded).await, "unmet");
 
     let expecting =
         FieldSet::new(["invoices/1"], r#"{"status":"paid"}"#).only_if(r#"{"terms":"hush"}"#);
     for operation in [put, Operation::Update(expecting.into())].map(encoded) {
         let signed = alice.client.submit(operation.clone(), Wait::Durable).await;
-        assert_refused(signed.map_err(Error::from), "private_field");
+        assert_refused(signed.map_err(Error::from), "undeclared");
         let tried = alice.client.dry_run(&operation).await;
-        assert_refused(tried.map_err(Error::from), "private_field");
+        assert_refused(tried.map_err(Error::from), "undeclared");
         let sealed = alice.keyring.submit(operation, None, Wait::Durable).await;
-        assert_refused(sealed.map_err(Error::Confidential), "private_field");
+        assert_refused(sealed.map_err(Error::Confidential), "undeclared");
     }
     ledger.assert_nowhere("hush");
 }
@@ -299,11 +291,10 @@ async fn readers_mark_a_breach_and_parties_do_not_accept_one() {
 
 #[tokio::test]
 async fn a_rule_that_has_lost_a_value_does_not_pass() {
-    let ledger = Companies::start();
     let rule = r#""the contact is that of the order" = '''
         !has(new.terms) || has(get("invoices/" + new.terms).contact)'''
         "the contact is not empty" = '!has(new.contact) || new.contact != ""'"#;
-    ledger.adopt(|text| format!("{text}{rule}\n"));
+    let ledger = Companies::with_rulebook(&format!("{RULEBOOK}{rule}\n"));
     let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| ledger.identity(name));
 
     let by_order = invoice(json!({"total": 9, "order": "old/1"}));
@@ -415,7 +406,7 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
     bob.entries.accept(&honest).await.expect("an acceptance");
     assert_eq!(bob.record("invoices/3").await, expected);
 
-    // An erasure stops the terms from before it, but not a refill that expects it.
+    // An erasure stops the terms from before it, but not a refill that states it.
     let contact = |expected: &str| {
         let set = FieldSet::new(["invoices/3"], r#"{"contact":"hush-new"}"#);
         set.only_if(expected).into()
@@ -457,11 +448,10 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
     let blind = propose(alice, &["bob"], contact(r#"{"buyer":"bob"}"#)).await;
     assert_refused(blind, "has been erased, so nothing was sent");
 
-    let expected = r#"{"buyer":"bob","contact":null}"#;
-    let refill = propose(alice, &["bob"], contact(expected)).await;
+    let refill = propose(&alice.rewriting_erased(), &["bob"], contact(r#"{"buyer":"bob"}"#)).await;
     let refill = refill.expect("a proposal");
     let checked = carol.entries.refuse_erased_terms(&refill).await;
-    checked.expect("a mark that needs no key");
+    checked.expect("a count that needs no key");
     bob.entries.accept(&refill).await.expect("an acceptance");
     assert_eq!(bob.record("invoices/3").await["contact"], "hush-new");
 }

@@ -6,6 +6,7 @@ use super::shell::{Shell, assert_lacks};
 /// settings of a field with that name, if it has one.
 fn rulebook(price: Option<&str>) -> String {
     let mut text = "
+edition = 2
 [spaces.deals]
 owner = 'alice'
 writers = ['alice', 'bob']
@@ -20,14 +21,14 @@ fields.y = { type = 'text', optional = true, readers = ['bob'] }
     text + OTHER_SPACE
 }
 
-const OTHER_SPACE: &str = "[spaces.notes]\nowner = 'alice'\n";
+const OTHER_SPACE: &str = "[spaces.notes]\nowner = 'alice'\nfields.text = 'text'\n";
 const NO_COMMON_READER: &str = "record_unchecked: no signer can read both";
 const FOR_ALICE: Option<&str> = Some("readers = ['alice']");
 const FOR_BOB: Option<&str> = Some("readers = ['bob']");
 
 #[test]
 fn a_moved_value_neither_returns_nor_gets_lost() {
-    let shell = Shell::start();
+    let shell = Shell::of(&["alice", "bob"]);
     shell.adopt(&rulebook(FOR_ALICE));
     for key in ["deals/1", "deals/2", "deals/3"] {
         let record = r#"{"price":"older","x":"one"}"#;
@@ -36,7 +37,7 @@ fn a_moved_value_neither_returns_nor_gets_lost() {
 
     shell.adopt(&rulebook(FOR_BOB));
     shell.run("submit set deals/1 price=newer y=one --as bob", 0);
-    shell.adopt(OTHER_SPACE);
+    shell.adopt(&format!("edition = 2\nmembers = ['bob']\n{OTHER_SPACE}"));
     shell.adopt(&rulebook(None));
 
     a_replaced_value_stays_replaced_until_its_reader_drops_it(&shell);
@@ -80,6 +81,7 @@ fn a_new_reader_cannot_replace_a_fixed_value(shell: &Shell) {
 fn packs(is_fixed: bool) -> String {
     format!(
         "
+edition = 2
 [spaces.packs]
 owner = 'alice'
 writers = ['alice', 'bob']
@@ -91,7 +93,7 @@ fields.account = {{ type = 'text', readers = ['holder'], fixed = {is_fixed} }}
 
 #[test]
 fn a_hand_over_cannot_replace_a_fixed_value() {
-    let shell = Shell::start();
+    let shell = Shell::of(&["alice", "bob"]);
     shell.adopt(&packs(false));
     let record = r#"{"holder":"alice","account":"older"}"#;
     shell.run(&format!("submit put packs/1 '{record}' --as alice"), 0);
@@ -119,9 +121,9 @@ fn a_hand_over_cannot_replace_a_fixed_value() {
 
 #[test]
 fn a_new_holder_can_propose_only_a_hand_over_that_the_rules_exempt() {
-    let shell = Shell::start();
+    let shell = Shell::of(&["alice", "bob"]);
     let rule = r#"'old == null || get("sales/1") != null || new.account >= old.account'"#;
-    let sales = "[spaces.sales]\nowner = 'alice'\n";
+    let sales = "[spaces.sales]\nowner = 'alice'\nfields.id = 'integer'\n";
     shell.adopt(&format!(
         "{}rules.ascending = {rule}\n{sales}",
         packs(false)
@@ -132,7 +134,7 @@ fn a_new_holder_can_propose_only_a_hand_over_that_the_rules_exempt() {
     let take = "agreement propose --with alice set packs/1 holder=bob account=a --as bob";
     shell.fails(take, 1, NO_COMMON_READER);
 
-    shell.run("submit put sales/1 {} --as alice", 0);
+    shell.run(r#"submit put sales/1 '{"id":1}' --as alice"#, 0);
     let id = shell.json(take, 0)["id"].take();
     let id = id.as_str().expect("an id");
     shell.run(&format!("agreement accept {id} --as alice"), 0);

@@ -3,16 +3,15 @@
 use super::shell::{RULEBOOK, Shell, assert_contains, assert_lacks};
 
 const MARK: &str = "#private-fields";
+const UNTYPED: &str = "edition = 2\n[spaces.invoices]\nowner = 'alice'\n";
 
 #[test]
 fn a_plan_says_who_reads_and_who_enforces() {
     let shell = Shell::start();
     the_first_plan_names_readers_enforcers_and_missing_keys(&shell);
     shell.adopt(RULEBOOK);
-    let untyped = plan(&shell, "[spaces.invoices]\nowner = 'alice'\n", 1);
+    let untyped = plan(&shell, UNTYPED, 1);
     assert_contains(&untyped, &["It must keep a private field"]);
-    let refusal = ["the rulebook declares it", "first adopt a rulebook"];
-    shell.says("space remove invoices/ --as alice", 1, &refusal);
     shell.put(1, r#""total":1200"#);
 
     a_change_says_what_it_reveals(&shell);
@@ -55,7 +54,7 @@ fn the_first_plan_names_readers_enforcers_and_missing_keys(shell: &Shell) {
     let movable = RULEBOOK.replace(r#"{ type = "member", fixed = true }"#, r#""member""#);
     assert_contains(&plan(shell, &movable, 0), &["only about 64 records"]);
 
-    let unwritable = "[spaces.notes]\nowner = 'alice'\nwriters = []\n";
+    let unwritable = "edition = 2\n[spaces.notes]\nowner = 'alice'\nwriters = []\n";
     assert_contains(&plan(shell, unwritable, 1), &["at least one writer"]);
 
     let auditor = RULEBOOK.replace(r#"["seller"]"#, r#"["seller", "audit"]"#);
@@ -106,15 +105,14 @@ fn a_change_says_what_it_reveals(shell: &Shell) {
     let moved = public.replace("owner =", "prefix = 'bills/'\nowner =");
     assert_contains(&plan(shell, &moved, 1), &expected);
 
-    let untyped = "[spaces.invoices]\nowner = 'alice'\n";
     assert_contains(
-        &plan(shell, untyped, 1),
+        &plan(shell, UNTYPED, 1),
         &[
             "field total cannot become public",
             "It must keep a private field",
         ],
     );
-    let other = "[spaces.other]\nowner = 'alice'\n";
+    let other = "edition = 2\n[spaces.other]\nowner = 'alice'\n";
     assert_contains(&plan(shell, other, 0), &["It can no longer be written"]);
 }
 
@@ -145,23 +143,14 @@ fn the_proof_of_the_rulebook_claims_no_private_rule(shell: &Shell) {
 }
 
 fn an_export_keeps_the_private_fields(shell: &Shell) {
-    let export = || shell.feed("rulebook export", "", 0);
-    assert_eq!(export(), (RULEBOOK.to_owned(), String::new()));
-
-    let change = shell.run(
-        "space change invoices/ --remove-writers carol --as alice",
-        0,
-    );
-    assert_lacks(&(change + &shell.run("rulebook show", 0)), &[MARK]);
-
-    let (exported, _) = export();
-    assert_contains(&exported, &["the total never rises", "erasable = true"]);
-    assert_lacks(&exported, &[MARK]);
-    assert_contains(&plan(shell, &exported, 0), &["No change to any space"]);
+    let exported = shell.feed("rulebook export", "", 0);
+    assert_eq!(exported, (RULEBOOK.to_owned(), String::new()));
+    assert_lacks(&shell.run("rulebook show", 0), &[MARK]);
 }
 
 fn a_removed_field_cannot_come_back_as_a_public_one(shell: &Shell) {
-    let spaces = "[spaces.notes]\nowner = 'alice'\n[spaces.deals]\nowner = 'alice'\nreaders = []\n";
+    let spaces = "[spaces.notes]\nowner = 'alice'\nfields.text = 'text'\n\
+                  [spaces.deals]\nowner = 'alice'\nfields.text = 'text'\nreaders = []\n";
     let removed = RULEBOOK.replace("contact =", "phone =") + spaces;
     shell.write("removed", &removed);
     for company in ["alice", "bob", "carol"] {

@@ -255,9 +255,11 @@ fn an_altered_file_proves_less_or_nothing(shell: &Shell) {
 }
 
 fn a_later_rulebook_does_not_judge_an_earlier_write(shell: &Shell) {
-    let stricter = format!("{RULEBOOK}limit = 'new.total < get(\"limit\").total'\n");
-    shell.run(r#"submit --as alice put limit '{"total":50}'"#, 0);
-    shell.adopt(&stricter);
+    shell.adopt(&format!(
+        "{RULEBOOK}limit = 'new.total < get(\"limits/1\").total'\n\
+         [spaces.limits]\nowner = 'alice'\nfields.total = 'integer'\n"
+    ));
+    shell.run(r#"submit --as alice put limits/1 '{"total":50}'"#, 0);
     shell.run("submit --as carol set invoices/1 status=paid", 0);
 
     shell.run("disclose invoices/1 --as bob --version 2 --proof before", 0);

@@ -304,7 +304,7 @@ async fn a_new_key_reads_the_past_and_a_removed_one_no_future(
     alice: &Company,
     bob: &Company,
 ) {
-    ledger.run("client add erp --writes-under invoices/ --as bob");
+    ledger.run("client add erp --writes invoices/ --as bob");
     let erp = ["bob/erp".parse().expect("a name")];
     let undeclared = ledger.client("erp");
     assert_eq!(

@@ -10,6 +10,8 @@ use crate::support::{Dev, Place, assert_error, code, err};
 
 /// The seller and the buyer can read an invoice's total. Carol, the bank, marks it paid.
 pub(super) const RULEBOOK: &str = r#"
+edition = 2
+
 [spaces.invoices]
 owner = "alice"
 writers = ["alice", "bob", "carol"]
@@ -30,6 +32,7 @@ contact = { type = "text", optional = true, readers = ["seller"], erasable = tru
 
 pub(super) struct Shell {
     pub(super) place: Place,
+    companies: &'static [&'static str],
     _dev: Dev,
 }
 
@@ -54,9 +57,13 @@ pub(super) fn assert_lacks(text: &str, parts: &[&str]) {
 
 impl Shell {
     pub(super) fn start() -> Self {
+        Self::of(&["alice", "bob", "carol"])
+    }
+
+    pub(super) fn of(companies: &'static [&'static str]) -> Self {
         let place = Place::new();
-        let _dev = Dev::start(&place, &["--names", "alice,bob,carol"]);
-        Self { place, _dev }
+        let _dev = Dev::start(&place, &["--names", &companies.join(",")]);
+        Self { place, companies, _dev }
     }
 
     pub(super) fn with_invoices() -> Self {
@@ -75,9 +82,11 @@ impl Shell {
 
     pub(super) fn adopt(&self, text: &str) {
         self.write("adopted", text);
-        self.run("rulebook propose adopted --as alice", 0);
-        self.run("rulebook approve adopted --as bob", 0);
-        self.says("rulebook approve adopted --as carol", 0, &["in effect"]);
+        let mut printed = self.run("rulebook propose adopted --as alice", 0);
+        for company in &self.companies[1..] {
+            printed = self.run(&format!("rulebook approve adopted --as {company}"), 0);
+        }
+        assert_contains(&printed, &["in effect"]);
     }
 
     /// Runs a command with `input`, checks its exit code, and returns its output and its messages.

@@ -24,7 +24,7 @@ const MEMBER: &str = "one/member-0";
 /// A ledger of one member that has a block, and does not run.
 fn rested(tables: &str) -> (Place, Value) {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "one"]);
+    place.done(&["dev", "--no-start", "--members", "1", "--dir", "one"]);
     let settings = place.path("one/member-0/member.toml");
     let text = fs::read_to_string(&settings).expect("is there");
     let line = text.lines().find(|line| line.starts_with("tables ="));
@@ -72,7 +72,7 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_what_it_has() {
     let check = |name: &str, change: Change, expected: &str| {
         with_changed(&file(name), change, || refused(&place, expected));
     };
-    place.done(&["init", "--members", "1", "--dir", "other"]);
+    place.done(&["dev", "--no-start", "--members", "1", "--dir", "other"]);
     let other = fs::read(place.path("other/genesis.json")).expect("made");
     check(
         "genesis.json",
@@ -194,7 +194,7 @@ fn post(address: &str, bytes: &[u8]) -> (u16, Value) {
 #[test]
 fn a_transaction_that_is_wrong_is_refused_and_says_why() {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "one"]);
+    place.done(&["dev", "--no-start", "--members", "1", "--dir", "one"]);
     let _member = place.start(MEMBER);
     let status = place.json(&["status", "--dir", MEMBER]);
     let text = fs::read_to_string(place.path("one/member-0/member.toml")).expect("is there");
@@ -266,7 +266,7 @@ fn a_transaction_that_is_wrong_is_refused_and_says_why() {
 fn who_answers_at_a_members_address_and_serves_another_ledger_is_not_that_member() {
     let place = Place::new();
     for ledger in ["one", "other"] {
-        place.done(&["init", "--members", "1", "--dir", ledger]);
+        place.done(&["dev", "--no-start", "--members", "1", "--dir", ledger]);
     }
     let member = place.start(MEMBER);
     let line = |folder: &str| {

@@ -102,6 +102,7 @@ fn do_business(shell: &Shell) -> (String, Vec<String>) {
         "submit put people/2 Grace",
         "submit put people/3 Edsger",
         "forget people/1",
+        "space create invoices/ --writers everybody",
         "submit put invoices/17 open",
     ] {
         owner(line);
@@ -150,7 +151,7 @@ fn start_slowly(shell: &Shell, slow: &WrongClock, dir: &str) {
         command.output().expect("it runs")
     };
     shell.0.until("a first block", || {
-        run("submit put up yes").status.success().then_some(())
+        run("client add early --as alice").status.success().then_some(())
     });
     shell.0.until("a warning about the clock", || {
         let printed = String::from_utf8(run("status --check").stdout).expect("text");
@@ -242,15 +243,15 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
 #[test]
 fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     let shell = &Shell(Place::new());
-    let _dev = Dev::start(&shell.0, &["--names", "alice", "--format", "4"]);
+    let _dev = Dev::start(&shell.0, &["--names", "alice", "--format", "6"]);
     let alice = |line: &str| shell.done(&format!("{line} --dir ledger/alice"));
     let (agreement, _) = do_business(shell);
 
     shell.keep_identity("alice", "whole");
     assert_eq!(losses(shell, "whole"), json!([]));
-    assert_eq!(genesis_in(shell, "whole").version, 4);
+    assert_eq!(genesis_in(shell, "whole").version, 6);
 
-    // An earlier release took the time from the clock.
+    // A successor must not be dated before its predecessor's last block.
     let mut early = genesis_in(shell, "whole");
     early.founded_us = genesis_in(shell, "ledger").founded_us;
     shell.save("early.json", &early.to_json());
@@ -266,8 +267,8 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     alice("space create sales/ --writers alice --as alice");
     alice("submit put sales/2025/1 sold --as alice");
     shell.done("space close sales/2025/ --archive books --as alice --dir ledger");
-    alice("upgrade consent --format 5");
-    alice("submit put upgraded yes");
+    alice("upgrade consent --format 7");
+    alice("submit put sales/upgraded yes --as alice");
     alice("archive backup");
 
     let chain = genesis_in(shell, "ledger").chain();
@@ -288,7 +289,7 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
         ["value", damaged]
     ]);
     assert_eq!(losses(shell, "partial"), want);
-    assert_eq!(genesis_in(shell, "partial").version, 5);
+    assert_eq!(genesis_in(shell, "partial").version, 7);
     let _successor = resume(shell, "partial");
     assert_eq!(shell.done("get people/3 --dir partial"), "Edsger");
 

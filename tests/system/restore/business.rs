@@ -90,17 +90,18 @@ fn do_business(shell: &Shell) -> String {
         &format!("submit put {DEALS}17 120 --key billing"),
         "space create contracts/ --writers alice --rules rules.toml",
         "space create people/ --writers everybody --forgettable",
+        "space create notes/ --writers everybody",
         "submit put people/1 Ada",
         "submit put people/2 Grace",
-        &format!("submit put letter {}", "x".repeat(1000)),
-        r#"submit {"get":{"key":"letter"}}"#,
+        &format!("submit put notes/letter {}", "x".repeat(1000)),
+        r#"submit {"get":{"key":"notes/letter"}}"#,
         "checkpoint now",
         "forget people/1 --as alice",
     ] {
         alice(line);
     }
     let agreement = alice("agreement propose --key billing --with bob put contracts/1 chairs");
-    alice("submit put today done");
+    alice("submit put notes/today done");
     alice("archive backup");
     dev.0.end("TERM");
     agreement
@@ -129,7 +130,7 @@ fn damage_the_archive(shell: &Shell) {
                     4,
                     &format!("verification_failed: {name}"),
                 );
-                shell.says(&format!("get today {OFFLINE}"), 0, &name);
+                shell.says(&format!("get notes/today {OFFLINE}"), 0, &name);
                 shell.says(&restore(dir), 0, &name);
             },
         );
@@ -161,6 +162,7 @@ fn name_the_losses(shell: &Shell, agreement: &str) {
         ["agreement", agreement],
         ["owner", DEALS],
         ["owner", "contracts/"],
+        ["owner", "notes/"],
         ["owner", "people/"],
         ["unreadable", DEALS],
     ]);
@@ -173,7 +175,7 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
     // Only reads are sent until one succeeds, because no write must be needed for that.
     shell
         .0
-        .until("a read", || is_served(&["get", "today", "--dir", "alice"]));
+        .until("a read", || is_served(&["get", "notes/today", "--dir", "alice"]));
     assert_eq!(alice(&format!("get {DEALS}17 --as alice")), "120");
 
     // The inherited proposal waits for nobody while its proposer has no name. It must survive the

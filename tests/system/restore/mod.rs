@@ -78,6 +78,7 @@ fn founders(ledger: &Ledger) -> Vec<String> {
         let dir = format!("new-{number}");
         let file = ledger.place.done(&["key", "generate", "--dir", &dir]);
         fs::write(ledger.place.path(&format!("{dir}.json")), file).expect("written");
+        ledger.place.open_api(&dir);
         format!("{dir}.json")
     });
     made.collect()

@@ -7,6 +7,7 @@ from .applications import Follower, Till
 from .archive import Archive
 from .books import Books
 from .claims import Claims
+from .common import CommonSpaces
 from .confidential import Confidential
 from .deliveries import Deliveries
 from .desks import Desks
@@ -30,6 +31,7 @@ from .transfers import Transfers
 
 #: Features work and are checked in this order. Those that wait for other processes come last.
 FEATURES: list[type[Feature]] = [
+    CommonSpaces,
     Till,
     Invoices,
     Transfers,
@@ -59,6 +61,20 @@ FEATURES: list[type[Feature]] = [
     Leaks,
     Health,
 ]
+#: The features that need a rulebook.
+ONLY_WITH_RULEBOOK: list[type[Feature]] = [Rulebook, Sales, Desks]
+#: The features that create no space, and write only what `Rulebook` declares.
+IN_EVERY_LIFE: list[type[Feature]] = [Books, Rights, Reads, Follower, Archive, Leaks, Health]
+
+
+def features_of(life: Life) -> list[Feature]:
+    has_rulebook = life.options.has_rulebook
+    kinds = [
+        kind
+        for kind in FEATURES
+        if kind in IN_EVERY_LIFE or (kind in ONLY_WITH_RULEBOOK) == has_rulebook
+    ]
+    return [kind(life) for kind in kinds]
 
 
 def run_day(life: Life) -> None:

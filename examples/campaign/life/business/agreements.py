@@ -82,8 +82,6 @@ class SecretAgreements(Feature):
 
     def work(self) -> None:
         life = self.life
-        if life.format() < 4:
-            return
         if self.offer and self.offer.deadline_day <= life.site.days_ahead:
             self.offer = None
         if self._is_restored or life.random.randrange(100) < ACCEPTANCE_PERCENT:

@@ -97,7 +97,7 @@ class Answers(Feature):
 
     def _readers(self, question: Question) -> list[Company]:
         """Returns the companies whose identity keys can ask `question`."""
-        companies = self.life.upgraded()
+        companies = self.life.companies
         if not question.space:
             return companies
         space = next(it for it in self.life.model.spaces if it.prefix == question.space)

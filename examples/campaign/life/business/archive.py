@@ -61,7 +61,6 @@ class Archive(Feature):
 
     def _appoint(self, keeper: Company) -> None:
         self._keeper = keeper
-        # An earlier release ignores these variables, whereas it would reject the options.
         keeper.variables["CONSORTIUM_ARCHIVE_TIMESTAMP_URL"] = self._stamp_url
         keeper.variables["CONSORTIUM_ARCHIVE_TIMESTAMP_CA"] = self._stamp_root
         if keeper in self.urls:

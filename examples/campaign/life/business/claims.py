@@ -54,13 +54,11 @@ class Claims(Feature):
         return self._space.owner.company if self._space and self._space.owner else None
 
     def oldest(self) -> dict[str, str]:
-        """Returns the oldest entry that the owner can read, unless the format allows none."""
+        """Returns the oldest entry that the owner can read."""
         return {self._first.key.decode(): self._first.value.decode()} if self._first else {}
 
     def work(self) -> None:
         life = self.life
-        if life.format() < 4:
-            return
         if not (self._space and self._space.owner):
             owner = life.pick().identity
             prefix = life.unique(f"_private/{owner.name}/claims/") + "/"

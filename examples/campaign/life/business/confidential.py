@@ -9,9 +9,6 @@ from ..world import Feature
 
 class Confidential(Feature):
     def welcome(self, company: Company) -> None:
-        # An earlier release cannot tell an owner that its space is blocked.
-        if company not in self.life.upgraded():
-            return
         first, second = self.life.random.sample(self.life.partners(company), 2)
         self._create("deals", [company.identity, company.billing, first.identity, second.billing])
         self._create("notes", [company.billing], "--hide-keys")

@@ -95,8 +95,6 @@ class Desks(Feature):
 
     def work(self) -> None:
         life = self.life
-        if life.format() < 5:
-            return
         life.await_level()
         desk = self._desk = self._desk or Desk(life.pick())
         if life.random.randrange(3) == 0:

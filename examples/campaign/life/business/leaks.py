@@ -1,11 +1,11 @@
 """Searches the members, the clients, the logs, the archive and the copies for marked secrets."""
 
 import contextlib
+import json
 import os
 import re
 from pathlib import Path
 
-from ..companies import Company
 from ..expect import eventually, require
 from ..model import MARK
 from ..world import Feature, Life
@@ -21,13 +21,17 @@ class Leaks(Feature):
         self._cache: dict[str, tuple[object, set[bytes]]] = {}
         self._public = life.model.new_secret(lambda _: True)
 
-    def welcome(self, company: Company) -> None:
+    def work(self) -> None:
         if "notice" not in self.life.model.entries:
-            self.life.put(company.billing, {"notice": self._public})
+            self._publish()
 
     def on_successor(self) -> None:
         # The successor starts with its state, so its archives have no block with the public value.
-        self.life.put(self.life.companies[0].billing, {"notice": self._public})
+        self._publish()
+
+    def _publish(self) -> None:
+        notice = json.dumps({"text": self._public})
+        self.life.put(self.life.companies[0].billing, {"notice": notice})
 
     def check(self) -> None:
         # Erasing takes a moment. A secret that has leaked stays, and fails at the deadline.

@@ -14,7 +14,7 @@ class Limited(Feature):
 
     def work(self) -> None:
         life = self.life
-        if not self._key and life.format() >= 4:
+        if not self._key:
             company = life.pick()
             company.operate("client", "add", NAME, "--writes-under", PREFIX).succeeded()
             self._key = Key(company, NAME, company)

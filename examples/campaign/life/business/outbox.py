@@ -18,8 +18,6 @@ class Outbox(Feature):
     def __init__(self, life: Life) -> None:
         super().__init__(life)
         self._company: Company | None = None
-        #: The companies that have had a database here, in which they see their agreements.
-        self.users: list[Company] = []
         self._database = ""
         #: The call and the key of each request, which the application can repeat.
         self._requests: dict[str, tuple[str, str]] = {}
@@ -54,7 +52,6 @@ class Outbox(Feature):
 
     def _begin(self) -> None:
         company = self._company = self.life.pick()
-        self.users.append(company)
         self._database, self._requests = self.life.unique("books"), {}
         self.server.sql(f"CREATE DATABASE {self._database}")
         self._notes().copied_to = self.server.dir

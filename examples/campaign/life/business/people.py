@@ -25,7 +25,7 @@ class People(Feature):
         key = life.unique(f"people/{owner.name}/")
         value = life.model.new_secret(lambda path: "forgettable" in path.parts)
         # The salt of a write with an id is derived, and that of any other is random.
-        if life.format() >= 4 and life.random.random() < 0.5:
+        if life.random.random() < 0.5:
             life.feature(Retries).write(owner.billing, key, value)
         else:
             owner.billing.run_through(life.pick(), "submit", "put", key, value).succeeded()

@@ -17,8 +17,7 @@ class Queues(Feature):
     def work(self) -> None:
         owner = self.life.pick()
         key = f"queue/{owner.name}/job"
-        if self.life.format() >= 4:
-            eventually(self._check_gone, owner, key)
+        eventually(self._check_gone, owner, key)
         owner.billing.run("submit", "put", key, "waiting").succeeded()
         number = eventually(self._current_version, owner, key)
         require(number > self._versions.get(key, 0), f"{key} has version {number} again")

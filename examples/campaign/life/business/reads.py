@@ -9,11 +9,6 @@ KEY = "notice"
 class Reads(Feature):
     def check(self) -> None:
         life = self.life
-        # Members of an earlier release cannot attest. A quorum always runs at this point, because
-        # the day begins by waiting for the whole committee.
-        if life.upgraded() != life.companies:
-            return
-
         # The first command finds all members, and the second has one member relay the attestations.
         company = life.pick()
         for options in ([], ["--no-discovery"]):

@@ -36,17 +36,14 @@ class Retries(Feature):
         self._of_retired_keys: list[Write] = []
 
     def work(self) -> None:
-        life = self.life
-        # Earlier formats protect an id only until the transaction expires.
-        if life.format() >= 4:
-            self._remember(self._write_order(life.pick().billing))
+        self._remember(self._write_order(self.life.pick().billing))
 
     def write(self, signer: Key, key: str, value: str) -> None:
         """Writes a new key for another feature, and repeats that write after later steps."""
         self._remember(self._write(signer, key, value))
 
     def before_retirement(self, key: Key) -> None:
-        if key.client and self.life.format() >= 4:
+        if key.client:
             self._of_retired_keys.append(self._write_order(key))
 
     def on_successor(self) -> None:

@@ -18,7 +18,7 @@ class Rights(Feature):
             self._check_tokens(company)
         retired, checked = life.model.retired, self._retired_checked
         for copy in retired[checked:]:
-            for member in life.upgraded():
+            for member in life.companies:
                 eventually(self._check_refused, copy, member)
             self._check_powerless(copy, life.pick())
         self._check_again(life.random.sample(retired[:checked], min(checked, 1)))

@@ -7,6 +7,14 @@ from ..expect import eventually, require
 from ..world import Feature, Life
 from . import desks, sales
 
+#: `Leaks` writes this key.
+NOTICE = """
+[spaces.notice]
+prefix = "notice"
+owner = "{name}"
+writers = ["everybody"]
+fields = {{ text = "text" }}
+"""
 SPACE = """
 [spaces.stock_{name}]
 prefix = "stock/{name}/"
@@ -26,8 +34,6 @@ class Rulebook(Feature):
 
     def work(self) -> None:
         life = self.life
-        if life.format() < 5:
-            return
         self._revise()
 
         company = life.pick()
@@ -43,7 +49,8 @@ class Rulebook(Feature):
     def _revise(self) -> None:
         """Adopts a text that names the present companies. The spaces of the others stay behind."""
         life = self.life
-        text = f'title = "Edition {len(self.texts) + 1}"\n'
+        text = f'edition = 2\ntitle = "Version {len(self.texts) + 1}"\n'
+        text += NOTICE.format(name=life.companies[0].name)
         spaces = SPACE + sales.SPACE + desks.SPACE
         text += "".join(spaces.format(name=it.name) for it in life.companies)
 
@@ -71,8 +78,9 @@ class Rulebook(Feature):
         company.billing.run("submit", "put", key, '{"count": 0.5}').failed_with("count must be")
         company.billing.run("submit", "set", key, "count:=1000000").failed_with("count is small")
 
-        overview = reader.operate("rulebook", "show").json()
-        require(not overview["drift"], f"the spaces have drifted: {overview['drift']}")
+        change = ["space", "change", f"stock/{company.name}/", "--add-writers", "everybody"]
+        company.operate(*change).failed_with("rulebook")
+
         number = life.random.randrange(len(self.texts)) + 1
         shown = reader.operate("rulebook", "show", str(number)).json()["text"]
         require(shown == self.texts[number - 1], f"version {number} has another text: {shown}")

@@ -13,7 +13,6 @@ from ..companies import Company, Key
 from ..expect import eventually, require
 from ..model import READERS_OUTPUTS, SALES, RetiredKey, Space
 from ..world import Feature, Life
-from .outbox import Outbox
 
 #: `Rulebook` declares this space for each company.
 SPACE = """
@@ -84,8 +83,6 @@ class Sales(Feature):
 
     def work(self) -> None:
         life = self.life
-        if life.format() < 5:
-            return
         self._declare_readers()
 
         seller = life.pick()
@@ -130,11 +127,7 @@ class Sales(Feature):
         return self.life.random.choice(self.readers(company))
 
     def _new_version(self, seller: Company, holder: Company) -> Version:
-        outbox = self.life.feature(Outbox)
-
         def is_partys_copy(path: Path) -> bool:
-            if path.is_relative_to(outbox.server.dir):
-                return seller in outbox.users or holder in outbox.users
             return path.parent in (seller.dir, holder.dir) and path.name in READERS_OUTPUTS
 
         model, scan = self.life.model, self._files / self.life.unique("scan")
@@ -191,7 +184,7 @@ class Sales(Feature):
         sale, slip = self._sales[-1], life.model.new_secret(lambda _: False)
         writer = self._any_reader(sale.versions[0].seller)
         writer.run("submit", "set", sale.key, f"pirce={slip}").failed_with("field")
-        writer.run("submit", "put", sale.key.capitalize(), slip).failed_with("nearly matches")
+        writer.run("submit", "put", sale.key.capitalize(), slip).failed_with("undeclared")
 
         for retired in life.model.retired[self._retired_checked :]:
             self._check_locked_out(retired)

@@ -26,8 +26,6 @@ class Transfers(Feature):
 
     def work(self) -> None:
         life = self.life
-        if life.format() < 4:
-            return
         company = life.pick()
         if company not in self.balances:
             self.open_accounts(company)

@@ -5,7 +5,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from ..business.books import Books
-from ..world import Life
+from ..business.common import CommonSpaces
+from ..business.confidential import Confidential
+from ..business.invoices import Invoices
+from ..business.retries import Retries
+from ..business.sales import Sales
+from ..business.tables import Tables
+from ..world import Feature, Life
 from . import (
     clocks,
     closing,
@@ -28,6 +34,8 @@ class Step:
     is_possible: Callable[[Life], bool] = lambda _: True
     #: How often the step occurs in each round.
     cards: int = 1
+    #: The feature that the step works on. A life without it never takes the step.
+    needs: type[Feature] | None = None
 
 
 def _has_spare_member(life: Life) -> bool:
@@ -40,10 +48,6 @@ def _is_upgraded(life: Life) -> bool:
 
 def _may_switch(life: Life) -> bool:
     return _is_upgraded(life) and life.format() < formats.newest(life)
-
-
-def _may_close(life: Life) -> bool:
-    return life.format() >= 4
 
 
 def _may_erase_closed(life: Life) -> bool:
@@ -70,29 +74,34 @@ STEPS = {
     "revoke-key": Step(keys.revoke, lambda life: bool(keys.employees(life))),
     "replace-key": Step(keys.replace_application),
     "replace-employee-key": Step(keys.replace_employee, lambda life: bool(keys.employees(life))),
-    "audit": Step(regulator.audit, lambda life: life.format() >= 4),
+    "audit": Step(regulator.audit, needs=Confidential),
     "renew-certificate": Step(credentials.renew_certificate),
     "renew-token": Step(credentials.renew_token),
-    "close-books": Step(closing.close_plain, _may_close),
-    "close-forgettable": Step(closing.close_forgettable, _may_close),
-    "close-secret": Step(closing.close_secret, _may_close),
-    "close-sales": Step(closing.close_sales, lambda life: life.format() >= 5),
-    "mistype-closing": Step(closing.mistype, _may_close),
+    "close-books": Step(closing.close_plain, needs=Retries),
+    "close-forgettable": Step(closing.close_forgettable, needs=Retries),
+    "close-secret": Step(closing.close_secret, needs=Confidential),
+    "close-sales": Step(closing.close_sales, needs=Sales),
+    "mistype-closing": Step(closing.mistype, needs=CommonSpaces),
     "erase-closed": Step(keeping.erase_closed, _may_erase_closed),
     "lose-bucket": Step(keeping.lose_bucket, lambda life: bool(life.feature(Books).periods)),
     "rehearse": Step(rehearsal.rehearse, _may_erase_closed),
-    "prune": Step(storage.prune),
-    "archive-outage": Step(storage.archive_outage),
-    "failover": Step(databases.fail_over),
-    "restore-database": Step(databases.restore_database),
-    "sharing-outage": Step(databases.sharing_outage),
+    "prune": Step(storage.prune, needs=CommonSpaces),
+    "archive-outage": Step(storage.archive_outage, needs=CommonSpaces),
+    "failover": Step(databases.fail_over, needs=Tables),
+    "restore-database": Step(databases.restore_database, needs=Tables),
+    "sharing-outage": Step(databases.sharing_outage, needs=Tables),
     "weeks-pass": Step(clocks.weeks_pass),
     "months-pass": Step(clocks.months_pass),
-    "wrong-clocks": Step(clocks.wrong_clocks),
+    "wrong-clocks": Step(clocks.wrong_clocks, needs=Invoices),
     "lose-all": Step(successor.lose_all, _may_lose_all),
     "restore-slow-clocks": Step(successor.restore_with_slow_clocks, _may_lose_all),
     "restore-fast-clocks": Step(successor.restore_with_fast_clocks, _may_lose_all),
 }
+
+
+def is_possible(life: Life, name: str) -> bool:
+    step = STEPS[name]
+    return (not step.needs or life.has(step.needs)) and step.is_possible(life)
 
 
 def draw(life: Life, without: list[str]) -> Iterator[str]:
@@ -104,9 +113,9 @@ def draw(life: Life, without: list[str]) -> Iterator[str]:
     cards = [name for name, it in STEPS.items() if name not in without for _ in range(it.cards)]
     if life.options.favours_departures:
         cards += [it for it in cards if it in ("join", "leave", "remove")]
-    while any(STEPS[it].is_possible(life) for it in cards):
+    while any(is_possible(life, it) for it in cards):
         deck = list(cards)
-        while possible := [it for it in deck if STEPS[it].is_possible(life)]:
+        while possible := [it for it in deck if is_possible(life, it)]:
             name = order.choice(possible)
             deck.remove(name)
             yield name

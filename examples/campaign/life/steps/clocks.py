@@ -27,10 +27,11 @@ def _restart_members(life: Life, days_later: int) -> None:
 def _pause(life: Life, days: int) -> None:
     life.stop_clients()
     _restart_members(life, days)
-    tables = life.feature(Tables)
-    for server in (tables.primary, tables.copies):
-        server.stop()
-        server.start()
+    if life.has(Tables):
+        tables = life.feature(Tables)
+        for server in (tables.primary, tables.copies):
+            server.stop()
+            server.start()
 
 
 def _resume(life: Life) -> None:
@@ -58,9 +59,9 @@ def weeks_pass(life: Life) -> None:
 
 def months_pass(life: Life) -> None:
     _pause(life, PAUSE_DAYS * life.random.choice([3, 9, 18, 45]))
-    for company in life.upgraded():
+    for company in life.companies:
         company.await_warning("confirm-date")
-    for company in life.upgraded():
+    for company in life.companies:
         life.follow(CONFIRM, company, TODAY=time.strftime("%F", time.gmtime(life.site.now())))
     _resume(life)
 

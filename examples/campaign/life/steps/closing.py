@@ -14,11 +14,6 @@ from ..questions import ABSENT, Question
 from ..world import Life
 from .credentials import BACK_UP
 
-#: From this format, an owner can close a partner's entries, because the partner has to agree.
-AGREED_CLOSINGS_FORMAT = 5
-#: From this format, the `archive` jobs consent for the companies that have written nothing.
-SINGLE_CONSENT_FORMAT = 6
-
 
 def close_plain(life: Life) -> None:
     _close_new_space(life, "plain")
@@ -52,10 +47,7 @@ def close_sales(life: Life) -> None:
         books.close_at(company, period.prefix)
     _await_books(life, period)
 
-    # The records are dropped now, so the jobs or the command close their lasting private fields.
-    if life.format() < SINGLE_CONSENT_FORMAT:
-        for company in [owner, *life.partners(owner)]:
-            books.close_at(company, period.prefix)
+    # The records are dropped now, so the jobs close their lasting private fields.
     eventually(_require_parts_closed, owner, period.prefix)
     for company in life.companies:
         books.await_copy(period, company)
@@ -78,36 +70,24 @@ def _close_new_space(life: Life, kind: Kind) -> None:
 
 def _close(life: Life, period: Period, writer: Key, partner: Key | None) -> None:
     books, owner, prefix = life.feature(Books), period.owner, period.prefix
-    if life.format() < AGREED_CLOSINGS_FORMAT:
-        partner = None
     _prepare_archives(life)
     _fill(life, period, [writer, writer, partner or writer])
     if life.random.random() < 0.5:
         life.feature(Archive).await_height(life.await_level())
 
     books.close_at(owner, prefix)
-    asked = life.random.sample(life.partners(owner), len(life.companies) - 1)
-    if life.format() >= SINGLE_CONSENT_FORMAT:
-        asked = [partner.company] if partner else []
-    for company in asked:
+    asked = partner.company if partner else None
+    if asked:
         life.await_level()
-        closing = books.closing(prefix)
-        if partner:
-            require(not closing, f"{prefix} is frozen without {partner.company.name}")
-        else:
-            is_kept = closing and closing["phase"] in ("sealing", "copying")
-            require(is_kept, f"before {company.name} has agreed, the closing is {closing}")
+        require(not books.closing(prefix), f"{prefix} is frozen without {asked.name}")
         # The companies are asked in the same way for all kinds of prefix, so one kind is enough.
-        is_awaited = not partner or company is partner.company
-        if is_awaited and period.kind == "plain":
-            _require_asked(company, prefix, is_request=bool(partner))
-        if is_awaited:
-            partner = None
-        books.close_at(company, prefix)
+        if period.kind == "plain":
+            _require_asked(asked, prefix)
+        books.close_at(asked, prefix)
 
     # A company that keeps its books apart from its blocks must name that archive.
     for company in life.partners(owner):
-        if company in books.apart and company not in asked:
+        if company in books.apart and company is not asked:
             books.close_at(company, prefix)
     _await_books(life, period)
 
@@ -133,10 +113,9 @@ def _prepare_archives(life: Life) -> None:
         _choose_archives(life)
 
     # Otherwise its job would put the book beside the blocks.
-    if life.format() >= SINGLE_CONSENT_FORMAT:
-        for company in life.companies:
-            if company in books.apart:
-                company.configure(ask_before_closing=True)
+    for company in life.companies:
+        if company in books.apart:
+            company.configure(ask_before_closing=True)
 
 
 def _choose_archives(life: Life) -> None:
@@ -184,8 +163,8 @@ def _is_pending(company: Company, prefix: str) -> bool:
     return prefix in json.dumps(company.operate("member", "pending").json()["pending"])
 
 
-def _require_asked(company: Company, prefix: str, is_request: bool) -> None:
-    company.await_warning("request to close" if is_request else "space close")
+def _require_asked(company: Company, prefix: str) -> None:
+    company.await_warning("request to close")
     eventually(company.require_alert, "closing")
     require(_is_pending(company, prefix), f"`member pending` does not ask {company.name} to close")
 
@@ -202,16 +181,11 @@ def mistype(life: Life) -> None:
     life.feature(Archive).start_job(partner)
     life.await_level()
 
-    if life.format() < AGREED_CLOSINGS_FORMAT:
-        archive = books.archives_of(owner)[0]
-        outcome = owner.operate("space", "close", prefix, "--archive", archive)
-        outcome.failed_with(f"of {partner.name} for ever")
-    else:
-        books.close_at(owner, prefix)
-        life.await_level()
-        _require_asked(partner, prefix, is_request=True)
-        life.put(partner.billing, {current: "recalled"})
-        _give_up(life, prefix, owner, partner)
+    books.close_at(owner, prefix)
+    life.await_level()
+    _require_asked(partner, prefix)
+    life.put(partner.billing, {current: "recalled"})
+    _give_up(life, prefix, owner, partner)
 
     life.await_level()
     require(not books.closing(prefix), f"{prefix} stays frozen")

@@ -5,6 +5,7 @@ import shutil
 from .. import manual
 from ..business import deliveries, outbox
 from ..business.agreements import Agreements
+from ..business.confidential import Confidential
 from ..companies import Key
 from ..expect import require
 from ..world import Life
@@ -20,6 +21,11 @@ def employees(life: Life) -> list[Key]:
     return [key for company in life.companies for key in company.employees]
 
 
+def involve_in_agreement(life: Life, key: Key) -> None:
+    if life.has(Agreements):
+        life.feature(Agreements).involve(key)
+
+
 def send_consent(life: Life, block: manual.Block, key: Key) -> None:
     life.follow(block, key.machine, ORG=key.company.name, NAME=str(key.client))
     if key.machine is not key.company:
@@ -30,13 +36,7 @@ def send_consent(life: Life, block: manual.Block, key: Key) -> None:
 
 def register(life: Life, key: Key) -> None:
     send_consent(life, CONSENT, key)
-    if key.company.old_program:
-        consent = (key.company.dir / f"{key.client}.consent").read_text().strip()
-        without_reading_key = ":".join(consent.split(":")[:2])
-        key.company.operate("client", "add", str(key.client), without_reading_key).succeeded()
-        key.run("reading-key", "announce").succeeded()
-    else:
-        life.follow(ADD, key.company, NAME=str(key.client))
+    life.follow(ADD, key.company, NAME=str(key.client))
 
 
 def add(life: Life) -> None:
@@ -45,16 +45,17 @@ def add(life: Life) -> None:
     register(life, key)
     company.employees.append(key)
     life.await_level()
-    for owner in (company, life.pick(besides=company)):
-        space = next(it for it in life.model.spaces if it.owner is owner.identity)
-        life.follow(ADD_READER, owner, SPACE=space.prefix, READER=key.name)
-        space.readers.append(key)
+    if life.has(Confidential):
+        for owner in (company, life.pick(besides=company)):
+            space = next(it for it in life.model.spaces if it.owner is owner.identity)
+            life.follow(ADD_READER, owner, SPACE=space.prefix, READER=key.name)
+            space.readers.append(key)
     _require_logged(key, "named")
 
 
 def revoke(life: Life) -> None:
     key = life.random.choice(employees(life))
-    life.feature(Agreements).involve(key)
+    involve_in_agreement(life, key)
     life.retire(key)
     outcome = life.follow(REVOKE, key.company, NAME=str(key.client))
     key.company.employees.remove(key)
@@ -64,7 +65,7 @@ def revoke(life: Life) -> None:
 
 def replace_application(life: Life) -> None:
     key = life.pick().billing
-    life.feature(Agreements).involve(key)
+    involve_in_agreement(life, key)
     life.retire(key)
     with key.company.stopped("billing-*", "consortium-share@*", outbox.UNIT, deliveries.UNIT):
         outcome = life.follow(REPLACE, key.company, NAME="billing")

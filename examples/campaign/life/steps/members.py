@@ -3,8 +3,6 @@
 import shutil
 
 from .. import manual
-from ..business.agreements import Agreements
-from ..business.confidential import Confidential
 from ..companies import Company
 from ..expect import require, require_equal
 from ..machines import API_PORT, Outcome
@@ -18,7 +16,7 @@ LEAVE, SHUT_DOWN = manual.blocks("Leave the ledger")
 ANNOUNCE_ADDRESS, START_ELSEWHERE = manual.blocks("Move a member")
 REPLACE_IDENTITY, RESTART_JOBS = manual.blocks("Replace an identity key")
 (REJOIN,) = manual.blocks("Restore a member")
-RESTART, ALLOW = manual.blocks("Upgrade a member")
+(RESTART,) = manual.blocks("Upgrade a member")
 
 
 def open_business(life: Life, companies: list[Company]) -> None:
@@ -39,7 +37,7 @@ def join(life: Life) -> None:
         shutil.copy(company.dir / f"{company.name}.json", voter.dir)
         vote = life.follow(INVITE, voter, ORG=company.name)
         require(company.address in vote.messages, f"the voter does not see the address: {vote}")
-        if number == 0 and life.format() >= 4:
+        if number == 0:
             life.await_level()
             ballots = life.pick(besides=voter).operate("ballot", "list").succeeded()
             require(company.address in ballots.output, f"the ballot lacks the address: {ballots}")
@@ -57,7 +55,7 @@ def _prepare_departure(life: Life) -> Company:
     # The oldest member goes most often, so that ledgers outlive their founders.
     is_oldest = life.options.favours_departures or life.random.random() < 0.8
     company = life.upgraded()[0] if is_oldest else life.pick()
-    life.feature(Agreements).involve(company.billing)
+    keys.involve_in_agreement(life, company.billing)
     for feature in life.features:
         feature.release(company)
     for key in company.all_keys:
@@ -141,7 +139,5 @@ def upgrade(life: Life) -> None:
     company = next(it for it in life.companies if it.old_program)
     company.old_program = None
     life.follow(RESTART, company)
-    company.configure(api_ledger_keys=True)
-    life.follow(ALLOW, company, NAME="billing")
+    company.await_ready()
     life.follow(BACK_UP, company)
-    life.feature(Confidential).welcome(company)

@@ -46,7 +46,7 @@ def drop_readers(life: Life, keys: list[Key], cause: Outcome) -> None:
     for owner in _warned_owners(spaces, cause):
         life.follow(REPAIR, owner)
     for space in abandoned:
-        heirs = [it.identity for it in life.upgraded() if it.identity in space.readers]
+        heirs = [it.identity for it in life.companies if it.identity in space.readers]
         if heirs and is_modelled(space.prefix) and life.random.random() < 0.5:
             _take_over(life, space, heirs[0])
 
@@ -59,9 +59,6 @@ def _take_over(life: Life, space: Space, heir: Key) -> None:
         life.follow(APPROVE, voter, BALLOT=ballot["ballot"])
     space.owner = heir
     heir.company.await_warning("space repair")
-    if life.options.founding_format == 3:
-        # The heir may remember an earlier list of readers, and nobody has signed the changes.
-        life.follow_as(TRUST, heir, SPACE=space.prefix)
     life.follow(REPAIR, heir.company)
     life.await_level()
     for writer in space.readers:
@@ -86,12 +83,11 @@ def accept_new_key(life: Life, key: Key, cause: Outcome) -> None:
             readers += [space.owner, *space.readers]
         else:
             readers.append(space.owner)
-    if not key.client:
+    if not key.client and life.has(Sales):
         # Private fields trust a company's identity key, which vouches for its other keys.
         sales = life.feature(Sales)
         require(command in cause.messages or not sales.partners(key.company), str(cause))
-        if life.format() >= 5:
-            readers += [it for company in life.companies for it in sales.readers(company)]
+        readers += [it for company in life.companies for it in sales.readers(company)]
     machines = {it.machine: it for it in readers if it.machine not in (key.company, key.machine)}
     values = {"READER": key.name, "KEY": public_key}
     for reader in life.random.sample(list(machines.values()), len(machines)):

@@ -18,7 +18,7 @@ CHECKPOINT_DISTANCE_BLOCKS = 8
 
 def _shorten_retention(life: Life, watched: Company) -> None:
     """Always restarts `watched`, which would keep a snapshot that it has served for a minute."""
-    for company in life.upgraded():
+    for company in life.companies:
         if company is watched or company.settings().get("keep_hours") != 0:
             company.configure(keep_hours=0, keep_checkpoints=1)
             life.follow(RESTART, company)

@@ -184,8 +184,8 @@ const hasHiddenValue = (row, name) =>
   row.hidden_fields.some((hidden) => hidden.name === name && hidden.reason !== "forgotten");
 
 /**
- * Returns the number of erasures that the person has seen. Edition 1 does not count them, so there
- * a change states 0 if it fills a field that is shown as erased.
+ * Returns the number of erasures that the person has seen. An old erasure may have no count, so a
+ * change states 0 if it fills a field that is shown as erased.
  * @param {Row | undefined} row @param {Values} values @returns {number | undefined}
  */
 function erasuresSeen(row, values) {

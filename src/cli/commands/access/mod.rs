@@ -337,8 +337,8 @@ fn require_applied(applied: Applied) -> Result<(), Failure> {
         Applied::NotYet => Err(Failure::refused(
             ErrorName::NotReloaded,
             "the change was saved, but the running member has not loaded it, so it is not in force",
-            "check the member's log output for the reason. If the member still runs an earlier \
-             release, restart it. A program that embeds it with `api::serve` ignores tokens",
+            "check the member's log output for the reason. \
+             A program that embeds it with `api::serve` ignores tokens",
         )),
     }
 }

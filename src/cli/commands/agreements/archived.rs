@@ -38,11 +38,6 @@ pub(super) async fn run(
     };
 
     if let Some(path) = proof {
-        // Earlier releases can verify the proof of an ordinary agreement.
-        let query = match agreement.update {
-            Some(_) => query,
-            None => Query::Agreement(id),
-        };
         let page = source.first(query).await?;
         if page.answer.agreements.is_empty() {
             return Err(Failure::refused(

@@ -38,7 +38,6 @@ use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::terminal;
 use crate::cli::shell::values::{lifetime, party};
 use crate::client::entries::Error;
@@ -54,22 +53,6 @@ title, a file or fields to set is not sent, and any other one gets a warning.
 Examples:
   consortium agreement propose --with bob --for 7days put orders/17 chairs --as alice
   consortium agreement propose --with bob set --under packs/B1/ --if holder=alice holder=bob";
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum AgreementCommand {
-    /// Propose, accept, reject or show a transaction that several parties must accept.
-    #[command(subcommand, after_help = "Example:  consortium agreement list bob")]
-    Agreement(Action),
-    /// The earlier name of `agreement propose`.
-    #[command(hide = true, after_help = PROPOSE_HELP)]
-    Propose(ProposeArgs),
-    /// The earlier name of `agreement accept`.
-    #[command(hide = true)]
-    Accept(AcceptArgs),
-    /// The earlier name of `agreement reject`.
-    #[command(hide = true)]
-    Reject(AnswerArgs),
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct ProposeArgs {
@@ -102,8 +85,6 @@ pub(crate) struct ProposeArgs {
     #[command(flatten)]
     signing: Signing,
     #[command(flatten)]
-    near_miss: NearMiss,
-    #[command(flatten)]
     rewrite: Rewrite,
     /// The operation to agree on (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
@@ -128,7 +109,7 @@ pub(crate) struct AcceptArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Action {
+pub(crate) enum AgreementCommand {
     /// Propose a transaction that executes only when all named parties accept it.
     #[command(after_help = PROPOSE_HELP)]
     Propose(ProposeArgs),
@@ -163,13 +144,9 @@ pub(crate) enum Action {
 
 pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(), Failure> {
     match command {
-        AgreementCommand::Agreement(Action::Propose(args)) | AgreementCommand::Propose(args) => {
-            propose(common, args).await
-        }
-        AgreementCommand::Agreement(Action::Accept(args)) | AgreementCommand::Accept(args) => {
-            accept(common, &args.answer, &args.documents).await
-        }
-        AgreementCommand::Agreement(Action::Reject(args)) | AgreementCommand::Reject(args) => {
+        AgreementCommand::Propose(args) => propose(common, args).await,
+        AgreementCommand::Accept(args) => accept(common, &args.answer, &args.documents).await,
+        AgreementCommand::Reject(args) => {
             let reader = Reader::find(common, false).await?;
             let client = client_of(common, &reader, &args.signing).await?;
             let submitted = client.reject(args.agreement).await?;
@@ -179,23 +156,20 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             let document = json!({"id": args.agreement, "height": submitted.height});
             Output::new(common).document(&document, |_| "the agreement is rejected".to_owned())
         }
-        AgreementCommand::Agreement(Action::List { who }) => list(common, who).await,
-        AgreementCommand::Agreement(Action::Show {
+        AgreementCommand::List { who } => list(common, who).await,
+        AgreementCommand::Show {
             agreement,
             proof,
             source,
             signing,
-        }) => {
+        } => {
             if let Some(url) = &source.archive {
                 return archived::run(common, url, *agreement, proof.as_deref(), signing).await;
             }
 
             let reader = Reader::find(common, proof.is_some()).await?;
             let (page, mut agreement) = if let Some(path) = proof {
-                let mut page = reader.first(Query::Agreement(*agreement)).await?;
-                if page.answer.agreements.iter().any(Agreement::lacks_update) {
-                    page = reader.first(Query::AgreementTerms(*agreement)).await?;
-                }
+                let page = reader.first(Query::AgreementTerms(*agreement)).await?;
                 let found = take(page.clone().into(), *agreement)?;
                 error_probability::write_proof(path, &page.proof, &reader.targets).await?;
                 found
@@ -299,7 +273,7 @@ async fn accept(
     }
     documents.run(common, &writer, &plain).await?;
 
-    // Only an update asks, because release 0.4.0 accepts other agreements without a question.
+    // An update applies to whatever its records contain when it executes, so ask first.
     if agreement.update.is_some() && !confirm("Accept this agreement?") {
         let next = "repeat the command and answer y to accept it";
         return Err(Failure::refused(

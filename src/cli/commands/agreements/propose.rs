@@ -7,13 +7,11 @@ use super::trial::{self, Trial};
 use crate::api::Wait;
 use crate::application::kv;
 use crate::application::records::{Condition, Operation, Proposal, Transaction, Update};
-use crate::blocks::Feature;
 use crate::cli::commands::agreements::ProposeArgs;
 use crate::cli::shared::agreements::{Proposer, announce, encode, refuse_forgettable};
 use crate::cli::shared::attachments::finish_attachments;
 use crate::cli::shared::document_report::{explain, printer};
-use crate::cli::shared::formats::blame_format;
-use crate::cli::shared::operations::{operation_in, operation_of_json};
+use crate::cli::shared::operations::{operation_of, operation_of_json};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
@@ -38,7 +36,6 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     let proposer = Proposer {
         with: &args.with,
         signing: &args.signing,
-        near_miss: &args.near_miss,
     };
     let (targets, client) = proposer.connect_unchecked(common).await?;
     let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
@@ -47,7 +44,6 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         terms = requested.with_keys(&writer, id).await?.into();
     }
 
-    let has_sets = !terms.sets.is_empty();
     let prepared = Box::pin(prepare(common, args, &client, &writer, terms)).await;
     let Prepared {
         operation,
@@ -62,13 +58,7 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     let named = keystore.as_ref().zip(args.id.as_deref());
     let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
     let answer = writer.submit_new(&checked, named, Wait::Durable).await;
-    let answer = match args.set.unless_keys_changed(&writer, id, answer).await {
-        Err(failure) if has_sets => {
-            let blamed = blame_format(&targets, Feature::Updates, "setting fields", failure);
-            return Err(Box::pin(blamed).await);
-        }
-        answer => answer?,
-    };
+    let answer = args.set.unless_keys_changed(&writer, id, answer).await?;
     let submitted = &answer.submitted;
     finish_attachments(common, attachments.as_ref(), Some(submitted)).await;
     announce(common, &client, &args.with, &operation, submitted).await?;
@@ -96,7 +86,7 @@ async fn prepare<'a>(
     writer: &'a Writer,
     terms: Update,
 ) -> Result<Prepared<'a>, Failure> {
-    // Scripts for earlier releases may propose something that becomes valid later.
+    // A plain proposal may be meant to become valid later, so it only gets a warning.
     let must_pass = args.title.is_some() || !terms.sets.is_empty() || args.attach.is_given();
     let id = args.id.as_deref();
     let mut attachments = args.attach.plan(writer, &terms, id).await?;
@@ -219,7 +209,7 @@ fn terms_of(args: &ProposeArgs) -> Result<Update, Failure> {
             return Err(invalid("--hex cannot be used with JSON"));
         }
         [json] if json.starts_with('{') => operation_of_json(json, "records")?,
-        words => operation_in(words, args.absent, args.hex)?,
+        words => operation_of(words, None, args.absent, args.hex)?,
     };
 
     let empty = Transaction::default();

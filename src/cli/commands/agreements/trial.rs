@@ -16,7 +16,7 @@ pub(super) enum Trial {
     Passes,
     /// It would be rejected now, for the reason in this failure.
     Fails(Failure),
-    /// The members run an earlier release, or the credential may not read all that rules read.
+    /// No member responds, or the credential may not read all that rules read.
     Unavailable(Failure),
 }
 

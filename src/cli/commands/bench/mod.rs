@@ -334,8 +334,7 @@ impl Bench<'_> {
 
         let dir = TempDir::create("bench")?;
         let cluster = Cluster::create(dir.path(), &options)?;
-        // Another program may be an earlier release, which would reject the setting.
-        if self.args.cold && program.is_none() {
+        if self.args.cold {
             for member in cluster.all() {
                 limit_cache(&member.dir.join(CONFIG_FILE)).map_err(BenchError::Cold)?;
             }
@@ -354,7 +353,7 @@ impl Bench<'_> {
             }
         }
 
-        let mut processes = Processes::start_program(program, dir.path(), &options, say)?;
+        let mut processes = Processes::start(program, dir.path(), &options, say)?;
         let measured = until_signal(signals, async {
             processes.ready().await?;
             processes.write()?;
@@ -545,8 +544,8 @@ fn check_report(report: &Report) -> Result<(), Failure> {
             Exit::TimedOut,
             ErrorName::TimedOut,
             what,
-            "check that a quorum of members is running, or raise --seconds or --timeout. A ledger \
-             with a rulebook of edition 2 takes no values from `bench`",
+            "check that a quorum of members is running, or raise --seconds or --timeout. The \
+             ledger must take values from any key, as a new ledger of `dev` does",
         ));
     }
 

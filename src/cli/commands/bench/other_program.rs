@@ -1,6 +1,6 @@
 //! Finds the ledger format to use for the members of `--program` or `--baseline`.
 //!
-//! An earlier release cannot read the newest format, and no command prints the formats that it
+//! The previous release cannot read the newest format, and no command prints the formats that it
 //! supports. It is therefore asked to create a ledger, which has the newest format that it knows.
 
 use std::path::Path;

@@ -36,7 +36,7 @@ pub(crate) struct ConsentArgs {
 struct Consented {
     name: String,
     key: PublicKey,
-    /// The consent without the reading key, which every release accepts.
+    /// The consent without the reading key.
     consent: String,
     line: String,
 }
@@ -92,7 +92,7 @@ impl ConsentArgs {
         if let Some(last) = line.last_height() {
             say(format!(
                 "note: the line also announces the reading key, up to the ledger's height {last} \
-                 (see --height). For a member with an earlier release, cut it off at the second ':'"
+                 (see --height)"
             ));
         }
         say(format!(
@@ -152,15 +152,6 @@ pub(super) fn parse(
     };
     let next = ask_for_consent(&format!("{member}/{name}"));
     Err(Failure::usage(ErrorName::NoConsent, what, next))
-}
-
-/// Like [`parse`], without the reading key.
-pub(super) fn read_consent(
-    text: &str,
-    member: &str,
-    name: &str,
-) -> Result<Option<Consent>, Failure> {
-    Ok(parse(text, member, name)?.map(|line| line.consent))
 }
 
 pub(super) fn ask_for_consent(signer: &str) -> NextStep {

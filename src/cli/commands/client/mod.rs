@@ -91,7 +91,6 @@ pub(crate) enum ClientCommand {
     Accept(AcceptArgs),
     /// Revoke a client's name. Its key loses the rights that came with the name.
     #[command(after_help = "Example:  consortium client revoke billing --dir ledger/alice")]
-    #[command(alias = "strike")]
     Revoke {
         /// The client's name.
         name: String,
@@ -172,7 +171,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
             member,
         } => {
             check_name(name)?;
-            let may = rights.scopes_of_new_client()?;
+            let may = rights.scopes()?;
             let member = Member::find(common, &targets, member.clone()).await?;
 
             let given = key.as_deref().unwrap_or(name);

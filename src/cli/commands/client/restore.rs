@@ -8,7 +8,7 @@ use consortium_procedures::home::Home;
 use consortium_procedures::restore::clients::{Error, List, Request, RestoreClients};
 use serde::Serialize;
 
-use crate::cli::commands::client::consent::read_consent;
+use crate::cli::commands::client::consent;
 use crate::cli::commands::client::scopes::{self, May};
 use crate::cli::commands::client::{Member, refused, rights};
 use crate::cli::shared::membership::submit_operation::unreadable;
@@ -59,7 +59,7 @@ pub(super) async fn run(
         let text = member_dir::read_text(file)?;
         consents.push((
             file.clone(),
-            read_consent(text.trim(), &member.name, "NAME")?,
+            consent::parse(text.trim(), &member.name, "NAME")?.map(|line| line.consent),
         ));
     }
     let request = Request {

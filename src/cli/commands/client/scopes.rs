@@ -74,11 +74,6 @@ impl From<Error> for Failure {
                 error,
                 "ask only your own member: omit --api, or give its address and add --no-discovery",
             ),
-            Error::EarlierRelease => Self::refused(
-                ErrorName::NeedsNewerProgram,
-                error,
-                "upgrade and restart it, and then run `consortium client allow`",
-            ),
             Error::Request(error) => error.into(),
             Error::File(error) => error.into(),
         }
@@ -87,7 +82,7 @@ impl From<Error> for Failure {
 
 /// Says that the new client `name` cannot use the API yet, if any member accepts keys.
 pub(crate) async fn note_lack(targets: &Targets, name: &str) {
-    let directory = directory(targets).await.ok().flatten();
+    let directory = directory(targets).await.ok();
     if directory
         .is_some_and(|directory| directory.members.iter().any(|member| member.url.is_some()))
     {
@@ -105,7 +100,7 @@ pub(crate) async fn print_list(
     targets: &Targets,
     found: &Signers,
 ) -> Result<(), Failure> {
-    let directory = directory(targets).await.ok().flatten();
+    let directory = directory(targets).await.ok();
     let mut clients = directory
         .map(|directory| directory.clients)
         .unwrap_or_default();

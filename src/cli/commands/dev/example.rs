@@ -11,7 +11,7 @@ use std::process::Stdio;
 
 use consortium_datadir::config::VARIABLE_PREFIX;
 use consortium_desk::Server;
-use consortium_desk::example::{self, COMPANIES, PRICES, RULEBOOK};
+use consortium_desk::example::{self, COMPANIES};
 use futures_util::future::{select_all, try_join_all};
 use tokio::process::Command;
 
@@ -47,7 +47,7 @@ impl Example {
             servers: Vec::new(),
         };
         if !example.path(SET_UP).exists() {
-            say("approving the example's rulebook, and naming each company's desk");
+            say("naming each company's desk, and approving the example's rulebook");
             example.set_up().await?;
             example.write(SET_UP, "")?;
         }
@@ -96,7 +96,13 @@ impl Example {
     }
 
     async fn set_up(&self) -> Result<(), Failure> {
-        self.write("rulebook.toml", RULEBOOK)?;
+        // The rulebook lists desks as readers, so they need their names first.
+        try_join_all(
+            COMPANIES.map(async |(company, _)| self.command(company, &["desk", "setup"]).await),
+        )
+        .await?;
+
+        self.write("rulebook.toml", &example::rulebook())?;
         let rulebook = format!("{DESKS}/rulebook.toml");
         let [(first, _), others @ ..] = COMPANIES;
         self.command(first, &["rulebook", "propose", &rulebook])
@@ -105,16 +111,7 @@ impl Example {
             self.command(company, &["rulebook", "approve", &rulebook])
                 .await?;
         }
-
-        try_join_all(
-            COMPANIES.map(async |(company, _)| self.command(company, &["desk", "setup"]).await),
-        )
-        .await?;
-
-        let (prefix, [owner, partner]) = PRICES;
-        let desk = format!("{partner}/{KEY}");
-        let change = ["space", "change", prefix, "--add-readers", &desk];
-        self.command(owner, &change).await
+        Ok(())
     }
 
     /// Runs a command with the identity key of `company`.

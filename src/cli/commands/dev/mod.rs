@@ -1,5 +1,9 @@
 //! The `dev` command, which runs a test ledger on this machine until it receives a signal.
 //!
+//! A ledger that it founds is a scratch pad: it admits any key, its members require no credential,
+//! and it takes keys outside every space until it has a rulebook or a protected space. It also runs
+//! the members that `init` has created in one directory.
+//!
 //! It prints `CONSORTIUM_READY=1` once a transaction can be committed. A member that exits is not
 //! restarted, so that users can try out failures. The directory is kept afterwards.
 //! `consortium-admin` manages the member processes.
@@ -17,10 +21,9 @@ use tokio::time::sleep;
 
 use self::example::Example;
 use crate::application::Registry;
-use crate::cli::shared::engines::EngineArgs;
-use crate::cli::shared::founding::{
-    self, CheckpointsOfGenesis, FoundingArgs, Tables, ViewsOfGenesis,
-};
+use crate::blocks::{Clients, GENESIS_VERSION};
+use crate::cli::shared::founders::{print_created, say_how_to_start};
+use crate::cli::shared::founding::{ClientPolicy, FoundingArgs, Tables};
 use crate::cli::shared::plugins;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
@@ -34,6 +37,10 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> 
         args.founding.names = example::names();
     }
     let options = ledger_options(&args)?;
+    if args.no_start {
+        return found(common, &options);
+    }
+
     let limit = args
         .seconds
         .map(|given| seconds(given, "--seconds"))
@@ -44,12 +51,13 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> 
         Some(dir) => dir.clone(),
         None => temporary_path("dev")?,
     };
-    if let Ok(founded) = read_genesis(&dir.join("genesis.json")) {
-        args.engines.check_against(&founded.parameters)?;
-        args.founding.check_against(&founded)?;
+    match read_genesis(&dir.join("genesis.json")) {
+        Ok(founded) => args.founding.check_against(&founded, args.members)?,
+        Err(_) if args.example => {}
+        Err(_) => note_scratch_pad(&options),
     }
 
-    let mut processes = Processes::start(&dir, &options, say)?;
+    let mut processes = Processes::start(None, &dir, &options, say)?;
     let ready = tokio::select! {
         ready = processes.ready() => ready,
         () = signals.any() => {
@@ -71,6 +79,29 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> 
     processes.stop().await;
     note_temporary_dir(common, &dir);
     outcome
+}
+
+/// Founds a ledger in `--dir` without starting it.
+fn found(common: &Common, options: &LedgerOptions) -> Result<(), Failure> {
+    let what = "--no-start needs a directory to create the members in";
+    let next = "add --dir, as in `consortium dev --no-start --dir ledger`";
+    let dir = common.need_dir(what, next)?;
+
+    let genesis = options.create(dir)?;
+    note_scratch_pad(options);
+    print_created(common, &genesis, &dir.join("genesis.json"))?;
+    say_how_to_start(dir);
+    Ok(())
+}
+
+fn note_scratch_pad(options: &LedgerOptions) {
+    if options.parameters.is_scratch_pad() {
+        say(
+            "note: this ledger is a scratch pad. Anyone on this machine can read it and write to \
+             it, and it takes keys outside every space until it has a rulebook or a protected \
+             space. For real data, found a ledger with `consortium init`",
+        );
+    }
 }
 
 /// Starts the example if it `has_example`, says that the ledger is ready, and waits for `limit`.
@@ -118,21 +149,22 @@ async fn supervise(processes: &mut Processes, limit: Option<Duration>) {
 
 /// Validates the options of `dev` and returns them as settings.
 fn ledger_options(args: &DevArgs) -> Result<LedgerOptions, Failure> {
-    let founding = args.founding.founding()?;
-    let given = Some(args.members).filter(|given| usize::from(*given) != MEMBERS_DEFAULT);
-    let members = args.founding.members(given)?.unwrap_or(args.members);
+    let names = args.founding.checked_names()?;
+    let members = args.founding.members(args.members)?;
+    let members = members.unwrap_or(MEMBERS_DEFAULT);
     let mut options = LedgerOptions {
+        name: args.name.clone(),
         observers: args.observers,
-        founding,
+        parameters: args.founding.parameters(args.format, members.into())?,
         ..LedgerOptions::new(members, args.tables.name())
     };
 
-    let parameters = &mut options.parameters;
-    parameters.application = args.founding.application()?;
-    parameters.views = founding::view_rules(&args.views)?;
-    parameters.checkpoints = args.checkpoints.rules()?;
-    args.engines.apply_to(parameters, members.into())?;
+    options.founding.names = names;
+    options.founding.version = args.format;
     options.config.neighbours.overlay = plugins::known_overlay(&args.overlay)?;
+    if args.clients.is_some() {
+        options.parameters.clients = Clients::members();
+    }
     Ok(options)
 }
 
@@ -177,17 +209,18 @@ fn print_ready(common: &Common, processes: &Processes, links: Option<&str>) {
     }
 }
 
-/// Returns the commands to try first: the application's sample operation, or else `status`.
+/// Returns the commands to try first: the application's sample operation on a scratch pad, and
+/// otherwise `status`.
 fn first_steps(cluster: &Cluster, dir: &Path) -> String {
     let command = format!("  {} --dir {}", program(), word(dir));
     let genesis = read_genesis(&cluster.genesis).ok();
-    let operation = genesis.and_then(|genesis| {
-        let registry = Registry::standard().ok()?;
-        let plugin = registry.get(genesis.parameters.application_name()).ok()?;
-        (plugin.make)().first_operation()
-    });
+    let Some(genesis) = genesis.filter(|genesis| genesis.parameters.is_scratch_pad()) else {
+        return format!("{command} status\n");
+    };
 
-    match operation {
+    let name = genesis.parameters.application_name();
+    let plugin = Registry::standard().and_then(|registry| registry.get(name));
+    match plugin.ok().and_then(|plugin| (plugin.make)().first_operation()) {
         Some(operation) => {
             let operation = operation.to_string();
             let operation = word(Path::new(&operation));
@@ -226,9 +259,15 @@ fn members_table(cluster: &Cluster) -> String {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DevArgs {
-    /// Number of voting members.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=128))]
-    pub(crate) members: u16,
+    /// Number of voting members [default: 4].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
+    pub(crate) members: Option<u16>,
+    /// Name of the ledger.
+    #[arg(long, default_value = "dev")]
+    pub(crate) name: String,
+    /// Only create the ledger in --dir, and do not start it.
+    #[arg(long, conflicts_with_all = ["example", "seconds"])]
+    pub(crate) no_start: bool,
     /// Start the example's six companies with their rulebook, some data and a desk each.
     #[arg(long, conflicts_with_all = ["members", "names", "format", "application"])]
     pub(crate) example: bool,
@@ -240,16 +279,17 @@ pub(crate) struct DevArgs {
     /// Stop this many seconds after the ledger is ready.
     #[arg(long)]
     pub(crate) seconds: Option<f64>,
-    #[command(flatten)]
-    pub(crate) engines: EngineArgs,
     /// Overlay that connects the members (see `consortium overlays`).
     #[arg(long, default_value = "full-gossip")]
     pub(crate) overlay: String,
     /// Storage engine for each member's local database.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) tables: Tables,
-    #[command(flatten)]
-    pub(crate) views: ViewsOfGenesis,
-    #[command(flatten)]
-    pub(crate) checkpoints: CheckpointsOfGenesis,
+    /// Format of the ledger, for tests of upgrades.
+    #[arg(long, hide = true, default_value_t = GENESIS_VERSION)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(GENESIS_VERSION)))]
+    pub(crate) format: u8,
+    /// Who may submit, for tests of upgrades.
+    #[arg(long, hide = true, value_enum, requires = "format")]
+    pub(crate) clients: Option<ClientPolicy>,
 }

@@ -15,7 +15,6 @@ use crate::cli::shared::rejection::judge;
 use crate::cli::shared::writer::{Rewrite, Writer};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::{Common, Signing};
-use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::{lifetime, party};
 
@@ -40,8 +39,6 @@ pub(crate) struct PutArgs {
     #[command(flatten)]
     signing: Signing,
     #[command(flatten)]
-    near_miss: NearMiss,
-    #[command(flatten)]
     rewrite: Rewrite,
 }
 
@@ -58,12 +55,11 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
     let (targets, client) = if args.with.is_empty() {
         let targets = Targets::find(common)?;
         let client = targets.client(args.signing.secret(common)?).await?;
-        (targets, args.near_miss.apply(client))
+        (targets, client)
     } else {
         let proposer = Proposer {
             with: &args.with,
             signing: &args.signing,
-            near_miss: &args.near_miss,
         };
         proposer.connect(common, &trial).await?
     };

@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use consortium_procedures::import::{self, Import};
 use consortium_rulebook::Rulebook;
 use consortium_sheets::{
-    Encoding, Kind, Layout, Locale, Options, Preview, Problem, Reader, UtcOffset,
+    Encoding, Kind, Layout, Locale, Options, Preview, Reader, UtcOffset,
 };
 use consortium_util::text_file;
 
@@ -24,7 +24,6 @@ use crate::cli::shell::lists;
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
-use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::party;
 
@@ -104,8 +103,6 @@ pub(crate) struct ImportArgs {
     dry_run: bool,
     #[command(flatten)]
     signing: Signing,
-    #[command(flatten)]
-    near_miss: NearMiss,
 }
 
 /// The variants have no doc comments, to keep `--help` short.
@@ -163,7 +160,6 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         ));
     }
     let client = targets.client(args.signing.secret(common)?).await?;
-    let client = args.near_miss.apply(client);
 
     let rulebook = match import::rulebook(&client).await? {
         Some(Err(error)) => {
@@ -173,10 +169,6 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
             None
         }
         found => found.and_then(Result::ok),
-    };
-    let similar = match &rulebook {
-        Some(book) if args.key_column.is_empty() => import::similar_prefix(book, &args.prefix),
-        Some(_) | None => None,
     };
     let options = reading_options(args, layout, rulebook);
     let stated_header_row = options.layout.header_row;
@@ -190,19 +182,7 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         say(format!("note: the layout is saved in {}", path.display()));
     }
 
-    let reader = Reader::new(preview).map_err(|error| {
-        let mut failure = unreadable(&args.path, &error);
-        if let Some(prefix) = similar
-            && matches!(&*error.problem, Problem::NoColumn { name, .. } if name == "key")
-        {
-            failure.next = format!(
-                "did you mean --prefix {prefix}, whose keys the rulebook gives? Otherwise name the \
-                 column with --key-column"
-            )
-            .into();
-        }
-        failure
-    })?;
+    let reader = Reader::new(preview).map_err(|error| unreadable(&args.path, &error))?;
     for note in reader.notes() {
         say(format!("note: {note}"));
     }
@@ -215,7 +195,6 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
             Existing::Update => import::Existing::Update,
         },
         is_dry_run: args.dry_run,
-        allows_near_misses: args.near_miss.allow_near_miss,
     };
     // A missing home directory is reported only when a row needs it.
     let keystore = packaged::keystore().ok();

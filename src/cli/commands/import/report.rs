@@ -227,22 +227,15 @@ impl<'a> Report<'a> {
             ),
             Error::Cancelled => Failure::refused(ErrorName::Interrupted, error, ""),
             Error::Temporary(error) => temporary(error),
-            Error::NotYetPrivate { .. } => Failure::refused(
-                ErrorName::WouldPublish,
-                error,
-                "wait until that rulebook is in effect, or reject it and add --allow-near-miss if \
-                 every member may read the field",
-            ),
             Error::PrivateKey { .. } => Failure::refused(
                 ErrorName::WouldPublish,
                 error,
                 "give --key-column a column that is not private",
             ),
             Error::OutsideSpace { .. } => Failure::refused(
-                ErrorName::NearMiss,
+                ErrorName::Undeclared,
                 error,
-                "correct --prefix or the key, or add --allow-near-miss if every member may read \
-                 the field",
+                "correct --prefix or the key, or declare the space in the rulebook",
             ),
             Error::Batch { .. } => {
                 Failure::usage(ErrorName::TooLarge, error, "shorten the longest rows")

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use consortium_datadir::{Config, member_dir};
 use consortium_procedures::founders::public;
 
-use crate::cli::shared::founders::generate_serving;
+use crate::cli::shared::founders::generate;
 use crate::cli::shared::membership::submit_operation;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
@@ -40,7 +40,7 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
     if args.api_port.is_some() && member_dir::has_settings(dir) {
         say(
             "note: --api-port has no effect, because member.toml already exists. Set listen_api \
-             and api_ledger_keys there",
+             there",
         );
     }
 
@@ -67,7 +67,7 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
             let usual = common
                 .is_packaged
                 .then(|| Config::default().listen_api.port());
-            generate_serving(dir, &name, &args.address, args.api_port.or(usual))?
+            generate(dir, &name, &args.address, args.api_port.or(usual))?
         }
         KeyAction::Rotate => return on_runtime(submit_operation::renew(common)),
         KeyAction::Protect | KeyAction::Unprotect => unreachable!("they were handled above"),
@@ -97,8 +97,8 @@ pub(crate) struct KeyArgs {
     /// HOST:PORT at which other members reach it [default: a free loopback port].
     #[arg(long, default_value = "")]
     pub(crate) address: String,
-    /// Serve the API on this port, with TLS, to the keys that the ledger knows [default: 7200 for
-    /// the package's member, and otherwise plain HTTP on loopback].
+    /// Serve the API to other machines on this port [default: 7200 for the package's member, and
+    /// otherwise only this machine can reach the API].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) api_port: Option<u16>,
 }
@@ -115,29 +115,4 @@ pub(crate) enum KeyAction {
     Protect,
     /// Store protected keys in plain text again.
     Unprotect,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn joining_adds_api_hosts_to_new_settings_but_not_to_those_of_an_earlier_release() {
-        for earlier in [None, Some("name = \"erin\"")] {
-            let dir = tempfile::tempdir().expect("a directory");
-            let (dir, address) = (dir.path(), "127.0.0.1:7100");
-            consortium_datadir::keys::generate(dir, "erin", address).expect("keys");
-            let path = dir.join("member.toml");
-            if let Some(text) = earlier {
-                std::fs::write(&path, text).expect("written");
-            }
-            member_dir::prepare_to_join(dir, None).expect("prepared");
-            let text = std::fs::read_to_string(path).expect("settings");
-            assert_eq!(
-                text.contains("\napi_hosts = []"),
-                earlier.is_none(),
-                "{text}"
-            );
-        }
-    }
 }

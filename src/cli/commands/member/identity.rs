@@ -118,8 +118,7 @@ impl From<Error> for Failure {
             Error::NotLoaded => Self::refused(
                 ErrorName::NotReloaded,
                 error,
-                "run this command as the member's user, and look for the reason in its log output. \
-                 If it still runs an earlier release, restart it with this one",
+                "run this command as the member's user, and look for the reason in its log output",
             ),
             Error::NotRenewed { source } => {
                 say("note: the identity was replaced, and only `consortium key rotate` remains");

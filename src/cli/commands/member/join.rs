@@ -55,7 +55,7 @@ pub(crate) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
         let api_port = common
             .is_packaged
             .then(|| Config::default().listen_api.port());
-        founders::generate_serving(dir, &name, address, api_port)?;
+        founders::generate(dir, &name, address, api_port)?;
         install_genesis(dir, common.genesis.as_deref())?;
     }
 

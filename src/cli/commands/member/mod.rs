@@ -73,12 +73,6 @@ pub(crate) enum MemberCommand {
     /// Report that this member has caught up and can join the committee.
     #[command(after_help = "Example:  consortium member caught-up --dir delta")]
     CaughtUp,
-    /// The earlier name of `ballot approve`.
-    #[command(hide = true)]
-    Approve(ballots::ApproveArgs),
-    /// The earlier name of `ballot reject`.
-    #[command(hide = true)]
-    Reject(ballots::VoteArgs),
     /// Propose to remove a member.
     #[command(after_help = "Example:  consortium member remove bob --dir ledger")]
     Remove {
@@ -176,7 +170,7 @@ pub(crate) enum MemberCommand {
 /// The option that fixes the name of an invited member.
 #[derive(Debug, Args)]
 pub(crate) struct InvitedName {
-    /// The only name under which the key may join [default: any name]. Needs format 3.
+    /// The only name under which the key may join [default: any name].
     #[arg(long)]
     name: Option<String>,
 }
@@ -283,8 +277,6 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             return identity::run(common, targets, address).await;
         }
         MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
-        MemberCommand::Approve(args) => return ballots::approve(common, targets, args).await,
-        MemberCommand::Reject(args) => return ballots::reject(common, targets, args).await,
         MemberCommand::Remove { id, gone } => {
             return departure::remove(common, targets, id, *gone).await;
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Subcommand;
 use consortium_datadir::keys;
+use consortium_overlays::UserEvent;
 
 use crate::api::{UserEventEntry, UserEventOrder};
 use crate::blocks::time;
@@ -15,7 +16,6 @@ use crate::cli::shell::output::Output;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal::printable;
 use crate::client::Api;
-use crate::membership::UserEvent;
 
 /// How often `--follow` polls.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);

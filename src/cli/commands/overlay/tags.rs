@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use clap::Args;
 use consortium_datadir::NodeError;
 use consortium_node::overlay::files::{read_tags, write_tags};
+use consortium_overlays::Tags;
 
 use crate::cli::commands::overlay::folders;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::lists;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
-use crate::membership::Tags;
 
 #[derive(Debug, Args)]
 pub(crate) struct TagsArgs {

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use consortium_procedures::documents::erase::{self, Gap, Kept};
-use consortium_rulebook::Edition;
 
 use crate::api::Wait;
 use crate::cli::shared::document_report::how_to_erase;
@@ -14,7 +13,6 @@ use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{say, warn};
-use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::cli::shell::values::key_of;
@@ -44,8 +42,6 @@ pub(crate) struct ForgetArgs {
     dry_run: bool,
     #[command(flatten)]
     signing: Signing,
-    #[command(flatten)]
-    near_miss: NearMiss,
 }
 
 pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
@@ -63,7 +59,6 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
         args.signing.secret(common)?
     };
     let client = targets.client_of(secret, options).await?;
-    let client = args.near_miss.apply(client);
     let mut writer = Writer::new(&targets, &client, &args.signing);
     if let Some(url) = &args.archive
         && targets.genesis.is_some()
@@ -181,15 +176,8 @@ async fn forget_fields(
         return Ok(());
     }
 
-    // Scripts for edition 1 rely on the exit status 0.
     let others = terminal::line(&Vec::from_iter(written.unerased_by).join(", "));
     let next = format!("ask {others} to run this command too");
-    let book = writer.entries.rulebook().await.ok().flatten();
-    if book.is_some_and(|book| book.edition() == Edition::First) {
-        say(format!("next: the erasure may be incomplete, so {next}"));
-        return Ok(());
-    }
-
     let what = "the erasure is incomplete, because other companies have versions of their own";
     Err(Failure::refused(ErrorName::ErasureIncomplete, what, next))
 }

@@ -97,7 +97,7 @@ pub(crate) enum RecordsCommand {
     #[command(after_help = "Example:  consortium forget people/17 --as alice")]
     Forget(ForgetArgs),
     /// Show each member's use of the shared resources, or propose shares and removals.
-    #[command(alias = "usage", after_help = quota::HELP)]
+    #[command(after_help = quota::HELP)]
     Quota {
         #[command(subcommand)]
         command: Option<quota::QuotaCommand>,

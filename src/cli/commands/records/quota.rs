@@ -49,7 +49,6 @@ pub(crate) enum QuotaCommand {
     },
     /// Put the removal of all spaces and records of an account to a ballot.
     #[command(after_help = "Example:  consortium quota remove-data mallory")]
-    #[command(alias = "remove")]
     RemoveData {
         #[command(flatten)]
         account: Account,

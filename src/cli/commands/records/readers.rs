@@ -176,7 +176,11 @@ impl NewReaders {
 
 impl ReaderChanges {
     pub(crate) fn is_given(&self) -> bool {
-        self.new_epoch || !self.add_readers.is_empty() || !self.remove_readers.is_empty()
+        self.new_epoch || self.changes_names()
+    }
+
+    pub(crate) fn changes_names(&self) -> bool {
+        !self.add_readers.is_empty() || !self.remove_readers.is_empty()
     }
 
     /// Changes the readers of the space at `prefix`. Unless `is_last` is false because other

@@ -6,13 +6,16 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use consortium_rulebook::Rulebook;
 use consortium_rules::Revision;
 use serde_json::json;
 
 use crate::api::Wait;
+use crate::application::records::unstable::is_for_programs;
 use crate::application::records::{
     Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
 };
@@ -21,10 +24,10 @@ use crate::cli::commands::records::close::{self, CloseArgs};
 use crate::cli::commands::records::readers::{self, NewReaders, ReaderChanges, ReadersCommand};
 use crate::cli::commands::records::{Reading, quota, space_rules};
 use crate::cli::shared::membership::application_ballot::{Preview, move_application};
+use crate::cli::shared::membership::lookup;
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shared::rejection::rejection;
-use crate::cli::shared::rules::revision::{Switch, as_stored};
 use crate::cli::shared::rules::warnings::Access;
 use crate::cli::shared::rules::{file, frozen};
 use crate::cli::shared::{page_tables, private_fields, signers};
@@ -41,6 +44,7 @@ use crate::crypto::SecretKey;
 
 pub(super) const HELP: &str = "\
 WHO is a member (alice), one of its clients (alice/billing), a public key, or 'everybody'.
+Once the ledger has a rulebook, only `consortium rulebook propose` creates or changes spaces.
 
 Examples:
   consortium space create invoices/ --writers alice,bob --once --as alice
@@ -75,10 +79,7 @@ pub(crate) enum SpaceCommand {
         terms: Terms,
     },
     /// List the spaces that overlap a prefix, with their rules.
-    #[command(
-        alias = "list",
-        after_help = "Example:  consortium space show invoices/"
-    )]
+    #[command(after_help = "Example:  consortium space show invoices/")]
     Show {
         /// The prefix to look at [default: all spaces].
         #[arg(default_value = "", hide_default_value = true)]
@@ -247,6 +248,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 is_forgettable: *forgettable,
             };
             let new = NewSpace::new(key_of(prefix, terms.hex)?, rules);
+            check_no_rulebook(common, &new.prefix).await?;
             create(common, new, *evict, readers, terms).await?;
 
             if readers.is_given() {
@@ -291,6 +293,11 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 ));
             }
 
+            let prefix = key_of(prefix, terms.hex)?;
+            if change != SpaceChange::default() || terms.rules.is_some() && !*dry_run {
+                check_no_rulebook(common, &prefix).await?;
+            }
+
             if let Some(path) = &terms.rules {
                 if change != SpaceChange::default() || readers.is_given() {
                     let what = "--rules cannot be combined with other changes";
@@ -301,7 +308,6 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                     ));
                 }
 
-                let prefix = key_of(prefix, terms.hex)?;
                 let Some(operation) = prepare_rules(common, &prefix, path, *dry_run).await? else {
                     return Ok(());
                 };
@@ -313,11 +319,15 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             }
 
             if readers.is_given() {
-                let prefix = key_of(prefix, terms.hex)?;
                 let is_last = change == SpaceChange::default();
-                readers
-                    .apply(common, prefix, &terms.signing, is_last)
-                    .await?;
+                let applied = readers.apply(common, prefix.clone(), &terms.signing, is_last);
+                if let Err(failure) = applied.await {
+                    // Only the members can tell whether the same names would still read.
+                    if *failure.name == ErrorName::of_result(Code::Denied as u16) && readers.changes_names() {
+                        check_no_rulebook(common, &prefix).await?;
+                    }
+                    return Err(failure);
+                }
                 if is_last {
                     return Ok(());
                 }
@@ -332,7 +342,6 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 ));
             }
 
-            let prefix = key_of(prefix, terms.hex)?;
             let operation = Operation::ChangeSpace(prefix.clone(), change);
             if *vote {
                 return propose(common, prefix, operation, &terms.signing, preview).await;
@@ -348,6 +357,11 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             signing,
         } => {
             let prefix = key_of(prefix, *hex)?;
+            let book = governing_rulebook(common, &prefix).await?;
+            if book.is_some_and(|book| book.space_of(&prefix).is_some()) {
+                return Err(needs_rulebook());
+            }
+
             let remove = if *entries {
                 Operation::ClearSpace
             } else {
@@ -381,8 +395,7 @@ async fn create(
 
     if let Some(path) = &terms.rules {
         let rules = file::some_rules(path, Revision::NEWEST)?;
-        let (source, switch) = members(common).await?;
-        let rules = as_stored(switch, path, rules)?;
+        let source = members(common).await?;
         let own = Access {
             prefix: &prefix,
             rules: &new.rules,
@@ -418,7 +431,7 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
 
     let claim = Operation::ClaimSpace(prefix.clone(), new.rules.clone());
     let reader = Reader::find(common, false).await?;
-    note_unknown_names(&reader, &bytes_of(&claim)?).await;
+    check_names(&reader, &bytes_of(&claim)?).await?;
     let client = client_of(&reader, signing.or_member(common, None)?).await?;
 
     let own = BTreeSet::from([Who::Key(client.public())]);
@@ -460,8 +473,7 @@ async fn prepare_rules(
     is_dry_run: bool,
 ) -> Result<Option<Operation>, Failure> {
     let rules = file::rules(path, Revision::NEWEST)?;
-    let (source, switch) = members(common).await?;
-    let rules = as_stored(switch, path, rules)?;
+    let source = members(common).await?;
 
     let listed = source.first(Query::Spaces(Range::of(prefix.clone())));
     let spaces = listed.await?.answer.spaces;
@@ -472,22 +484,11 @@ async fn prepare_rules(
     let targets = Targets::find(common)?;
     let report = frozen::warn(&targets, &rules, space, is_dry_run).await;
 
-    let current = source.first(Query::Rules(prefix.clone(), None)).await?;
-    let current = current.answer.rules;
-    if let Some(switch) = switch
-        && let Some(set) = &current
-        && switch.has_left_behind(set)
-    {
-        say(
-            "warning: this moves the rules to revision 2 of the language, which admits fractions. \
-             For example, new.cents > 0 is then true for 0.5",
-        );
-    }
-
     if !is_dry_run {
+        let current = source.first(Query::Rules(prefix.clone(), None)).await?;
         return Ok(Some(Operation::SetRules {
             prefix: prefix.clone(),
-            replaces: current.map_or(0, |set| set.number),
+            replaces: current.answer.rules.map_or(0, |set| set.number),
             rule_set: rules.to_bytes().into(),
         }));
     }
@@ -510,11 +511,46 @@ async fn prepare_rules(
     Ok(None)
 }
 
-/// Returns the members, and what they say about the revision of new rules.
-async fn members(common: &Common) -> Result<(ReadSource, Option<Switch>), Failure> {
+async fn members(common: &Common) -> Result<ReadSource, Failure> {
     let reader = Reader::find(common, false).await?;
-    let switch = Switch::ask(&reader.targets).await;
-    Ok((ReadSource::Members(Box::new(reader)), switch))
+    Ok(ReadSource::Members(Box::new(reader)))
+}
+
+/// Returns the rulebook in effect if it governs the space at `prefix`. If this key cannot read it,
+/// the members still enforce it.
+async fn governing_rulebook(
+    common: &Common,
+    prefix: &[u8],
+) -> Result<Option<Arc<Rulebook>>, Failure> {
+    if is_for_programs(prefix) {
+        return Ok(None);
+    }
+
+    let reader = Reader::find(common, false).await?;
+    let entries = reader.targets.asks().entries(&reader.rules);
+    Ok(entries.rulebook().await.ok().flatten())
+}
+
+/// Fails if only a rulebook may create or change the space at `prefix`. A ballot would otherwise
+/// fail only with its last vote.
+async fn check_no_rulebook(common: &Common, prefix: &[u8]) -> Result<(), Failure> {
+    match governing_rulebook(common, prefix).await? {
+        Some(_) => Err(needs_rulebook()),
+        None => Ok(()),
+    }
+}
+
+fn needs_rulebook() -> Failure {
+    Failure::refused(
+        ErrorName::Denied,
+        "this ledger has a rulebook, so only a new rulebook can change its spaces",
+        next![
+            "save the rulebook with ",
+            on_ledger("rulebook export"),
+            ", edit the file, and run ",
+            on_ledger("rulebook propose FILE"),
+        ],
+    )
 }
 
 fn no_space() -> Failure {
@@ -547,7 +583,7 @@ async fn propose(
         return Err(no_space());
     }
 
-    note_unknown_names(&reader, &encoded).await;
+    check_names(&reader, &encoded).await?;
     warn_of_removal(&operation, &found.answer.spaces);
     move_application(&signing.of_member(common)?, encoded, preview).await
 }
@@ -562,14 +598,8 @@ fn warn_of_removal(operation: &Operation, spaces: &[Space]) {
         return;
     }
 
-    // Clients refuse to write a confidential key that has no space.
-    let later_writes = if prefix.starts_with(b"_private/") {
-        ""
-    } else {
-        ", and later writes there will be plain and permanent"
-    };
     say(format!(
-        "warning: removing the forgettable space '{}' erases every record in it{later_writes}",
+        "warning: removing the forgettable space '{}' erases every record in it",
         terminal::bytes(prefix)
     ));
 }
@@ -601,7 +631,7 @@ async fn submit(
     // error if the ledger does not run the `records` application.
     let query = Query::Spaces(Range::of(prefix.clone()));
     let before = reader.first(query).await?.answer.spaces;
-    note_unknown_names(&reader, &encoded).await;
+    check_names(&reader, &encoded).await?;
     warn_of_removal(operation, &before);
 
     let owner = before
@@ -685,12 +715,12 @@ async fn execute(
 }
 
 /// Prints a note for each new writer or owner whose name the ledger does not know, which is usually
-/// a typo.
+/// a typo. Fails for a member's id, which looks like a public key although nobody holds that key.
 ///
 /// The ledger itself would not catch the mistake in time. It accepts client names that are not
 /// registered yet. It rejects an unknown member only when the operation executes, which for a
 /// ballot is after the last vote.
-async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
+async fn check_names(reader: &Reader, operation: &[u8]) -> Result<(), Failure> {
     let named: Vec<Who> = match Operation::from_bytes(operation) {
         Ok(Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules)) => {
             rules.writers.into_iter().collect()
@@ -699,8 +729,17 @@ async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
         Ok(Operation::ChangeSpace(_, change)) => {
             change.add_writers.into_iter().chain(change.owner).collect()
         }
-        Ok(_) | Err(_) => return,
+        Ok(_) | Err(_) => return Ok(()),
     };
+
+    for who in named.iter().filter(|who| matches!(who, Who::Key(_))) {
+        let members = lookup::signers(&reader.targets).await.unwrap_or_default();
+        if let Some(name) = who.to_string().parse().ok().and_then(|id| members.get(&id)) {
+            let what = format!("{who} is the id of a member, and not a public key");
+            let next = format!("give the member's name, {}", terminal::line(name));
+            return Err(Failure::usage(ErrorName::InvalidName, what, next));
+        }
+    }
 
     let named = named.iter().filter(|who| who.member().is_some());
     let names: Vec<String> = named.map(ToString::to_string).collect();
@@ -710,4 +749,5 @@ async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
         .map(str::to_owned)
         .collect();
     signers::note_unknown_signers(&reader.targets, &names).await;
+    Ok(())
 }

@@ -18,14 +18,13 @@ use crate::cli::shared::listing::Listing;
 use crate::cli::shared::private_fields::leave_out_field_spaces;
 use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shared::rule_text::as_file;
-use crate::cli::shared::rules::revision::Switch;
 use crate::cli::shared::rules::warnings::{self, Access};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{Piece, next, on_ledger};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{self, Output, say};
 use crate::cli::shell::terminal;
-use crate::client::{AskError, Page};
+use crate::client::Page;
 
 /// `space show` prints rules only if it lists at most this many spaces, because each needs a query.
 const SHOWN_MAX: usize = 32;
@@ -75,19 +74,6 @@ pub(crate) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     }
     listing.finish(source.chance().await)?;
 
-    if let ReadSource::Members(reader) = &source
-        && !sets.is_empty()
-        && let Some(switch) = Switch::ask(&reader.targets).await
-    {
-        for set in sets.iter().filter(|set| switch.has_left_behind(set)) {
-            say(format!(
-                "note: the rules of {} have revision 1 of the language, which fails on fractions. \
-                 Setting them again moves them to revision 2",
-                terminal::bytes(&set.prefix)
-            ));
-        }
-    }
-
     if let [space] = &spaces[..]
         && let Some(rules) = sets.first().and_then(RuleVersion::compile)
     {
@@ -123,16 +109,9 @@ async fn current(
     let query = Query::Rules(prefix.clone(), None);
     let mut page = None;
     if let ReadSource::Members(reader) = source {
-        match reader
-            .targets
-            .asks()
-            .query(query.clone(), &reader.rules)
-            .await
-        {
-            // Members of earlier releases lack this route, and their ledger has no rules.
-            Err(AskError::Problem(problem)) if problem.status == 404 => return Ok(None),
-            found => page = found.ok().filter(|page| page.height >= listed.height),
-        }
+        let members = reader.targets.asks();
+        let found = members.query(query.clone(), &reader.rules).await;
+        page = found.ok().filter(|page| page.height >= listed.height);
     }
 
     let page = match page {

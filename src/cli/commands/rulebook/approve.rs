@@ -7,16 +7,13 @@ use consortium_procedures::home::Home;
 use consortium_procedures::rulebook::{
     self, Approval, Depth, Outcome, Plan, Records, missing_in_words, possible_readers,
 };
-use consortium_rulebook::Edition;
 use serde_json::json;
 
 use crate::application::records::{OpenRulebook, Who};
-use crate::blocks::Feature;
 use crate::cli::commands::rulebook::check;
 use crate::cli::commands::rulebook::plan::{self, Named};
 use crate::cli::shared::confidential::announce_local;
 use crate::cli::shared::effects::confirm;
-use crate::cli::shared::formats::blame_format;
 use crate::cli::shared::rulebook::{plan_json, plan_text};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::{Common, Signing};
@@ -42,10 +39,7 @@ pub(super) async fn propose(
 
     let plan = Plan::of_text(records, &text, Some(&member), Depth::Quick).await?;
     check::require_ok(path, &plan.check())?;
-    match sign(common, targets, records, identity, &plan, None).await {
-        Ok(()) => Ok(()),
-        Err(failure) => Err(blame_format(targets, Feature::Rulebooks, "a rulebook", failure).await),
-    }
+    sign(common, targets, records, identity, &plan, None).await
 }
 
 pub(super) async fn approve(
@@ -101,7 +95,7 @@ async fn sign(
     }
 
     let home = Home::from_environment(None);
-    let approval = Approval::new(records, &home, identity.clone(), plan, id)?;
+    let approval = Approval::new(records, &home, identity, plan, id)?;
     if plan.already_in_effect().is_none() && !confirm("Approve this rulebook?") {
         let next = "repeat the command and answer y to approve it";
         return Err(Failure::refused(
@@ -119,11 +113,6 @@ async fn sign(
 
     let mut ignore = |event: Infallible| match event {};
     let outcome = consortium_procedures::run(approval, &mut ignore).await?;
-
-    if matches!(outcome, Outcome::InEffect { .. }) && plan.book.edition() >= Edition::Second {
-        let note = "note: the rulebook is in effect, and the members are counting its totals";
-        Box::pin(rulebook::finish_counting(targets, identity, || say(note))).await?;
-    }
     print_outcome(common, &outcome, Some(plan))
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consortium_rulebook::{Edition, Finding, Report, Rulebook};
+use consortium_rulebook::{Finding, Report, Rulebook};
 use serde_json::{Value, json};
 
 use crate::cli::shared::rules::file;
@@ -52,19 +52,8 @@ pub(super) fn run(common: &Common, path: &Path) -> Result<(), Failure> {
         )
     })?;
 
-    note_edition(&book);
     print_findings("note", path, &report.uncovered);
     require_ok(path, &report)
-}
-
-/// Says what a rulebook of edition 1 does not prevent.
-pub(super) fn note_edition(book: &Rulebook) {
-    if book.edition() == Edition::First {
-        say(
-            "note: without `edition = 2`, a mistyped key can publish a private value, and an \
-             erased value can return",
-        );
-    }
 }
 
 /// Prints what `report` has found, and fails if that is a reason to refuse the rulebook.
@@ -73,7 +62,7 @@ pub(super) fn require_ok(path: &Path, report: &Report) -> Result<(), Failure> {
     refuse_problems(path, report)
 }
 
-/// Like [`require_ok`], for a `report` that has already been printed.
+/// Fails if `report`, which has already been printed, has a reason to refuse the rulebook.
 pub(super) fn refuse_problems(path: &Path, report: &Report) -> Result<(), Failure> {
     if report.is_ok() {
         return Ok(());

@@ -64,7 +64,7 @@ pub(crate) enum RulebookCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// List the versions, the proposed rulebooks and any drift, or print one text.
+    /// List the versions and the proposed rulebooks, or print one text.
     #[command(after_help = "Example:  consortium rulebook show 2 >rulebook.toml")]
     Show {
         /// Print the text of this version, or of the proposed rulebook whose id starts like this.

@@ -105,7 +105,6 @@ pub(super) async fn run(
     };
     Output::new(common).document(&plan_json(&plan), |_| plan_text(&plan))?;
 
-    check::note_edition(&plan.book);
     match plan.obstacle() {
         Some(reason) => Err(Error::Impossible {
             reason: reason.to_owned(),

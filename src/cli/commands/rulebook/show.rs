@@ -4,47 +4,32 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use consortium_procedures::rulebook::{
-    Adopted, Governing, Proposed, Records, Section, missing_in_words,
+    Adopted, Governing, Proposed, Records, missing_in_words,
 };
 use serde_json::{Value, json};
 
 use crate::blocks::time;
 use crate::cli::commands::rulebook::plan::{Named, is_id};
 use crate::cli::shared::governing::{governing_json, governing_text};
-use crate::cli::shared::rulebook::sections_text;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say, table};
-use crate::cli::shell::packaged;
+use crate::cli::shell::{packaged, terminal};
 use crate::cli::shell::values::key_of;
 
-/// Lists the versions, the open proposals and the spaces that have drifted.
+/// Lists the versions and the open proposals.
 pub(super) async fn overview(common: &Common, records: &Records<'_>) -> Result<(), Failure> {
     let (versions, proposals) = tokio::try_join!(records.versions(), records.proposals())?;
-    let drift = match versions.first() {
-        Some(current) => records.drift(current).await?,
-        None => Vec::new(),
-    };
 
     let document = json!({
         "versions": Vec::from_iter(versions.iter().map(version_json)),
         "proposals": Vec::from_iter(proposals.iter().map(proposal_json)),
-        "drift": drift,
     });
-    Output::new(common).document(&document, |_| overview_text(&versions, &proposals, &drift))?;
-
-    if !drift.is_empty() {
-        say(
-            "next: to undo the drift, propose the text in effect again. To keep it, propose the \
-             output of `consortium rulebook export`. A removed space can be created again only \
-             after the records under its prefix have been deleted",
-        );
-    }
-    Ok(())
+    Output::new(common).document(&document, |_| overview_text(&versions, &proposals))
 }
 
-fn overview_text(versions: &[Adopted], proposals: &[Proposed], drift: &[Section]) -> String {
+fn overview_text(versions: &[Adopted], proposals: &[Proposed]) -> String {
     let mut parts = Vec::new();
     if versions.is_empty() {
         parts.push("The ledger has no rulebook.".to_owned());
@@ -85,11 +70,6 @@ fn overview_text(versions: &[Adopted], proposals: &[Proposed], drift: &[Section]
             "waiting_for",
         ];
         parts.push(table(&heads, &Vec::from_iter(proposals.iter().map(row))));
-    }
-
-    if !drift.is_empty() {
-        let text = "The ledger has drifted from the rulebook. These changes would bring it back:";
-        parts.push(format!("{text}\n\n{}", sections_text(drift)));
     }
     parts.join("\n\n")
 }
@@ -177,6 +157,11 @@ pub(super) async fn export(
             "note: other spaces were left out ({}). To add some, name their prefixes",
             exported.left_out
         ));
+    }
+    for obstacle in &exported.obstacles {
+        say(terminal::line(&format!(
+            "next: before you propose this text, correct {obstacle}"
+        )));
     }
     Ok(())
 }

@@ -16,7 +16,6 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::cli::shell::target::{Target, Targets};
 use crate::cli::shell::terminal;
-use crate::client::AskError;
 
 /// The result of the check.
 #[derive(Serialize)]
@@ -69,7 +68,7 @@ async fn ask(common: &Common, targets: &Targets, target: &Target) -> Result<Heal
             return Ok(health);
         }
         (Ok(Standing::Starting(_)), _) => (HealthLevel::Warning, "is still starting".into()),
-        (Ok(Standing::Serving(_)), Err(error)) => (HealthLevel::Unknown, why_no_report(&error)),
+        (Ok(Standing::Serving(_)), Err(error)) => (HealthLevel::Unknown, format!("{NO_REPORT}: {error}")),
         (Err(error), _) if error.is_access_denied() => {
             (HealthLevel::Unknown, format!("denies access: {error}"))
         }
@@ -83,13 +82,8 @@ async fn ask(common: &Common, targets: &Targets, target: &Target) -> Result<Heal
     })
 }
 
-/// Explains why a running member has sent no report. The text follows the member's name.
-pub(super) fn why_no_report(error: &AskError) -> String {
-    if matches!(error, AskError::Problem(problem) if problem.status == 404) {
-        return "runs an earlier release, which does not report on the other members".into();
-    }
-    format!("did not report on the other members: {error}")
-}
+/// Follows the name of a running member that has sent no report.
+pub(super) const NO_REPORT: &str = "did not report on the other members";
 
 impl Verdict {
     fn of(answers: Vec<Result<Health, NoReport>>) -> Self {

@@ -431,8 +431,7 @@ impl Report {
                     reports.push(health);
                 }
                 Some(Err(error)) => {
-                    let why = check::why_no_report(&error);
-                    self.no_health = Some(format!("{} {why}", row.name));
+                    self.no_health = Some(format!("{} {}: {error}", row.name, check::NO_REPORT));
                 }
             }
         }

@@ -13,7 +13,7 @@ pub(super) fn in_directory(dir: Option<&Path>) -> Vec<Finding> {
 /// Returns the lines about the problems of the member in `row`.
 ///
 /// All members see the same failed partners, so only the one that represents the ledger shows its
-/// whole list. The others show their notes and warnings, as does a member of an earlier release.
+/// whole list. The others show their notes and warnings.
 pub(super) fn lines(report: &Report, row: &Row) -> Vec<String> {
     let part = &row.part;
     let mut lines = Vec::from_iter(part.note.clone());

@@ -165,10 +165,7 @@ fn problems_are_shown_once_whether_or_not_a_member_sends_findings() {
     report.members[0].part.warnings = vec!["the disk is full".into()];
 
     let mut health = Health::new(id, "member-0".into(), String::new());
-    let mut old = serde_json::to_value(&health).expect("JSON");
-    old.as_object_mut().expect("an object").remove("findings");
-    let old = serde_json::from_value(old).expect("the report of release 0.4.0");
-    report.add_health(vec![Some(Ok(old))]);
+    report.add_health(vec![Some(Ok(health.clone()))]);
     let lines = problems::lines(&report, &report.members[0]);
     assert_eq!(lines, ["it has halted", "the disk is full"]);
 

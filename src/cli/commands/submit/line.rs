@@ -47,7 +47,7 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
         if is_absent {
             words.remove(1);
         }
-        operation_of(&words, is_absent)
+        operation_of(&words, None, is_absent, false)
     });
 
     let hint = lookalike(line).map_or_else(String::new, |hint| format!("; {hint}"));
@@ -178,7 +178,7 @@ mod tests {
         let absent = operation_of_line("cas --absent order-17 paid in May", "kv").expect("a cas");
         let word = |word: &str| word.to_owned();
         let words = ["cas", "order-17", "paid in May"].map(word);
-        assert_eq!(absent, Some(operation_of(&words, true).expect("a cas")));
+        assert_eq!(absent, Some(operation_of(&words, None, true, false).expect("a cas")));
         let filled = operation_of_line("put a b\0\0", "kv").expect_err("from a column");
         assert!(filled.what.contains("zero byte"), "{}", filled.what);
         assert!(operation_of_line("paid a b", "kv").is_err());

@@ -27,16 +27,14 @@ use crate::application::records;
 use crate::blocks::{Chance, saved_text};
 use crate::cli::shared::attachments::{AttachOptions, finish_attachments};
 use crate::cli::shared::field_sets::SetOptions;
-use crate::cli::shared::operations::{operation_of_json, operation_with};
+use crate::cli::shared::operations::{operation_of, operation_of_json};
 use crate::cli::shared::outcome::{Kind, describe, persistence, table_with};
 use crate::cli::shared::rejection::judge;
-use crate::cli::shared::rules::revision;
 use crate::cli::shared::writer::{Answer, Rewrite, Writer};
 use crate::cli::shared::{error_probability, quota};
 use crate::cli::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
 use crate::cli::shell::options::{Common, Signing, WaitFor};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::key_of;
 use crate::client::{Keystore, Options, new_forgettable_space};
@@ -109,7 +107,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         .read(&args.words, args.hex, args.attach.is_given())?;
     let mut operation = None;
     if is_plain && requested_set.is_none() {
-        operation = Some(operation_with(
+        operation = Some(operation_of(
             &args.words,
             value.clone(),
             args.absent,
@@ -129,7 +127,6 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let client = targets
         .client_of(args.signing.secret(common)?, options)
         .await?;
-    let client = args.near_miss.apply(client);
     let chance = error_probability::current(&targets).await;
     let keystore = match args.id {
         Some(_) => Some(Keystore::from_environment()?),
@@ -140,7 +137,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     if let Some(saved) = &value
         && let Some(record) = decoded_record(&writer, args, saved).await
     {
-        operation = Some(operation_with(
+        operation = Some(operation_of(
             &args.words,
             Some(record),
             args.absent,
@@ -214,13 +211,12 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let named = keystore.as_ref().zip(args.id.as_deref());
     let write = async {
         if let Some(update) = update {
-            let submitted = set::submit(&targets, &writer, update, id).await;
+            let submitted = set::submit(&writer, update, id).await;
             let submitted = args.set.unless_keys_changed(&writer, id, submitted).await?;
             return Ok(submitted.map(Answer::from));
         }
 
         let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
-        revision::warn_of_fractions(&targets, &operation).await;
         writer.submit_new(&checked, named, wait).await.map(Some)
     };
     let answer = match client.preparing(named.is_some(), Box::pin(write)).await {
@@ -398,8 +394,6 @@ pub(crate) struct SubmitArgs {
     /// Only tell whether the write would pass now, without signing or submitting it.
     #[arg(long, conflicts_with = "proof")]
     pub(crate) dry_run: bool,
-    #[command(flatten)]
-    pub(crate) near_miss: NearMiss,
     #[command(flatten)]
     rewrite: Rewrite,
     /// The operation to submit (see below).

@@ -4,13 +4,9 @@ use bytes::Bytes;
 
 use crate::api::Submitted;
 use crate::application::records::{Operation, Update};
-use crate::blocks::Feature;
 use crate::cli::shared::field_sets::{UPDATE_LIMITS, advice_on_text};
-use crate::cli::shared::formats::blame_format;
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::target::Targets;
-use crate::client::ClientError;
 use crate::client::entries::Error;
 
 /// Encodes `update`, as an ordinary transaction if it has no sets.
@@ -28,7 +24,6 @@ pub(super) fn encode(update: Update) -> Result<Bytes, Failure> {
 /// Submits `update`, and returns its transaction even if that is rejected. Returns `None` if it has
 /// succeeded with the same `id` so long ago that its result has been pruned.
 pub(super) async fn submit(
-    targets: &Targets,
     writer: &Writer,
     update: Update,
     id: Option<&str>,
@@ -58,10 +53,6 @@ pub(super) async fn submit(
                 failure.next = format!("{advice}. Otherwise correct the record").into();
             }
             Err(failure)
-        }
-        Err(Error::Client(ClientError::Refused { problem })) if problem.code == "invalid" => {
-            let failure = Failure::from(ClientError::Refused { problem });
-            Err(blame_format(targets, Feature::Updates, "setting fields", failure).await)
         }
         Err(error) => Err(writer.failure(error)),
     }

@@ -70,8 +70,7 @@ impl AudienceArgs {
         })
     }
 
-    /// Checks that tables can be encrypted for the readers, and announces the reading keys of those
-    /// in a test ledger.
+    /// Checks that the audience has readers, and announces their reading keys in a test ledger.
     pub(super) async fn prepare(&self, common: &Common, targets: &Targets) -> Result<(), Failure> {
         if self.readers.is_empty() {
             return Err(Failure::usage(
@@ -82,18 +81,9 @@ impl AudienceArgs {
         }
 
         // `share` waits for a ledger that is unavailable, and for a reader without a reading key.
-        let Ok(usage) = targets
-            .first(async |api, limit| api.usage(limit).await)
-            .await
-        else {
+        let status = targets.first(async |api, limit| api.status(limit).await);
+        if status.await.is_err() {
             return Ok(());
-        };
-        if !usage.has_shares {
-            return Err(Failure::refused(
-                ErrorName::NeedsNewerFormat,
-                "--for needs confidential spaces, which this ledger's format does not have",
-                "upgrade the ledger to format 3, as docs/operate/upgrade.md describes",
-            ));
         }
 
         announce_local(common, targets, &self.readers).await

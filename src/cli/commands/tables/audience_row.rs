@@ -10,7 +10,7 @@ use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::client::confidential::{Keyring, PRIVATE};
-use crate::client::{Options, Page, Rules};
+use crate::client::{Options, Page, TrustRoot};
 use crate::tables::{LargeRow, Place, Schema, audience_of, schema_name, split_owner};
 
 /// The options that name the reader of an audience's tables.
@@ -35,7 +35,7 @@ pub(super) struct AudienceTable {
 
 /// Returns the prefixes of the spaces under `prefix`, or `None` if they cannot be read, for example
 /// because a token does not allow it.
-pub(super) async fn spaces(targets: &Targets, rules: &Rules, prefix: &str) -> Option<Vec<Bytes>> {
+pub(super) async fn spaces(targets: &Targets, rules: &TrustRoot, prefix: &str) -> Option<Vec<Bytes>> {
     let mut found = Vec::new();
     let mut next = Some(Query::Spaces(Range::of(prefix.to_owned())));
     while let Some(query) = next {
@@ -47,7 +47,7 @@ pub(super) async fn spaces(targets: &Targets, rules: &Rules, prefix: &str) -> Op
 }
 
 /// Returns all audiences as `MEMBER/AUDIENCE`, or `None` if they cannot be read.
-pub(super) async fn audiences(targets: &Targets, rules: &Rules) -> Option<Vec<String>> {
+pub(super) async fn audiences(targets: &Targets, rules: &TrustRoot) -> Option<Vec<String>> {
     let spaces = spaces(targets, rules, PRIVATE).await?;
     Some(
         spaces

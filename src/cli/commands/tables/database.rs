@@ -59,11 +59,11 @@ pub(crate) struct ShareArgs {
     )]
     #[arg(value_parser = lists::item::<String>)]
     tables: Vec<String>,
-    /// Share all tables of these schemas, including tables that are created later.
+    /// Share all tables of these schemas. Tables that appear later wait for --widen.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     schema: Vec<String>,
-    /// Share all tables of the database, including tables that are created later.
+    /// Share all tables of the database. Tables that appear later wait for --widen.
     #[arg(long)]
     all_tables: bool,
     /// Share the tables of this existing publication, with its column lists and row filters.
@@ -87,10 +87,15 @@ pub(crate) struct ShareArgs {
     /// Start from a new replication slot, and share the differences from the ledger.
     #[arg(long)]
     again: bool,
-    /// Share rows or columns that were hidden before. Without this option, share lists them with
-    /// the code to give here, and stops.
-    #[arg(long, value_name = "CODE", conflicts_with_all = ["check", "end"])]
-    widen: Option<String>,
+    /// Share new tables or columns, or data that was hidden before. Without this option, share
+    /// lists them with the codes to give here.
+    #[arg(long, value_name = "CODES", value_delimiter = ',', conflicts_with_all = ["check", "end"])]
+    #[arg(value_parser = lists::item::<String>)]
+    widen: Vec<String>,
+    /// Do not warn of the new tables or columns with these codes, which stay private.
+    #[arg(long, value_name = "CODES", value_delimiter = ',')]
+    #[arg(value_parser = lists::item::<String>)]
+    withhold: Vec<String>,
     /// Drop the replication slot and the publication, and exit. Shared rows stay on the ledger.
     #[arg(long, conflicts_with = "again")]
     end: bool,
@@ -199,6 +204,14 @@ pub(super) fn on_one_thread<T>(
 pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode, Failure> {
     let common = &args.signing.of_member(common)?;
     let address = args.at.address()?;
+    if let Some(code) = args.widen.iter().find(|code| args.withhold.contains(code)) {
+        return Err(Failure::usage(
+            ErrorName::ConflictingOptions,
+            format!("the code {code} is given in both --widen and --withhold"),
+            "remove it from one of them",
+        ));
+    }
+
     let (targets, mut ledger) = ledger(common)?;
     let audience = args.audience.name()?;
     let (dir, own) = own_member(common)?.unzip();
@@ -270,7 +283,8 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         leaves_out: args.leave_out,
         kept_bytes_max: u64::from(args.keep_mib) << 20,
         compare_every: args.compare_every,
-        widening_code: args.widen.clone(),
+        widening_codes: args.widen.clone(),
+        withheld_codes: args.withhold.clone(),
         is_again: Cell::new(args.again),
         report: &report,
     };

@@ -30,7 +30,7 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::packaged;
 use crate::cli::shell::target::Targets;
-use crate::client::{Page, Rules};
+use crate::client::{Page, TrustRoot};
 use crate::tables::{LargeRow, Place, Row, Schema, join_key, space_of, split_owner};
 
 #[derive(Debug, Args)]
@@ -55,7 +55,7 @@ pub(crate) struct RowArgs {
 struct Reader<'a> {
     args: &'a RowArgs,
     targets: Targets,
-    rules: Rules,
+    rules: TrustRoot,
     progress: Progress,
 }
 

@@ -32,7 +32,7 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::spreadsheet::Separator;
 use crate::cli::shell::target::Targets;
-use crate::cli::shell::values::{self, is_like_id, key_of};
+use crate::cli::shell::values::{self, key_of};
 use crate::client::feed::Position;
 use crate::client::{AskError, Shown, Tail};
 use crate::crypto::Digest;
@@ -367,11 +367,8 @@ async fn of_archive(
     archive.note_end();
     if let Some(Whose::Name(name)) = &args.signer
         && !has_matched
-        && name.split('/').next().is_some_and(is_like_id)
     {
-        say(format!(
-            "note: nothing matches the signer {name}; with --archive, only founders are found by id"
-        ));
+        say(format!("note: nothing matches the signer {name}"));
     }
 
     if args.proof.is_some() {
@@ -440,7 +437,7 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
 }
 
 /// Warns if the feed starts after the ledger's next transaction. That is not an error, because the
-/// position may come from a member that is ahead, and release 0.4 has waited for it.
+/// position may come from a member that is ahead.
 fn warn_of_skipping(from: u64, end: u64) {
     if from > end {
         say(format!(

@@ -81,7 +81,7 @@ impl From<consent::Error> for Failure {
         use consent::Error;
 
         let not_running = |place: &str| {
-            let what = format!("the member in {place} is not running, or its program is too old");
+            let what = format!("the member in {place} is not running");
             Self::refused(ErrorName::MemberNotRunning, what, INSTALL_FIRST)
         };
         match error {

@@ -35,7 +35,7 @@ use crate::cli::shell::runtime::on_runtime;
 const OTHER_PREDECESSOR: &str = "check the --predecessor options, or try another copy of the \
     earlier ledger. Until one matches, do not rely on what this ledger has inherited";
 
-/// Advice for a successor that an earlier release has restored on a machine with a slow clock.
+/// Advice for a successor that was restored on a machine with a slow clock.
 const DATED_EARLY: &str = "run `consortium block 1`. If that block is not later than the earlier \
     ledger either, reads at a height can miss inherited records. In that case correct the clocks, \
     write a block, and restore this ledger again";

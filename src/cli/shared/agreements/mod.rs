@@ -24,7 +24,6 @@ use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{for_partner, next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 use crate::client::confidential::ConfidentialError;
 use crate::client::entries::{Entries, Error};
@@ -78,11 +77,7 @@ pub(crate) async fn fetch(
     reader: &Reader,
     id: Digest,
 ) -> Result<(PageContents, Agreement), Failure> {
-    let (page, agreement) = take(reader.contents(Query::Agreement(id)).await?, id)?;
-    if agreement.lacks_update() {
-        return take(reader.contents(Query::AgreementTerms(id)).await?, id);
-    }
-    Ok((page, agreement))
+    take(reader.contents(Query::AgreementTerms(id)).await?, id)
 }
 
 /// Separates the agreement `id` from the `page` that was read for it.
@@ -249,7 +244,6 @@ pub(crate) async fn result_of(
 pub(crate) struct Proposer<'a> {
     pub(crate) with: &'a [Who],
     pub(crate) signing: &'a Signing,
-    pub(crate) near_miss: &'a NearMiss,
 }
 
 impl Proposer<'_> {
@@ -281,7 +275,7 @@ impl Proposer<'_> {
         note_unknown_signers(&reader.targets, &names).await;
 
         let client = client_of(common, &reader, self.signing).await?;
-        Ok((reader.targets, self.near_miss.apply(client)))
+        Ok((reader.targets, client))
     }
 }
 

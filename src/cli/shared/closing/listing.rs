@@ -43,8 +43,8 @@ async fn all<T>(
             .query(query.clone(), &reader.rules)
             .await;
         match asked {
-            // Members of earlier releases lack this route, and a narrow token may not use it.
-            Err(AskError::Problem(problem)) if matches!(problem.status, 403 | 404) => {
+            // A narrow token may not use this route.
+            Err(AskError::Problem(problem)) if problem.status == 403 => {
                 return Ok(Vec::new());
             }
             found => next = found.ok(),

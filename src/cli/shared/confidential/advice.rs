@@ -182,7 +182,7 @@ where
         ConfidentialError::UnsignedReadingKey { who } => next![
             format!("ask {who} to run "),
             for_partner("reading-key announce"),
-            " with this release. If that changes nothing, the members that you asked are lying",
+            ". If that changes nothing, the members that you asked are lying",
         ],
         ConfidentialError::OtherKey { who, .. } => next![
             format!("get the new key from {who}, outside the ledger, and run "),

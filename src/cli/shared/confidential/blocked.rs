@@ -41,12 +41,13 @@ pub(crate) fn remedy(blocked: &Blocked) -> String {
         (Remedy::Repair, _) => format!("Its owner {owner} must run `consortium space repair`"),
         (Remedy::Nothing, _) => format!(
             "It has no reader left. Name a revoked key again and run `consortium client replace`, \
-             or give the space up with `consortium space remove {prefix} --vote`"
+             or give the space up with `consortium space remove {prefix} --vote`, after \
+             taking it out of the rulebook if there is one"
         ),
         (Remedy::HandOver { needs_vote }, _) => format!(
             "Its owner {owner} can no longer change the readers, so hand it over with `consortium \
-             space change {prefix} --owner READER{}`. That reader then runs `consortium space \
-             repair`",
+             space change {prefix} --owner READER{}`, or with a new rulebook if the ledger has \
+             one. That reader then runs `consortium space repair`",
             if needs_vote { " --vote" } else { "" }
         ),
     }

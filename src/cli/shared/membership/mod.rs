@@ -83,10 +83,6 @@ pub(crate) fn note_listener(dir: &Path, OtherListener { listed, listens }: &Othe
     ));
 }
 
-/// The warning to print after a key is replaced. Before format 6, the ledger remembers an id under
-/// its key, so only the signer's own lookups protect a retry with the new key.
+/// The warning to print after a key is replaced.
 pub(crate) const REPLACED_KEY_WARNING: &str = "warning: for the next 24 hours, a retry with an id \
-    that the old key used is recognised. Before format 6, it can execute twice if its client or \
-    most members run release 0.4.0 or earlier. \
-    Before format 5, it also can if its first attempt is still in \
-    flight, or if the ledger is restored";
+    that the old key used is recognised";

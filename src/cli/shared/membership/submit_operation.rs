@@ -82,8 +82,7 @@ impl From<VoteError> for Failure {
             VoteError::FirstFormat { .. } => Self::refused(
                 ErrorName::NeedsNewerFormat,
                 error,
-                "format 1 cannot be upgraded, so this needs a new ledger that is created without \
-                 --format 1",
+                "format 1 cannot be upgraded, so this needs a new ledger",
             ),
             VoteError::Unmovable => Self::usage(
                 ErrorName::TooLarge,
@@ -160,8 +159,7 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             on_ledger("member list -o json"),
         ],
         Refusal::ClientsOpen => next![
-            "only a ledger that was created with `consortium init --client KEY` or `--clients \
-             members` restricts who may submit. To close this one, propose ",
+            "this ledger admits any key. To admit only the members and their clients, propose ",
             on_member("member client admit members"),
         ],
         Refusal::BadEvidence => "evidence of misbehaviour expires when the view (epoch) in which \

@@ -2,5 +2,4 @@
 
 pub(crate) mod file;
 pub(crate) mod frozen;
-pub(crate) mod revision;
 pub(crate) mod warnings;

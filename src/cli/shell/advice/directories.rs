@@ -119,10 +119,6 @@ impl From<AdminError> for Failure {
             AdminError::Dir(error) => return error.into(),
             AdminError::File(error) => return error.into(),
             AdminError::Client(error) => return error.into(),
-            AdminError::OtherSize { .. } => {
-                let next = "omit --members, or create a new ledger in a different --dir";
-                return Self::usage(ErrorName::FixedAtFounding, error, next);
-            }
             AdminError::NotReady { ref dir, .. } => {
                 return Self::new(Exit::TimedOut, ErrorName::TimedOut, &error, read_logs(dir));
             }

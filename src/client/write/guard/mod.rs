@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::wanted::plain_keys;
+use consortium_application::{Service, offers};
 use consortium_blocks::Parameters;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join, try_join};
@@ -108,19 +109,20 @@ pub(crate) struct Guard {
     on_warning: Mutex<Option<WarningHandler>>,
     warned: Mutex<BTreeSet<String>>,
     findings: Findings,
-    /// Whether the ledger was founded as a scratch pad, which takes values outside its spaces.
+    /// Whether the ledger takes values outside its spaces while none of those is protected.
     is_scratch_pad: bool,
 }
 
 impl Guard {
     pub(super) fn new(rules: &TrustRoot, parameters: &Parameters) -> Self {
+        let has_spaces = offers(parameters.application_name(), Service::ConfidentialSpaces);
         Self {
             state: Default::default(),
             expired_at: Mutex::default(),
             on_warning: Mutex::default(),
             warned: Mutex::default(),
-            findings: Findings::new(rules, parameters),
-            is_scratch_pad: parameters.is_scratch_pad(),
+            findings: Findings::new(rules, has_spaces),
+            is_scratch_pad: !has_spaces || parameters.is_scratch_pad(),
         }
     }
 }
@@ -133,12 +135,6 @@ struct State {
 }
 
 impl Client {
-    /// Returns a clone.
-    #[must_use]
-    pub fn allowing_near_misses(&self) -> Self {
-        self.clone()
-    }
-
     /// Passes the warnings of this client and its clones to `handler`, instead of printing them to
     /// standard error. A warning says that an operation may not do what it seems to do.
     pub fn on_warning(&self, handler: impl Fn(&str) + Send + Sync + 'static) {

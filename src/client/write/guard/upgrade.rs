@@ -14,8 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use consortium_api::Problem;
 use consortium_application::records::{Operation, digest_in, without_epoch};
-use consortium_application::{Service, offers};
-use consortium_blocks::{Feature, Parameters};
+use consortium_blocks::Feature;
 use futures_util::future::try_join3;
 use tokio::time::Instant;
 
@@ -115,15 +114,14 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    pub(super) fn new(rules: &TrustRoot, parameters: &Parameters) -> Self {
-        let has_records = offers(parameters.application_name(), Service::ConfidentialSpaces);
+    pub(super) fn new(rules: &TrustRoot, has_spaces: bool) -> Self {
         // A successor can have inherited a rulebook of edition 1.
         let has_no_past = rules.genesis().is_some_and(|genesis| {
             genesis.rules().has(Feature::FinalErasures) && genesis.successor_of.is_none()
         });
 
         Self {
-            is_settled: !has_records || has_no_past,
+            is_settled: !has_spaces || has_no_past,
             newest: Mutex::default(),
             turn: Default::default(),
         }

@@ -21,7 +21,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
 use consortium_application::records::{LIMIT_MAX, Query, Range, Transaction};
-use consortium_client::confidential::Keyring;
 use consortium_confidential::PRIVATE;
 use consortium_tables::{
     Part, Position, SealedPart, Stamp, Unopened, audience_of, space_of, split_owner,
@@ -89,18 +88,8 @@ impl Subscription {
 /// Announces our reading key if the ledger does not have it, so that others can share tables for
 /// it. This never returns.
 pub(super) async fn announce(plan: &Plan<'_>) -> Infallible {
-    let attempt = async |keyring: &Keyring| {
-        let members = &plan.ledger.members;
-        let usage = members.ask(|api, limit| async move { api.usage(limit).await });
-        // Shares and reading keys both came with format 3.
-        if usage.await?.has_shares {
-            keyring.announce().await?;
-        }
-        Ok(())
-    };
-
     while let Some(keyring) = &plan.ledger.keyring
-        && let Err(Halt::Passing(_)) = attempt(keyring).await
+        && let Err(Halt::Passing(_)) = keyring.announce().await.map_err(Halt::from)
     {
         sleep(ANNOUNCE_AGAIN).await;
     }

@@ -8,9 +8,10 @@ use tokio_postgres::{Client, Error, Row};
 
 use super::super::Halt;
 use super::fault::{FILL_AGAIN, Trouble};
+use super::migrate;
 
 /// The first byte of a part in which each change is a JSON [`Header`] followed by its row, so that
-/// the row need not be escaped. Earlier releases stored a JSON array of changes.
+/// the row need not be escaped.
 const RAW_ROWS: u8 = 1;
 
 /// The fields of a [`Change`] in the order of their declaration, with the length of the row in
@@ -134,7 +135,7 @@ fn encode(changes: &[Change]) -> Vec<u8> {
 
 fn decode(bytes: &[u8]) -> Option<Vec<Change>> {
     let Some(mut rest) = bytes.strip_prefix(&[RAW_ROWS]) else {
-        return serde_json::from_slice(bytes).ok();
+        return migrate::json_part(bytes);
     };
 
     let mut changes = Vec::new();

@@ -3,12 +3,14 @@
 //! All of its state is in that database. At startup and after every transient error, it reads its
 //! position from there and follows the ledger's events. Readers of the copies see only whole
 //! transactions, in ledger order. `writer` assembles the transactions, and `owner` applies them, or
-//! pauses a member whose changes cannot be applied. `migrate` alters the copies, `fill` reloads
+//! pauses a member whose changes cannot be applied. `alter` alters the copies, `fill` reloads
 //! them from a certified state, and `check` verifies them. `audience` decrypts the tables that are
 //! shared for our key only, and presents each audience to the rest as if it were another member.
-//! `sql` maintains the tables of spaces and the outbox from the same events.
+//! `sql` maintains the tables of spaces and the outbox from the same events, and `migrate` brings
+//! the stored objects and state up to date.
 
 mod abandoned;
+mod alter;
 mod audience;
 mod backlog;
 mod buffer;

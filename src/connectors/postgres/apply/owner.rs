@@ -30,7 +30,7 @@ use super::buffer::{Buffer, decode_all};
 use super::copy::TableCopy;
 use super::fault::{ASK_OWNER, Fault, Trouble};
 use super::inspection::{Inspection, inspect};
-use super::migrate::{self, Found, Migration};
+use super::alter::{self, Found, Migration};
 use super::prepared::{Preparation, Prepared, Schemas};
 use super::rows::{self, BATCH_BYTES_MAX, NetChange, Rows};
 use super::state::{SourceState, Waiting};
@@ -244,7 +244,7 @@ impl<'a> Owner<'a> {
                 self.client.batch_execute("ROLLBACK TO backlog").await?;
                 let schema = self.table(name).target()?;
                 let storage = self.copy(name, &schema).storage();
-                if migrate::is_referenced(self.client, &storage).await? {
+                if alter::is_referenced(self.client, &storage).await? {
                     let next = "drop the index that is named, or make it a DEFERRABLE constraint";
                     return Err(Trouble::Fault(fault).or_next(next));
                 }
@@ -272,7 +272,7 @@ impl<'a> Owner<'a> {
         let mut table = self.source.tables[name].clone();
 
         let found = match &self.source.namespace {
-            Some(namespace) => migrate::find(self.client, namespace, name).await?,
+            Some(namespace) => alter::find(self.client, namespace, name).await?,
             None => Found::Nothing,
         };
         let is_known = table.applied.is_some();
@@ -283,7 +283,7 @@ impl<'a> Owner<'a> {
         table.is_absent = schema.ended.is_some() && is_unwanted;
         if table.is_absent && has_copy {
             let namespace = self.copy(name, &schema).namespace;
-            table.is_absent = migrate::drop_copy(self.client, namespace, name).await?;
+            table.is_absent = alter::drop_copy(self.client, namespace, name).await?;
         }
 
         let needs_rows = if table.is_absent {
@@ -292,7 +292,7 @@ impl<'a> Owner<'a> {
             self.alter(name, &mut table, &schema).await?
         } else if found == Found::Nothing {
             namespace::ensure(self.client, self.plan, self.name, self.source).await?;
-            migrate::create(self.copy(name, &schema)).await?;
+            alter::create(self.copy(name, &schema)).await?;
             is_known
         } else if found == Found::Copy {
             // Its columns may belong to any later definition, so it cannot be migrated.
@@ -330,8 +330,8 @@ impl<'a> Owner<'a> {
             saves_dropped_values: !self.plan.drops_removed,
         };
 
-        // `share` deletes all rows before it changes a key, and never reuses a field. Its earlier
-        // releases did neither.
+        // `share` deletes all rows before it changes a key, and never reuses a field, but the
+        // ledger can have events of a writer that did neither.
         let needs_rows = table.is_replaced
             || migration
                 .added()

@@ -3,9 +3,8 @@
 //! A member that is cut off or dishonest can give a valid proof for an old state. Loading that
 //! state would rewind our tables, and drop the tables that were shared later.
 //!
-//! An older state cannot always be rejected, however, because our own stored position may be wrong.
-//! Earlier releases applied unverified events, which may have moved that position beyond the end of
-//! the ledger. `--check` and `--again` must still work in that case.
+//! An older state cannot always be rejected, however, because a stored position may be wrong, and
+//! even lie beyond the end of the ledger. `--check` and `--again` must still work in that case.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use consortium_tables::{Position, Schema, TABLES_EVER_MAX};
+use consortium_tables::{Position, TABLES_EVER_MAX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio_postgres::Client;
@@ -14,13 +14,13 @@ use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::super::halt::plain;
-use super::Plan;
 use super::audience::Subscription;
 use super::fault::Fault;
 use super::history::{Restore, TIME};
 use super::restored::Version;
 use super::retry::Retry;
 use super::table::{Definition, Table};
+use super::{Plan, migrate};
 
 /// The stored position and options of `apply`.
 pub(super) struct Stored {
@@ -70,10 +70,6 @@ pub(super) struct SourceState {
     pub(super) unsaved: BTreeSet<String>,
     #[serde(skip)]
     pub(super) retry: Retry,
-    /// Earlier releases stored the applied definitions here. They require this field, so they stop
-    /// when they find the state of this release.
-    #[serde(skip_serializing)]
-    schemas: BTreeMap<String, Schema>,
 }
 
 /// The end of a source transaction.
@@ -91,16 +87,9 @@ pub(super) struct Waiting {
     /// Whether the buffered parts are a full reload from a certified state, which replaces all
     /// existing rows.
     pub(super) is_fill: bool,
-    /// Whether an earlier release received the first parts. It discarded the pieces of large rows.
-    #[serde(default = "yes")]
+    /// Whether the first parts were buffered without the pieces of their large rows.
+    #[serde(default = "migrate::lacks_pieces")]
     pub(super) lacks_pieces: bool,
-    /// Earlier releases stored the buffered definitions here.
-    #[serde(default, skip_serializing)]
-    schemas: BTreeMap<String, Schema>,
-}
-
-fn yes() -> bool {
-    true
 }
 
 impl SourceState {
@@ -182,22 +171,6 @@ impl SourceState {
             unsaved: mem::take(&mut self.unsaved),
             ..Self::default()
         };
-    }
-
-    /// Moves the definitions that an earlier release has stored to their current place.
-    fn upgrade(&mut self, owner: &str) {
-        for (name, schema) in mem::take(&mut self.schemas) {
-            self.table_mut(&name).applied = Some(schema);
-            self.namespace = Some(owner.into());
-        }
-
-        let buffered = self
-            .waiting
-            .as_mut()
-            .map(|waiting| mem::take(&mut waiting.schemas));
-        for (name, schema) in buffered.unwrap_or_default() {
-            self.table_mut(&name).buffered = Some(Definition::valid(schema));
-        }
     }
 
     /// Saves everything that has changed.
@@ -283,26 +256,10 @@ pub(super) async fn is_set_up(client: &Client) -> Result<bool, Halt> {
 /// Creates the objects of `apply` that this database does not have yet.
 pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     if !is_set_up(client).await? {
-        client.batch_execute(include_str!("setup-1.sql")).await?;
+        client.batch_execute(include_str!("setup.sql")).await?;
     }
-    if !has_table(client, "copies").await? {
-        client.batch_execute(include_str!("setup-2.sql")).await?;
-    }
+    migrate::shared_tables(client).await?;
 
-    let ask = "SELECT FROM pg_attribute \
-        WHERE attrelid = 'consortium.sources'::regclass AND attname = 'heard_at'";
-    if client.execute_typed(ask, &[]).await? == 0 {
-        client.batch_execute(include_str!("setup-3.sql")).await?;
-    }
-    if !has_table(client, "lost_history").await? {
-        let statements = include_str!("setup-restores.sql");
-        client.batch_execute(statements).await?;
-    }
-
-    let ask = "SELECT WHERE to_regproc('consortium.restore_guards') IS NULL";
-    if client.execute_typed(ask, &[]).await? > 0 {
-        client.batch_execute(include_str!("guards.sql")).await?;
-    }
     let restore = "SELECT consortium.restore_guards()";
     Ok(client.batch_execute(restore).await?)
 }
@@ -326,10 +283,8 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
     let ask = format!("SELECT owner, state, {namespace}::text FROM consortium.sources");
     let mut sources = BTreeMap::<String, SourceState>::new();
     for row in client.query_typed(&ask, &[]).await? {
-        let mut source: SourceState = serde_json::from_str(row.get(1)).map_err(unreadable)?;
-        source.namespace = row.get(2);
-        source.upgrade(row.get(0));
-        sources.insert(row.get(0), source);
+        let source = migrate::source(row.get(0), row.get(1), row.get(2));
+        sources.insert(row.get(0), source.map_err(unreadable)?);
     }
 
     if is_upgraded {

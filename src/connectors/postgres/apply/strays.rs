@@ -1,8 +1,6 @@
 //! Lists the copies that the database has, in order to find those without a table on the ledger.
 //!
-//! Earlier releases of `apply` did not verify events, so a dishonest member could make them create
-//! such a table. One is also left behind if the ledger is restored to a point before the table was
-//! shared.
+//! Such a copy is left behind if the ledger is restored to a point before its table was shared.
 
 use std::collections::{BTreeMap, BTreeSet};
 

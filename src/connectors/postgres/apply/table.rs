@@ -141,7 +141,7 @@ impl Table {
 
     /// Returns whether rows on the ledger may still have values of a type that `new` has replaced.
     pub(super) fn awaits_conversion(&self, new: &Schema) -> bool {
-        // Earlier releases of `share` did not list the columns, so we compare the types.
+        // A schema without an origin does not list these columns, so we also compare the types.
         let has_new_text = |column: &Column| {
             let old = self.applied.as_ref();
             let old = old.and_then(|old| column_of(old, new.field(column)));

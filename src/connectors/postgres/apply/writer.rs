@@ -33,7 +33,7 @@ use super::state::{self, Received, SourceState, Stored, Waiting};
 use super::strays::{self, Tables};
 use super::table::{Condition, Definition, Table};
 use super::watch::Applied;
-use super::{GATHER_MOST, Plan, backlog, migrate, namespace};
+use super::{GATHER_MOST, Plan, alter, backlog, namespace};
 
 /// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
 /// commit, its events are simply applied again.
@@ -307,7 +307,7 @@ impl<'a> Writer<'a> {
                 }
 
                 let name = qualified(&namespace, &table);
-                let note = if migrate::drop_copy(client, &namespace, &table).await? {
+                let note = if alter::drop_copy(client, &namespace, &table).await? {
                     format!("drops {name}, because the ledger has no such table")
                 } else {
                     format!("{name} is not on the ledger, but stays because another object uses it")

@@ -3,7 +3,8 @@
 //! A Relation message gives the columns of a table's subsequent changes. If they differ from the
 //! schema on the ledger, the schema is altered in the same transaction. If we cannot tell which
 //! column is which, or the key has changed, the changes are skipped and the table is compared
-//! later. The same happens if we cannot tell whether a row belongs to the audience.
+//! later. The same happens if we cannot tell whether a row belongs to the audience. The stream can
+//! show a new column before any poll, so it passes only the columns that are known to be shared.
 
 use std::rc::Rc;
 
@@ -15,12 +16,12 @@ use super::super::halt::plain;
 use super::super::pgoutput::{self, Cell, Change, Tuple};
 use super::super::replication::Replication;
 use super::catalog::{Attribute, Definition, Part, TypeId};
-use super::entry::{Alignment, Entry};
+use super::entry::Entry;
 use super::follow::Follower;
 use super::obstacles::Obstacle;
 use super::rows::{Shape, digest};
 use super::screen::{Ruling, Screen};
-use super::table::{SourceColumn, published};
+use super::table::{SourceColumn, Table, published};
 
 /// A table as the stream last described it.
 pub(super) struct Relation {
@@ -44,7 +45,7 @@ struct Followed {
     /// The places of the columns whose user-defined type no poll has recorded yet. If that type is
     /// altered before the next poll, the text of their values changes unnoticed.
     unmarked_places: Vec<usize>,
-    /// Selects the rows and columns of the audience, unless it gets all.
+    /// Selects the shared rows and columns, unless all are shared.
     screen: Option<Screen>,
 }
 
@@ -55,9 +56,10 @@ struct Matched {
     attributes: Vec<pgoutput::Attribute>,
     /// The number of each of `attributes`, or nothing if they cannot be identified.
     numbers: Vec<i16>,
-    is_certain: bool,
-    /// If the table has a restriction, its screen and the numbers of all columns in the message.
-    restricted: Option<(Screen, Vec<i16>)>,
+    /// The numbers of all columns in the message.
+    streamed: Vec<i16>,
+    is_restricted: bool,
+    screen: Option<Screen>,
 }
 
 impl Relation {
@@ -361,10 +363,10 @@ impl Follower<'_> {
             now,
             attributes,
             numbers,
-            is_certain,
-            restricted,
+            streamed,
+            is_restricted,
+            screen,
         } = self.match_columns(&old, attributes).await?;
-        let (screen, streamed) = restricted.unzip();
 
         let describe = |(attribute, number): (&pgoutput::Attribute, i16)| Attribute {
             number,
@@ -391,7 +393,7 @@ impl Follower<'_> {
 
         let mut entry = old.clone();
         let must_compare = entry.alter(&columns, &old.key_numbers(), self.outbox.position.step);
-        entry.set_streamed(streamed.unwrap_or_default());
+        entry.set_streamed(streamed, is_restricted);
         let fits = self.outbox.has_room_for(&entry.stored());
         if columns.is_empty() || !old.keeps_keys(&columns) || !fits {
             self.comparisons.cancel(&name);
@@ -405,7 +407,7 @@ impl Follower<'_> {
 
         let shape = Shape::new(&name, &entry.schema, &columns);
         let is_narrower = |now: &Part| !now.is_identity_full && now.identity.len() < identity;
-        if must_compare || !is_certain || now.parts.first().is_some_and(is_narrower) {
+        if must_compare || now.parts.first().is_some_and(is_narrower) {
             entry.schema.copied = None;
             self.comparisons.cancel(&name);
         }
@@ -437,30 +439,14 @@ impl Follower<'_> {
             .table(oid)
             .filter(|table| table.flaw.is_none());
         let binding = table.and_then(|table| table.binding.as_ref());
-        let names: Vec<&str> = attributes
-            .iter()
-            .map(|attribute| &attribute.name[..])
-            .collect();
         let mut matched = Matched {
-            is_certain: true,
             now: source.definition(oid).await?.unwrap_or_default(),
-            attributes: attributes.to_vec(),
+            attributes: Vec::new(),
             numbers: Vec::new(),
-            restricted: None,
+            streamed: Vec::new(),
+            is_restricted: binding.is_some(),
+            screen: None,
         };
-
-        if let Some(binding) = binding {
-            let numbers = entry.align_restricted(&names, &matched.now);
-            if let Some(numbers) = numbers
-                && let Some(screen) =
-                    Screen::new(&source.client, oid, binding, attributes, &numbers).await?
-            {
-                matched.attributes = screen.project(attributes);
-                matched.numbers = screen.project(&numbers);
-                matched.restricted = Some((screen, numbers));
-            }
-            return Ok(matched);
-        }
 
         // The restriction of a table that is no longer selected is unknown.
         if table.is_none() && self.plan.is_for_audience() {
@@ -469,14 +455,30 @@ impl Follower<'_> {
 
         let published = published(&matched.now, self.selection.column_list(oid));
         let published: Vec<i16> = published.map(|column| column.number).collect();
-        match entry.align(&names, &matched.now, &published) {
-            Alignment::Certain(numbers) => matched.numbers = numbers,
-            Alignment::Likely(numbers) => {
-                matched.numbers = numbers;
-                matched.is_certain = false;
-            }
-            Alignment::Unknown => {}
+        let Some(streamed) = entry.align(attributes.len(), &matched.now, &published) else {
+            return Ok(matched);
+        };
+
+        // The selection can be ahead of the stream, and lack a column that is dropped later.
+        let listed = binding.and_then(|binding| binding.numbers.clone());
+        let listed = listed.unwrap_or_else(|| {
+            let selected = table.iter().flat_map(|table| &table.columns);
+            let selected = selected.map(|column| column.number);
+            selected.chain(entry.origin.numbers.clone()).collect()
+        });
+
+        let filter = table.and_then(Table::condition);
+        let screen = Screen::new(&source.client, oid, filter, attributes, &streamed, &listed);
+        let Some(screen) = screen.await? else {
+            return Ok(matched);
+        };
+
+        matched.attributes = screen.project(attributes);
+        matched.numbers = screen.project(&streamed);
+        if filter.is_some() || matched.numbers != streamed {
+            matched.screen = Some(screen);
         }
+        matched.streamed = streamed;
         Ok(matched)
     }
 }

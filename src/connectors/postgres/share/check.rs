@@ -7,6 +7,7 @@
 //! A migration is on its way too, until `share` has polled the catalog and has compared the tables
 //! whose rows changed outside the stream. The check waits for that before it reads any rows.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use super::super::compare::State;
 use super::super::connect::{qualified, quoted};
 use super::super::halt::plain;
 use super::super::lag::LOOK_EVERY;
+use super::consent::{self, Consent};
 use super::entry::{Entries, Entry, assign_names};
 use super::restriction::Restriction;
 use super::rows::{Digest, Shape, digest};
@@ -109,7 +111,7 @@ pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
     compare_all(plan, true).await
 }
 
-/// Like [`check`]. Unless `awaits_share` is set, changes on their way count as differences.
+/// Compares the tables. Unless `awaits_share` is set, changes on their way count as differences.
 pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<Vec<Checked>, Halt> {
     let source = SourceSession::of(plan).await?;
     let mut definitions = Definitions::read(plan, &source).await?;
@@ -134,6 +136,10 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
         names,
     } = &definitions;
 
+    for problem in consent::problems(plan, selection.holds()) {
+        plan.report.note(&plain(&problem));
+    }
+
     let rows = selection
         .tables
         .iter()
@@ -148,6 +154,7 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
     for (name, table) in names.iter().zip(&selection.tables) {
         let mut checked = named(name);
         match entries.get(name).filter(|entry| entry.is_live()) {
+            None if table.is_held() => continue,
             _ if table.flaw.is_some() => checked.add(WHOLE_TABLE, CANNOT_BE_SHARED),
             None => checked.add(WHOLE_TABLE, NOT_ON_LEDGER),
             Some(entry) if !is_defined_like(entry, table) => {
@@ -189,7 +196,10 @@ impl Definitions {
         let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
         let choice = choose(plan, &entries);
         let bindings = source.bindings().await?;
-        let selection = Selection::read(source, &choice, Earlier::Proposed(&bindings)).await?;
+        let consent = Consent::at_start(plan, &entries, &source.identity, entries.is_empty());
+        let consent = RefCell::new(consent);
+        let earlier = Earlier::Proposed(&bindings);
+        let selection = Selection::read(source, &choice, earlier, &consent).await?;
         let names = assign_names(&selection.tables, &entries);
 
         Ok(Self {
@@ -240,11 +250,11 @@ fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
     }
 
     let live = || entries.iter().filter(|(_, entry)| entry.is_live());
-    let name = |(name, Entry { origin, .. }): (&String, &Entry)| {
-        if origin.name.is_empty() {
+    let name = |(name, entry): (&String, &Entry)| {
+        if entry.lacks_origin() {
             quoted(name)
         } else {
-            qualified(&origin.schema, &origin.name)
+            qualified(&entry.origin.schema, &entry.origin.name)
         }
     };
     let own = || Choice::Own {

@@ -24,11 +24,12 @@ use super::super::Halt;
 use super::super::connect::quoted;
 use super::catalog::{Attribute, Definition, TypeId};
 use super::meaning::Meaning;
+use super::migrate;
 use super::source::SourceSession;
 use super::table::published;
 
 /// The settings that can change what a condition means, with the values that our sessions have.
-const SETTINGS: [(&str, &str); 7] = [
+pub(super) const SETTINGS: [(&str, &str); 7] = [
     ("search_path", "pg_catalog, pg_temp"),
     ("timezone", "UTC"),
     ("datestyle", "ISO, YMD"),
@@ -38,27 +39,23 @@ const SETTINGS: [(&str, &str); 7] = [
     ("bytea_output", "hex"),
 ];
 
-/// The settings that releases before 0.4.0 took from the role. They ignored variables such as
-/// `PGTZ`.
-const EARLIER_SETTINGS: [&str; 4] = ["search_path", "timezone", "datestyle", "lc_monetary"];
-
 /// The names and values of settings, in the order in which they are applied.
-type Settings = Vec<(String, String)>;
+pub(super) type Settings = Vec<(String, String)>;
 
 /// A condition that depends on nothing but the row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Filter {
-    /// The condition as the server prints it. It is never run, except by earlier releases.
+    /// The condition as the server prints it. It is never run.
     sql: String,
     /// The number of each column that the condition uses, with the name by which it does.
     pub(super) inputs: Vec<(i16, String)>,
     /// The name by which the condition can refer to the table.
     #[serde(default)]
     alias: Option<String>,
-    /// The role's settings when the condition was first read. Earlier releases did not store them.
+    /// The role's settings when the condition was first read. A stored filter may lack them.
     #[serde(default)]
     settings: Settings,
-    /// The meaning of the condition's names and constants. Earlier releases did not store this.
+    /// The meaning of the condition's names and constants. A stored filter may lack it.
     #[serde(default)]
     meaning: Option<Meaning>,
     #[serde(skip)]
@@ -140,13 +137,7 @@ impl Filter {
         let earlier = bound.or(replaced);
         filter.settings = match earlier {
             Some(earlier) if !earlier.settings.is_empty() => earlier.settings.clone(),
-            Some(_) => {
-                let is_used = |(name, _): &(String, String)| EARLIER_SETTINGS.contains(&&name[..]);
-                let ours = SETTINGS.map(|(name, value)| (name.into(), value.into()));
-                let mut settings = BTreeMap::from(ours);
-                settings.extend(defaults.into_iter().filter(is_used));
-                settings.into_iter().collect()
-            }
+            Some(_) => migrate::implied_settings(defaults),
             None => psql_settings(source, &defaults),
         };
 
@@ -236,13 +227,7 @@ impl Filter {
 
     /// Says why `new`, which has the same text, may select other rows.
     pub(super) fn reinterpretation(&self, new: &Self) -> Option<String> {
-        fn constants(sql: &str) -> impl Iterator<Item = &str> {
-            sql.split('\'').skip(1).step_by(2)
-        }
-
-        // If an earlier release stored this filter, only the printed constants can show that it
-        // was read with other settings.
-        if self.settings.is_empty() && !constants(&self.sql).eq(constants(&new.sql)) {
+        if self.settings.is_empty() && !migrate::has_same_constants(&self.sql, &new.sql) {
             return Some(
                 "its constants have other values than before, for example because the time zone \
                  has changed"

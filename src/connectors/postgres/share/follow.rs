@@ -150,7 +150,7 @@ impl<'a> Follower<'a> {
         let mut finding: Option<Finding> = None;
         loop {
             if let Some(poll) = poll.take_if(|poll| self.has_reached(poll.watermark)) {
-                stream = self.on_poll(&poll, stream).await?;
+                self.on_poll(&poll).await?;
             }
             if let Some(finding) = finding.take_if(|finding| self.has_reached(finding.watermark)) {
                 // Each operation must say how recent its rows can be (see `recovery`).
@@ -306,7 +306,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    async fn on_poll(&mut self, poll: &Poll, stream: Replication) -> Result<Replication, Halt> {
+    async fn on_poll(&mut self, poll: &Poll) -> Result<(), Halt> {
         let polled = poll.selection.clone();
         self.selection = self
             .exchange
@@ -320,21 +320,10 @@ impl<'a> Follower<'a> {
             self.flush().await?;
         }
 
-        // The slot of an earlier release must advance before it can use the second publication.
-        let lacks_inserts =
-            self.plan.choice.publication().is_none() && !self.outbox.position.inserts;
-        if lacks_inserts && poll.can_stream_inserts {
-            self.outbox.position.inserts = true;
-            self.write_position().await?;
-            drop(stream);
-            return self.open_stream().await;
-        }
-
-        let is_awaited = poll.is_checked || lacks_inserts && self.overview.has_unpublished_tables();
-        if is_awaited && self.outbox.is_idle() && self.seen > self.outbox.durable_lsn {
+        if poll.is_checked && self.outbox.is_idle() && self.seen > self.outbox.durable_lsn {
             self.write_position().await?;
         }
-        Ok(stream)
+        Ok(())
     }
 
     async fn write_position(&mut self) -> Result<(), Halt> {

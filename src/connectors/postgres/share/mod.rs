@@ -15,6 +15,8 @@
 //! copy of a table, the repair after a migration and the background check are all the same
 //! comparison (see `tally`).
 //!
+//! `consent` holds back the tables and columns that appear later, until the operator confirms them.
+//!
 //! With `--for`, the tables go to an *audience*. `restriction` and `screen` then select its rows
 //! and columns, and `audience` encrypts them. Each audience has its own process, slot and position.
 
@@ -24,12 +26,14 @@ mod catalog;
 mod changes;
 mod check;
 mod comparisons;
+mod consent;
 mod entry;
 mod filter;
 mod follow;
 mod hosting;
 mod leftovers;
 mod meaning;
+mod migrate;
 mod naming;
 mod obstacles;
 mod operations;
@@ -53,7 +57,7 @@ mod widening;
 mod window;
 mod witness;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -122,8 +126,10 @@ pub struct Plan<'a> {
     pub compare_every: Duration,
     /// Whether to start with a new slot and compare all rows (`--again`).
     pub is_again: Cell<bool>,
-    /// The code with which the operator confirms that hidden data is shared (`--widen`).
-    pub widening_code: Option<String>,
+    /// The codes with which the operator confirms that hidden data is shared (`--widen`).
+    pub widening_codes: Vec<String>,
+    /// The codes of the tables and columns that are held back without a warning (`--withhold`).
+    pub withheld_codes: Vec<String>,
     /// Receives progress and warnings.
     pub report: &'a dyn Report,
 }
@@ -144,6 +150,7 @@ struct Exchange {
     /// Whether the slot serves an unfinished copy, which can start again without it.
     is_slot_disposable: Cell<bool>,
     arrivals: arrivals::Arrivals,
+    consent: RefCell<consent::Consent>,
     backlog: Cell<Backlog>,
     /// Every change below this WAL position is durable on the ledger.
     shared_lsn: Cell<u64>,
@@ -162,6 +169,14 @@ impl Plan<'_> {
 }
 
 impl Choice {
+    /// Returns the entries of `--tables`.
+    fn selectors(&self) -> &[String] {
+        match self {
+            Self::Own { tables, .. } => tables,
+            Self::Publication(_) => &[],
+        }
+    }
+
     fn publication(&self) -> Option<&str> {
         match self {
             Self::Own { .. } => None,

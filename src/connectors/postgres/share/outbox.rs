@@ -33,9 +33,8 @@ use super::window::{Window, Work};
 
 /// The maximum number of operations in flight. [`Window`] limits their size.
 const UNDER_WAY_MAX: usize = 512;
-/// The maximum number of changes in one operation. From format 3, the ledger bounds the stored data
-/// that an operation touches, and this many fit however they are scattered, unless they replace
-/// long rows.
+/// The maximum number of changes in one operation. The ledger bounds the stored data that an
+/// operation touches, and this many fit however they are scattered, unless they replace long rows.
 pub(super) const CHANGES_MAX: usize = 256;
 /// The maximum number of changes in one operation after the ledger has rejected one as too much
 /// work. This many fit even if they all replace the longest rows.

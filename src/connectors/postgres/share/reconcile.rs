@@ -15,6 +15,7 @@ use super::super::halt::plain;
 use super::super::{Halt, Sharing};
 use super::changes::Relation;
 use super::comparisons::Purpose;
+use super::consent;
 use super::entry::{Entry, assign_names};
 use super::follow::Follower;
 use super::table::Table;
@@ -37,12 +38,6 @@ pub(super) struct Overview {
     announced: Option<String>,
     /// When a comparison for [`Purpose::Updates`] was last started.
     updates_compared_at: Option<Instant>,
-}
-
-impl Overview {
-    pub(super) fn has_unpublished_tables(&self) -> bool {
-        !self.unpublished.is_empty()
-    }
 }
 
 impl Follower<'_> {
@@ -82,13 +77,10 @@ impl Follower<'_> {
             self.comparisons.cancel(&name);
         }
 
-        let mut problems = Vec::new();
+        let mut problems = consent::problems(self.plan, selection.holds());
         let mut due = Vec::new();
-        for (name, table) in tables() {
+        for (name, table) in tables().filter(|(_, table)| !table.is_held()) {
             let target = table.target();
-            let is_streamed = table.streams_updates
-                || self.outbox.position.inserts
-                || self.plan.choice.publication().is_some();
             if let Some(flaw) = &table.flaw {
                 let next = flaw.next.replace("\n   ", "");
                 problems.push(format!("{target} is not shared: {}; {next}", flaw.what));
@@ -103,7 +95,7 @@ impl Follower<'_> {
                     "{target} is not shared: a member can share {TABLES_MAX} tables at a time, and \
                      {TABLES_EVER_MAX} in total"
                 ));
-            } else if table.membership.is_none() || !is_streamed {
+            } else if table.membership.is_none() {
                 if was_unpublished.contains(name) {
                     problems.push(format!("{target} is waiting to be published"));
                 }
@@ -350,7 +342,7 @@ impl Follower<'_> {
             repaired_rows: self.exchange.repaired_rows.get(),
         });
 
-        if comparing > 0 || self.overview.has_unpublished_tables() {
+        if comparing > 0 || !self.overview.unpublished.is_empty() {
             return Ok(());
         }
 

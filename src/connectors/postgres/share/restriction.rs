@@ -348,9 +348,8 @@ fn added_columns(definition: &Definition, old: Option<&[i16]>, new: Option<&[i16
     };
 
     let added = published(definition, new).filter(|column| !old.contains(&column.number));
-    let later = "all future columns (it was shared with --columns before)";
-    let added = added.map(|column| format!("the column {}", quoted(&column.name)));
-    added.chain(new.is_none().then(|| later.into())).collect()
+    let describe = |name| format!("the column {} (it was shared with --columns before)", quoted(name));
+    added.map(|column| describe(&column.name)).collect()
 }
 
 pub(super) fn flaw(next: String) -> Flaw {
@@ -378,14 +377,14 @@ mod tests {
             columns: [(1, "id"), (2, "price"), (4, "cost")].map(column).into(),
             ..Definition::default()
         };
-        let (old, cost) = (Some(&[1, 2, 3][..]), "the column \"cost\"");
-        let later = "all future columns (it was shared with --columns before)";
+        let old = Some(&[1, 2, 3][..]);
+        let cost = "the column \"cost\" (it was shared with --columns before)";
         for (old, new, want) in [
             (None, None, &[][..]),
             (None, Some(&[1][..]), &[]),
             (old, Some(&[2, 1]), &[]),
             (old, Some(&[1, 4]), &[cost]),
-            (old, None, &[cost, later]),
+            (old, None, &[cost]),
         ] {
             assert_eq!(added_columns(&definition, old, new), want);
         }

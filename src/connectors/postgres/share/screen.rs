@@ -1,4 +1,4 @@
-//! Applies a table's restriction to the rows of the replication stream.
+//! Removes the rows and columns that are not shared from the replication stream.
 //!
 //! Only the server can evaluate the filter, and a query for each row would be slow. A filter is
 //! immutable, so we remember its result for recent values. If a value is new, one query also
@@ -18,7 +18,6 @@ use super::super::Halt;
 use super::super::pgoutput::{Attribute, Cell, Change, Message, Tuple};
 use super::super::replication::Replication;
 use super::filter::{Filter, column_types};
-use super::restriction::Binding;
 use super::source::SourceSession;
 
 /// The limit on the memory for remembered results, and what each one takes besides its values.
@@ -61,27 +60,27 @@ pub(super) enum Ruling {
 }
 
 impl Screen {
-    /// `numbers` are those of `attributes`. Returns `None` if the stream's rows lack an input, or
-    /// if its type has changed since they were written.
+    /// `numbers` are those of `attributes`, and `listed` are those to share. Returns `None` if the
+    /// stream's rows lack an input, or if its type has changed since they were written.
     pub(super) async fn new(
         client: &Client,
         oid: u32,
-        binding: &Binding,
+        filter: Option<&Filter>,
         attributes: &[Attribute],
         numbers: &[i16],
+        listed: &[i16],
     ) -> Result<Option<Self>, Halt> {
-        let listed = binding.numbers.as_deref().unwrap_or(numbers);
         let shared = (0..numbers.len()).filter(|place| listed.contains(&numbers[*place]));
         let mut screen = Self {
             oid,
             shared: shared.collect(),
             inputs: Vec::new(),
-            filter: binding.filter.clone(),
+            filter: filter.cloned(),
             query: String::new(),
             results: RefCell::default(),
         };
 
-        let Some(filter) = &binding.filter else {
+        let Some(filter) = filter else {
             return Ok(Some(screen));
         };
 

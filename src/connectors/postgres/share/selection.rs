@@ -10,6 +10,7 @@
 //!   session's short lock timeout if that table is locked. It therefore cannot cause a deadlock.
 //!   Enforced by `publish`.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use consortium_tables::TABLES_EVER_MAX;
@@ -19,6 +20,7 @@ use tokio_postgres::types::Type;
 use super::super::Halt;
 use super::Choice;
 use super::catalog::{Attribute, Definition};
+use super::consent::{Candidate, Consent, Hold};
 use super::entry::Origin;
 use super::naming::can_name;
 use super::restriction::{Arguments, Binding, Bindings, flaw};
@@ -120,11 +122,12 @@ impl Selection {
         source: &SourceSession,
         choice: &Choice,
         earlier: Earlier<'_>,
+        consent: &RefCell<Consent>,
     ) -> Result<Self, Halt> {
         for _ in 0..LOOKUPS_MAX {
             let mut selection = Self::default();
             if let Some(found) = selection.find(source, choice).await? {
-                selection.add_tables(source, choice, found, earlier).await?;
+                selection.add_tables(source, choice, found, earlier, consent).await?;
                 return Ok(selection);
             }
         }
@@ -197,6 +200,7 @@ impl Selection {
         choice: &Choice,
         found: Found,
         earlier: Earlier<'_>,
+        consent: &RefCell<Consent>,
     ) -> Result<(), Halt> {
         let Found { named, definitions } = found;
         let kinds = definitions
@@ -205,13 +209,10 @@ impl Selection {
         let kinds = kinds.map(|column| column.kind).collect();
         let types = source.catalog.types(&source.client, kinds).await?;
 
-        let (names, restriction) = match choice {
-            Choice::Own {
-                tables,
-                restriction,
-                ..
-            } => (&tables[..], restriction.as_ref()),
-            Choice::Publication(_) => (&[][..], None),
+        let names = choice.selectors();
+        let restriction = match choice {
+            Choice::Own { restriction, .. } => restriction.as_ref(),
+            Choice::Publication(_) => None,
         };
         let known = match earlier {
             Earlier::Stored => self.main.as_ref().map(|main| &main.bindings),
@@ -226,10 +227,10 @@ impl Selection {
         }
 
         for definition in definitions {
+            let selectors = names.iter().zip(&named);
+            let selectors = selectors.filter(|(_, oid)| **oid == Some(definition.oid));
+            let selectors: Vec<&String> = selectors.map(|(name, _)| name).collect();
             if let Some(restriction) = restriction {
-                let selectors = names.iter().zip(&named);
-                let selectors = selectors.filter(|(_, oid)| **oid == Some(definition.oid));
-                let selectors: Vec<&String> = selectors.map(|(name, _)| name).collect();
                 let arguments = match self.bindings.get(&definition.oid) {
                     Some(stored) if restriction.is_stored => stored.arguments.clone(),
                     Some(_) | None => restriction.arguments(names, &selectors),
@@ -237,12 +238,15 @@ impl Selection {
                 self.bind(source, &definition, arguments, earlier).await?;
             }
 
+            let binding = restriction.and(self.bindings.get(&definition.oid));
+            let candidate = self.candidate(&definition, choice, binding, selectors.last().copied());
+            let holds = consent.borrow_mut().judge(&candidate);
+
             let columns = published(&definition, self.column_list(definition.oid));
             let columns = columns.map(|column| SourceColumn::new(column, &types, self.money_scale));
             let columns = columns.collect();
             let unbound = self.unbound.get(&definition.oid);
-            let binding = restriction.and(self.bindings.get(&definition.oid));
-            let mut table = Table::new(definition, columns, binding.cloned(), source.version);
+            let mut table = Table::new(definition, columns, binding.cloned(), holds, source.version);
             table.flaw = unbound.map(|unbound| unbound.flaw.clone()).or(table.flaw);
             self.complete(&mut table, choice);
             self.tables.push(table);
@@ -256,6 +260,37 @@ impl Selection {
             }
         }
         Ok(())
+    }
+
+    /// Describes how the operator has selected the table `definition`.
+    fn candidate<'a>(
+        &'a self,
+        definition: &'a Definition,
+        choice: &Choice,
+        binding: Option<&'a Binding>,
+        selector: Option<&'a String>,
+    ) -> Candidate<'a> {
+        let oid = definition.oid;
+        let list = binding.and_then(|binding| binding.numbers.as_deref());
+        let list = list.or(self.column_list(oid));
+
+        // If `--columns` is removed, the columns that it hid are among the confirmed additions.
+        let earlier = self.earlier.get(&oid);
+        let was_listed = earlier.is_some_and(|binding| binding.numbers.is_some());
+
+        let publication = choice.publication().and(self.main.as_ref());
+        Candidate {
+            definition,
+            columns: published(definition, list).collect(),
+            selector,
+            is_in_publication: publication.is_some_and(|main| main.entries.contains_key(&oid)),
+            are_columns_listed: list.is_some() || was_listed && publication.is_none(),
+        }
+    }
+
+    /// Returns the tables and columns that are held back.
+    pub(super) fn holds(&self) -> impl Iterator<Item = &Hold> {
+        self.tables.iter().flat_map(|table| &table.holds)
     }
 
     /// Binds `arguments` to the table, or records why that is impossible.
@@ -373,7 +408,7 @@ impl Selection {
         let is_same = |table: &Table| {
             table.definition.full_name() == name || table.definition.oid == origin.oid
         };
-        // The bindings of earlier releases have no names.
+        // A stored binding may lack its names, so its OID is tried too.
         let table = self.tables.iter().find(|table| is_same(table));
         self.earlier
             .contains_key(&table.map_or(origin.oid, |table| table.definition.oid))

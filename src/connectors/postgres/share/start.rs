@@ -3,6 +3,7 @@
 //! The first run, `--again` and most failovers create a new slot. They set `copying` in the
 //! position until every table has been compared, so readers see the result as one transaction.
 
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::rc::Rc;
 
@@ -13,14 +14,15 @@ use super::super::compare::{Listing, State};
 use super::super::halt::plain;
 use super::super::replication::Replication;
 use super::audience::Inventory;
-use super::entry::{Entries, Entry, assign_names};
+use super::consent::Consent;
+use super::entry::{Entries, Entry};
 use super::follow::Follower;
 use super::outbox::Outbox;
 use super::recovery::{Descent, Discontinuity, Recovery, changed_lsn, decide};
 use super::restriction::Bindings;
 use super::selection::{Earlier, Selection};
 use super::source::{COMPARE_AGAIN, SourceSession};
-use super::{Exchange, Plan, leftovers, visibility, widening, witness};
+use super::{Exchange, Plan, leftovers, migrate, visibility, widening, witness};
 
 /// Shares the tables until the ledger or one of our connections fails.
 pub(super) async fn share(
@@ -40,7 +42,7 @@ pub(super) async fn share(
     let (position, written) = stored.unzip();
     let mut position = position.unwrap_or_default();
     let is_own = plan.choice.publication().is_none();
-    position.inserts &= is_own;
+    position.inserts = is_own;
 
     let descent = source.descent(&position.source).await?;
     let recovery = if plan.is_again.get() {
@@ -62,7 +64,7 @@ pub(super) async fn share(
         None => plan.ledger.list(schemas.clone(), State::Since(0)),
     };
     let shared = entries(listed, &identity).await?;
-    let selection = select(plan, &source, exchange, &shared, &position, descent).await?;
+    let selection = select(plan, &source, exchange, &shared, &identity, &position, descent).await?;
 
     let is_new = recovery == Recovery::Compare;
     if is_failover {
@@ -90,7 +92,6 @@ pub(super) async fn share(
             position.lsn = 0;
             position.unfinished = None;
             position.copying = true;
-            position.inserts = is_own;
         }
     }
 
@@ -125,18 +126,6 @@ pub(super) async fn share(
         if is_failover && entry.origin.source == identity {
             entry.origin.source.clone_from(&source.identity);
             outbox.set_schema(name, &entry.stored()).await?;
-        }
-    }
-
-    // Bind the tables of earlier releases now, so that the changes that are waiting in the slot are
-    // shared as the transactions that they were.
-    let names = assign_names(&selection.tables, &entries);
-    for (table, name) in selection.tables.iter().zip(names) {
-        if let Some(entry) = entries
-            .get_mut(&name)
-            .filter(|entry| entry.origin.name.is_empty())
-        {
-            entry.bind(table, &source.identity);
         }
     }
 
@@ -195,12 +184,13 @@ pub(super) fn publications(
 }
 
 /// Reads the chosen tables. Fails if they cannot be shared, or if they add hidden data to `shared`
-/// without the operator's confirmation.
+/// without the operator's confirmation. `identity` is that with which `shared` was read.
 async fn select(
     plan: &Plan<'_>,
     source: &SourceSession,
     exchange: &Exchange,
     shared: &Entries,
+    identity: &str,
     position: &Position,
     descent: Descent,
 ) -> Result<Selection, Halt> {
@@ -213,21 +203,26 @@ async fn select(
     };
 
     let is_first = !exchange.is_choice_accepted.get();
-    let earlier = if is_first || is_foreign {
-        Earlier::Proposed(&bindings)
+    let is_proposed = is_first || is_foreign;
+
+    // A first run may have been interrupted before it had shared any table.
+    let is_first_run = shared.is_empty() && (position.source.is_empty() || position.copying);
+    let proposed = RefCell::new(Consent::at_start(plan, shared, identity, is_first_run));
+    let selection = if is_proposed {
+        Selection::read(source, &plan.choice, Earlier::Proposed(&bindings), &proposed).await?
     } else {
-        Earlier::Stored
+        Selection::read(source, &plan.choice, Earlier::Stored, &exchange.consent).await?
     };
-    let selection = Selection::read(source, &plan.choice, earlier).await?;
 
     let mut unchanged = Vec::new();
     if is_foreign {
-        unchanged = widening::unchanged_tables(plan, &selection, shared).await?;
+        unchanged = migrate::unchanged_tables(plan, &selection, shared).await?;
     }
     let mut additions =
         widening::of_own_tables(&selection, shared, plan.choice.publication(), &unchanged);
     if is_first {
         check_choice(&selection, shared)?;
+        additions.extend(widening::of_restored_tables(&selection, shared, identity));
         let audiences = leftovers::audiences(&plan.ledger, &plan.owner).await?;
         let new = widening::of_new_tables(plan, source, &selection, shared, &audiences).await?;
         additions.extend(new.into_values());
@@ -247,13 +242,16 @@ async fn select(
             &additions,
             readers,
             position.run,
-            plan.widening_code.as_deref(),
+            &plan.widening_codes,
         )?;
         exchange.is_widening.set(!additions.is_empty());
     }
 
     if plan.choice.publication().is_none() {
         selection.store_bindings(source).await?;
+    }
+    if is_proposed {
+        exchange.consent.replace(proposed.into_inner().after_start());
     }
     if is_first {
         exchange.arrivals.on_start(&selection);

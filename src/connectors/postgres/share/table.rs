@@ -13,6 +13,7 @@ use consortium_tables::is_portable;
 
 use super::super::connect::quoted;
 use super::catalog::{Attribute, Definition, Index, Part, TypeDefinition, Types};
+use super::consent::Hold;
 use super::filter::Filter;
 use super::restriction::Binding;
 
@@ -25,6 +26,10 @@ pub(super) struct Table {
     pub(super) definition: Definition,
     /// The shared columns, in the order of their numbers.
     pub(super) columns: Vec<SourceColumn>,
+    /// The numbers of all columns in the stream, including those that are not shared.
+    pub(super) streamed: Vec<i16>,
+    /// What the operator has not confirmed, which is either the whole table or some columns.
+    pub(super) holds: Vec<Hold>,
     /// The index that identifies rows, if there is one.
     pub(super) key: Option<Index>,
     /// Whether the stream can identify the row of every update and deletion.
@@ -108,28 +113,35 @@ impl Table {
         definition: Definition,
         columns: Vec<SourceColumn>,
         binding: Option<Binding>,
+        holds: Vec<Hold>,
         version: i32,
     ) -> Self {
+        let streamed = Vec::from_iter(columns.iter().map(|column| column.number));
+        let listed = binding.as_ref().and_then(|binding| binding.numbers.clone());
+        let mut shared = listed.unwrap_or_else(|| streamed.clone());
+        shared.retain(|number| holds.iter().all(|hold| hold.column != Some(*number)));
+
         let mut table = Self {
             definition,
             columns,
+            streamed,
+            holds,
+            binding,
             ..Self::default()
         };
-
-        table.choose_key(
-            binding
-                .as_ref()
-                .and_then(|binding| binding.numbers.as_deref()),
-            version,
-        );
+        table.choose_key(&shared, version);
         table.flaw = table.find_flaw();
-        table.binding = binding;
         table
     }
 
+    /// Returns whether the whole table is held back.
+    pub(super) fn is_held(&self) -> bool {
+        self.holds.iter().any(|hold| hold.column.is_none())
+    }
+
     /// Chooses the key among the columns `listed`, and then removes all other columns.
-    fn choose_key(&mut self, listed: Option<&[i16]>, version: i32) {
-        let is_listed = |number: &i16| listed.is_none_or(|listed| listed.contains(number));
+    fn choose_key(&mut self, listed: &[i16], version: i32) {
+        let is_listed = |number: &i16| listed.contains(number);
         let is_usable = |number: &i16| {
             let mut all = self.definition.columns.iter();
             is_listed(number)
@@ -223,7 +235,12 @@ impl Table {
 
     fn find_flaw(&self) -> Option<Flaw> {
         let parts = || self.definition.parts.iter();
-        let (what, next) = if let Some(Part { name, .. }) = parts().find(|part| part.is_foreign) {
+        let (what, next) = if self.is_held() {
+            (
+                "its source is a new table, which its owner has not confirmed".into(),
+                "confirm it with --widen".into(),
+            )
+        } else if let Some(Part { name, .. }) = parts().find(|part| part.is_foreign) {
             (
                 format!("its partition {name} is a foreign table"),
                 "share its other partitions as separate tables".into(),
@@ -243,7 +260,7 @@ impl Table {
         } else if self.columns.is_empty() {
             (
                 "it has no column that can be shared".into(),
-                "add a column that is not generated".into(),
+                "add a column that is not generated, and confirm it with --widen".into(),
             )
         } else {
             return None;
@@ -280,6 +297,10 @@ impl Table {
                     "add the columns of a primary key to --columns".into(),
                 )
             }
+            None if !self.holds.is_empty() => (
+                "its shared columns contain no key",
+                "share the columns of a primary key".into(),
+            ),
             None => ("it has no key", "add a primary key".into()),
             Some(key) if !key.is_immediate => (
                 "its key is deferrable",

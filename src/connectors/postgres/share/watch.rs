@@ -20,13 +20,9 @@ use super::standbys::Standbys;
 use super::{Exchange, Plan, arrivals};
 
 /// Selects the end of the WAL, the slot's confirmed position and the number of bytes that it
-/// retains. The next value says whether the publication `$2` is older than everything that the slot
-/// can still decode, because PostgreSQL fails on changes that precede a publication. The last is
-/// how much more WAL the server would retain.
+/// retains. The last value is how much more WAL the server would retain.
 const SLOT: &str = "SELECT pg_current_wal_lsn(), confirmed_flush_lsn, \
-        coalesce(pg_current_wal_lsn() - restart_lsn, 0)::int8, \
-        EXISTS (SELECT FROM pg_publication p \
-            WHERE pubname = $2 AND age(p.xmin) > age(catalog_xmin)), safe_wal_size \
+        coalesce(pg_current_wal_lsn() - restart_lsn, 0)::int8, safe_wal_size \
     FROM pg_replication_slots WHERE slot_name = $1";
 
 /// The chosen tables at one moment, as a message to `follow`.
@@ -36,8 +32,6 @@ pub(super) struct Poll {
     pub(super) started_at: Instant,
     /// A WAL position after every schema change that the definitions reflect.
     pub(super) watermark: u64,
-    /// Whether the stream can include our publication for insertions.
-    pub(super) can_stream_inserts: bool,
     /// Whether `share --check` is waiting to see our position on the ledger.
     pub(super) is_checked: bool,
 }
@@ -51,14 +45,14 @@ pub(super) async fn watch(
     let mut previous: Option<Rc<Poll>> = None;
     let mut last: Option<Rc<Selection>> = None;
     let mut standbys = Standbys::default();
-    let inserts = source.inserts_publication();
+    let consent = &exchange.consent;
 
     loop {
-        let names = [(&source.slot as _, Type::TEXT), (&inserts as _, Type::TEXT)];
+        let names = [(&source.slot as _, Type::TEXT)];
         let slot = source.client.query_typed_opt(SLOT, &names).await?;
         let kept = slot.as_ref().map_or(0, |slot| slot.get::<_, i64>(2));
         let kept: u64 = kept.try_into().unwrap_or(0);
-        let spare = slot.as_ref().and_then(|slot| slot.get::<_, Option<i64>>(4));
+        let spare = slot.as_ref().and_then(|slot| slot.get::<_, Option<i64>>(3));
         let limit = spare.map_or(u64::MAX, |spare| kept.saturating_add_signed(spare));
         let standby_problem = standbys.poll(source).await?;
         report_slot(plan, kept, limit.min(plan.kept_bytes_max), standby_problem);
@@ -76,10 +70,10 @@ pub(super) async fn watch(
         }
         let earlier = last.as_deref().map_or(Earlier::Stored, Earlier::Selection);
         let newest_oid = arrivals::newest_oid(source).await?;
-        let mut selection = Selection::read(source, &plan.choice, earlier).await?;
+        let mut selection = Selection::read(source, &plan.choice, earlier, consent).await?;
         if plan.choice.publication().is_none() && selection.publish(source, is_started).await? {
-            selection =
-                Selection::read(source, &plan.choice, Earlier::Selection(&selection)).await?;
+            let earlier = Earlier::Selection(&selection);
+            selection = Selection::read(source, &plan.choice, earlier, consent).await?;
         }
         exchange.arrivals.on_poll(&selection, newest_oid);
         let selection = Rc::new(selection);
@@ -96,7 +90,6 @@ pub(super) async fn watch(
                 selection,
                 started_at,
                 watermark,
-                can_stream_inserts: slot.is_some_and(|slot| slot.get(3)),
                 is_checked: is_running(source).await?,
             }));
             exchange.polls.send_replace(previous.clone());

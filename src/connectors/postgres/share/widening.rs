@@ -18,7 +18,6 @@ use super::super::compare::{LedgerReader, State};
 use super::super::connect::quoted;
 use super::super::halt::plain;
 use super::Plan;
-use super::check::compare_all;
 use super::entry::{Entries, Entry, assign_names, possible_names, short_hash};
 use super::restriction::Bindings;
 use super::selection::Selection;
@@ -26,7 +25,7 @@ use super::source::SourceSession;
 use super::table::{SourceColumn, Table};
 
 /// Lists what `selection` adds to the tables `entries` of the same readers. `publication` is the
-/// value of `--publication`, and `unchanged` is the result of [`unchanged_tables`].
+/// value of `--publication`, and `unchanged` is the result of `migrate::unchanged_tables`.
 pub(super) fn of_own_tables(
     selection: &Selection,
     entries: &Entries,
@@ -50,7 +49,7 @@ pub(super) fn of_own_tables(
             let overlaps = table.overlaps(origin.oid);
             let is_new = !entries.get(its_name).is_some_and(Entry::is_live);
             let has_its_rows = its_name == name || overlaps && is_new;
-            if !has_its_rows {
+            if !has_its_rows || table.is_held() {
                 continue;
             }
 
@@ -106,39 +105,28 @@ fn new_columns(table: &Table, entry: &Entry) -> Vec<String> {
     new.map(|column| quoted(&column.name)).collect()
 }
 
-/// Returns the tables that an earlier release has restricted, and of which `selection` has exactly
-/// the columns and rows that are on the ledger. That release had no `--widen`, and its procedure
-/// for a dump and restore keeps working for these tables.
-pub(super) async fn unchanged_tables(
-    plan: &Plan<'_>,
+/// Lists the tables that were shared from another database than `identity`, and in which a column
+/// that is held back may have taken the name of a shared one since.
+pub(super) fn of_restored_tables(
     selection: &Selection,
     entries: &Entries,
-) -> Result<Vec<String>, Halt> {
-    let mut found = Vec::new();
+    identity: &str,
+) -> Vec<String> {
+    let mut additions = Vec::new();
     let names = assign_names(&selection.tables, entries);
     for (table, name) in selection.tables.iter().zip(names) {
-        // The entry does not say whether there was a condition, so assume that there was.
-        let is_candidate = |entry: &Entry| {
-            entry.is_restricted()
-                && entry.origin.selection.is_none()
-                && table.is_filtered()
-                && entry.hides_columns() == table.hides_columns()
+        let is_doubtful = |entry: &Entry| {
+            entry.origin.source != identity && !entry.lacks_origin() && !entry.has_places_of(table)
         };
-        if entries.get(&name).is_some_and(is_candidate) {
-            found.push(name);
+        if !table.is_held() && entries.get(&name).is_some_and(is_doubtful) {
+            additions.push(format!(
+                "{} (these columns had other places before the restore, so their names may refer \
+                 to other columns now)",
+                table.describe()
+            ));
         }
     }
-
-    if !found.is_empty() {
-        let mut equal = compare_all(plan, false).await?;
-        equal.retain(|checked| checked.rows > 0 && checked.differences_count == 0);
-        found.retain(|name| {
-            equal
-                .iter()
-                .any(|checked| checked.table == format!("{}.{name}", plan.owner))
-        });
-    }
-    Ok(found)
+    additions
 }
 
 /// Lists the tables that are new to these readers, and that one of the member's `audiences` gets
@@ -226,9 +214,7 @@ impl Protection {
                 && (origin.name == definition.name || names.contains(name));
             if has_its_name || table.overlaps(origin.oid) {
                 found.is_encrypted = true;
-                // Earlier releases did not record whether a restriction has a condition.
-                found.is_filtered |=
-                    origin.is_filtered || entry.is_restricted() && origin.selection.is_none();
+                found.is_filtered |= origin.is_filtered || entry.lacks_selection();
                 found.hides_columns |= entry.hides_columns();
             }
         }
@@ -297,17 +283,21 @@ async fn entries_of(
     Ok(Some(entries))
 }
 
-/// Fails unless there are no `additions` for `readers`, or `given` is their code. `run` is that of
+/// Returns the code with which the operator confirms what `text` describes.
+pub(super) fn code_of(text: &str) -> String {
+    short_hash(text)[..8].into()
+}
+
+/// Fails unless there are no `additions` for `readers`, or their code is `given`. `run` is that of
 /// the position on the ledger.
 pub(super) fn confirm(
     additions: &[String],
     readers: &str,
     run: u32,
-    given: Option<&str>,
+    given: &[String],
 ) -> Result<(), Halt> {
-    let code = short_hash(&format!("{run} {readers} {}", additions.join("\0")));
-    let code = &code[..8];
-    if additions.is_empty() || given == Some(code) {
+    let code = code_of(&format!("{run} {readers} {}", additions.join("\0")));
+    if additions.is_empty() || given.contains(&code) {
         return Ok(());
     }
 
@@ -331,11 +321,11 @@ mod tests {
     #[test]
     fn a_code_permits_one_list_for_the_same_readers_once() {
         let list = ["the column cost".to_owned()];
-        let Err(Halt::Stop(what, next)) = confirm(&list, "bob", 1, None) else {
+        let Err(Halt::Stop(what, next)) = confirm(&list, "bob", 1, &[]) else {
             panic!("an addition needs a code");
         };
         assert!(what.contains("the column cost"));
-        let code = next.rsplit(' ').next();
+        let code = &[next.rsplit(' ').next().unwrap().to_owned()];
         assert_eq!(confirm(&list, "bob", 1, code), Ok(()));
         assert_eq!(confirm(&[], "bob", 2, code), Ok(()));
         for (list, readers, run) in [

@@ -172,7 +172,7 @@ impl Memory {
     }
 
     /// Returns all entries, ordered by expiry, client and sequence number.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Name, Executed)> {
+    pub fn iter(&self) -> impl Iterator<Item = (Name, Executed)> {
         let all = self.by_expiry().into_iter();
         all.map(|at| (self.name_at(at), self.executed_at(at)))
     }

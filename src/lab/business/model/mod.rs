@@ -129,17 +129,6 @@ impl Model {
             self.note(Fact::RulebookChanged);
         }
 
-        // Creating a space removes the history of the keys that were deleted under its prefix.
-        for history in self.records.values_mut() {
-            let space = history.record.space;
-            let is_created = rulebook.spaces.contains_key(&space)
-                && !self.ever_declared.spaces.contains_key(&space);
-            let is_deleted = matches!(history.versions.last_key_value(), Some((_, None)));
-            if is_created && is_deleted {
-                history.versions.clear();
-            }
-        }
-
         self.ever_declared.spaces.extend(&rulebook.spaces);
         self.ever_declared.private.extend(&rulebook.private);
         for (space, settings) in &rulebook.spaces {
@@ -228,9 +217,6 @@ impl Model {
             protection
         } else {
             origin.facts.insert(Fact::OnlyProposed);
-            if self.approvers.contains(&write.company) {
-                origin.facts.insert(Fact::ApprovedByWriter);
-            }
             proposed?
         };
 

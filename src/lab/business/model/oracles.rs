@@ -132,14 +132,8 @@ impl Model {
         views: &BTreeMap<u64, View>,
     ) {
         let trimming = [Fact::HistoryLimited, Fact::DataRemoved, Fact::Closing];
-        let history = &self.records[key];
-        let expected = history.versions.clone();
-
-        // A key outside all spaces retains ten versions, each for a limited time.
-        let is_outside = self.ever_declared.prefix(history.record.space).is_none();
-        let is_over_limit = expected.len() > 10 || self.has_happened(key, Fact::DaysPassed);
-        let may_be_trimmed = (is_outside && is_over_limit)
-            || trimming.iter().any(|fact| self.has_happened(key, *fact));
+        let expected = self.records[key].versions.clone();
+        let may_be_trimmed = trimming.iter().any(|fact| self.has_happened(key, *fact));
 
         if !may_be_trimmed && !views.keys().eq(expected.keys()) {
             let detail = format!(

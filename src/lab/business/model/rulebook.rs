@@ -6,9 +6,19 @@ use std::fmt;
 use super::{bills, quotes};
 use crate::plan::{Arguments, Company, Edit, Field, Flag, Readers, Space};
 
+const EDITION: &str = "edition = 2\n";
+/// A space with a private field, and an ordinary space without fields.
+const UNSAFE_SPACES: &str = "\
+[spaces.offers]
+owner = 'alice'
+writers = ['alice', 'bob']
+fields.price = { type = 'text', readers = ['alice', 'bob'] }
+[spaces.notes]
+owner = 'alice'
+";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rulebook {
-    pub(crate) is_second_edition: bool,
     pub(crate) has_totals: bool,
     pub(crate) has_counts: bool,
     has_whole_fees: bool,
@@ -67,12 +77,28 @@ impl Rulebook {
         self.has_counts |= self.has_totals && arguments.flags.contains(&Flag::Counts);
         self.has_whole_fees |= self.has_totals && arguments.flags.contains(&Flag::WholeFees);
         self.has_quotes |= arguments.flags.contains(&Flag::Quotes);
+    }
 
-        // In edition 2, an erasable field cannot be fixed.
-        self.is_second_edition |= arguments.flags.contains(&Flag::SecondEdition);
-        for field in self.private.values_mut() {
-            field.is_fixed &= !(self.is_second_edition && field.is_erasable);
+    /// Returns the first rulebook of a plan. It has the space `stock` if `edits` add no other.
+    pub(crate) fn first(edits: &[Arguments]) -> Self {
+        let mut rulebook = Self::default();
+        for edit in edits {
+            rulebook.apply(edit);
         }
+        if rulebook.spaces.is_empty() {
+            rulebook.spaces.insert(Space::Stock, Settings::default());
+        }
+        rulebook
+    }
+
+    /// Returns the file as it would be in edition 1, which nobody may propose.
+    pub(crate) fn text_without_edition(&self) -> String {
+        self.to_string().replacen(EDITION, "", 1)
+    }
+
+    /// Returns a file that nobody may propose, because one of its spaces would publish any field.
+    pub(crate) fn text_with_fieldless_space(&self) -> String {
+        format!("{self}{UNSAFE_SPACES}")
     }
 
     fn edit(&mut self, arguments: &Arguments) {
@@ -94,10 +120,12 @@ impl Rulebook {
             Edit::MoveSpace => settings.is_moved = true,
             Edit::KeepOneVersion => settings.keeps_one_version = space == Space::Stock,
             Edit::Declare => {
+                // An erasable field cannot be fixed.
+                let is_erasable = arguments.flags.contains(&Flag::Erasable);
                 let protection = Protection {
                     audience: Audience::Parties(arguments.readers.unwrap_or(Readers::Both)),
-                    is_erasable: arguments.flags.contains(&Flag::Erasable),
-                    is_fixed: arguments.flags.contains(&Flag::Fixed),
+                    is_erasable,
+                    is_fixed: arguments.flags.contains(&Flag::Fixed) && !is_erasable,
                 };
                 for field in &arguments.fields {
                     self.private.insert(*field, protection);
@@ -200,9 +228,7 @@ impl Rulebook {
 /// Prints the rulebook's file.
 impl fmt::Display for Rulebook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_second_edition {
-            writeln!(f, "edition = 2")?;
-        }
+        f.write_str(EDITION)?;
         for (&space, settings) in &self.spaces {
             writeln!(f, "[spaces.{space}]")?;
             writeln!(f, "owner = 'alice'")?;

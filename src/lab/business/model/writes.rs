@@ -104,6 +104,10 @@ impl Model {
             Operation::Put | Operation::Set => Some(self.next_content(write)),
             Operation::Delete | Operation::Forget => None,
         };
+        if content.is_some() && !self.is_in_rulebook(&write.key) {
+            let detail = "it has got a value, although the rulebook has no space for it";
+            self.report(Symptom::Bypassed, &write.key, &write.origin, detail);
+        }
 
         let empty = History {
             record: write.record,
@@ -182,12 +186,8 @@ impl Model {
             .iter()
             .any(|reader| *reader == write.company || Some(*reader) == write.partner)
         {
-            let mut origin = write.origin.clone();
-            if self.content(&write.key).is_none() {
-                origin.facts.insert(Fact::NewRecord);
-            }
             let detail = format!("{} has written {field}, but is no reader", write.company);
-            self.report(Symptom::StrangerWrote, &write.key, &origin, &detail);
+            self.report(Symptom::StrangerWrote, &write.key, &write.origin, &detail);
         }
     }
 
@@ -206,11 +206,7 @@ impl Model {
             .origin
             .facts
             .retain(|fact| !matches!(fact, Fact::Via(_)));
-        let facts = write.origin.facts.iter();
-        value
-            .origin
-            .facts
-            .extend(facts.filter(|fact| **fact != Fact::SecondEdition));
+        value.origin.facts.extend(&write.origin.facts);
 
         if value.presence == Presence::Outdated {
             value.presence = Presence::Erased;
@@ -271,10 +267,6 @@ impl Model {
                 continue;
             }
 
-            value
-                .origin
-                .facts
-                .extend(write.origin.facts.get(&Fact::SecondEdition));
             let is_current = current.fields.get(&value.field) == Some(&Marker(index));
 
             // After a rulebook has changed the readers, the value can still be in its first part.
@@ -300,10 +292,6 @@ impl Model {
                 let value = &mut self.values[marker.0];
                 if erased_fields.contains(&field) && value.presence == Presence::Unwritten {
                     value.presence = Presence::Outdated;
-                    value
-                        .origin
-                        .facts
-                        .extend(write.origin.facts.get(&Fact::SecondEdition));
                 }
             }
         }

@@ -52,13 +52,14 @@ pub(crate) fn plan(seed: u64, steps: Option<usize>, is_real: bool) -> Plan {
         generator.episode(&[]);
     }
 
-    generator.steps = with_probes(generator.steps);
-    generator.steps.truncate(steps.unwrap_or(usize::MAX));
-    Plan {
+    let mut plan = Plan {
         seed,
         given,
-        steps: generator.steps,
-    }
+        steps: with_probes(generator.steps),
+    };
+    plan.scatter(is_real);
+    plan.steps.truncate(steps.unwrap_or(usize::MAX));
+    plan
 }
 
 struct Generator {
@@ -377,9 +378,11 @@ impl Generator {
             | Kind::DiscloseBill
             | Kind::ImportQuote
             | Kind::LowerQuote
-            | Kind::ForgetQuote => {
-                unreachable!("`use_second_edition` adds these steps")
-            }
+            | Kind::ForgetQuote
+            | Kind::ChangeSpace
+            | Kind::PutOutside
+            | Kind::ProposeFirstEdition
+            | Kind::ProposeFieldless => unreachable!("`scatter` adds these steps"),
         }
     }
 

@@ -3,9 +3,9 @@
 //! A step whose object does not exist does nothing, and most arguments have a default. Removing a
 //! line or an argument from a plan therefore leaves a plan, which is all that shrinking needs.
 
-mod editions;
 pub(crate) mod generate;
 mod probes;
+mod scatter;
 pub(crate) mod shrink;
 mod swarm;
 mod words;
@@ -37,6 +37,7 @@ pub(crate) struct Arguments {
     pub(crate) record: Option<Record>,
     pub(crate) edit: Option<Edit>,
     pub(crate) space: Option<Space>,
+    pub(crate) change: Option<Change>,
     pub(crate) program: Option<Program>,
     pub(crate) fields: Vec<Field>,
     pub(crate) readers: Option<Readers>,
@@ -112,6 +113,7 @@ impl Arguments {
         match name {
             "edit" => self.edit = Some(value.parse()?),
             "space" => self.space = Some(value.parse()?),
+            "change" => self.change = Some(value.parse()?),
             "program" => self.program = Some(value.parse()?),
             "fields" => self.fields = value.split(',').map(str::parse).collect::<Result<_, _>>()?,
             "readers" => self.readers = Some(value.parse()?),
@@ -194,6 +196,7 @@ impl fmt::Display for Arguments {
         write_argument(f, "", self.record)?;
         write_argument(f, "edit=", self.edit)?;
         write_argument(f, "space=", self.space)?;
+        write_argument(f, "change=", self.change)?;
         write_argument(f, "program=", self.program)?;
         if !self.fields.is_empty() {
             let fields = Vec::from_iter(self.fields.iter().map(|field| field.word()));
@@ -230,8 +233,7 @@ mod tests {
     #[test]
     fn a_generated_plan_is_read_back_unchanged() {
         for seed in 0..50 {
-            let mut plan = generate::plan(seed, None, seed % 2 == 0);
-            plan.use_second_edition();
+            let plan = generate::plan(seed, None, seed % 3 == 0);
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
     }

@@ -71,13 +71,15 @@ impl Dice {
 /// Each round of seeds scatters the kinds over a square, and each seed takes one line through it,
 /// which wraps around at the edges. Any two cells are on exactly one such line.
 pub(super) fn featured_kinds(seed: u64) -> Vec<Kind> {
+    let mut candidates = Kind::ALL.to_vec();
+    candidates.retain(|kind| !kind.is_scattered());
     let mut cells = Vec::from_iter(0..SIDE * SIDE);
-    assert!(Kind::ALL.len() <= cells.len());
+    assert!(candidates.len() <= cells.len());
     cells.shuffle(&mut Dice::new(seed / ROUND).0);
 
     let slope = seed % ROUND / SIDE;
     let mut kinds = Vec::new();
-    for (&kind, cell) in Kind::ALL.iter().zip(cells) {
+    for (kind, cell) in candidates.into_iter().zip(cells) {
         let row = cell / SIDE;
         let column = cell % SIDE;
         let line = if slope == SIDE {
@@ -85,7 +87,7 @@ pub(super) fn featured_kinds(seed: u64) -> Vec<Kind> {
         } else {
             (row + slope * column) % SIDE
         };
-        if line == seed % SIDE && !kind.needs_second_edition() {
+        if line == seed % SIDE {
             kinds.push(kind);
         }
     }
@@ -145,7 +147,7 @@ mod tests {
                 pairs.extend(kinds.iter().map(|second| (first, *second)));
             }
         }
-        let kinds = Kind::ALL.iter().filter(|kind| !kind.needs_second_edition());
+        let kinds = Kind::ALL.iter().filter(|kind| !kind.is_scattered());
         assert_eq!(pairs.len(), kinds.count().pow(2));
     }
 }

@@ -182,6 +182,29 @@ words! {
         LowerQuote = "lower-quote",
         /// Erases the contact of the last quote.
         ForgetQuote = "forget-quote",
+        /// Tries to make a `change` to a `space` without a rulebook. With `everybody`, the companies
+        /// vote for it. This step and the following ones must never succeed.
+        ChangeSpace = "change-space",
+        /// Tries to write a public value outside every space.
+        PutOutside = "put-outside",
+        /// Tries to propose the rulebook in effect without `edition = 2`.
+        ProposeFirstEdition = "propose-first-edition",
+        /// Tries to propose a rulebook with a private field and an ordinary space without fields.
+        ProposeFieldless = "propose-fieldless",
+    }
+}
+
+words! {
+    /// A change of a space that only a rulebook may make.
+    Change {
+        Owner = "owner",
+        Writers = "writers",
+        Mode = "mode",
+        Rules = "rules",
+        Readers = "readers",
+        Remove = "remove",
+        /// Creates a space that no rulebook declares.
+        Create = "create",
     }
 }
 
@@ -306,15 +329,13 @@ words! {
         Unicode = "unicode",
         /// The write is meant to follow an erasure.
         Rewrite = "rewrite",
-        /// The rulebook also gets `edition = 2`, after an upgrade of the ledger if that is needed.
-        SecondEdition = "second-edition",
-        /// The rulebook also gets an order with bills, which need edition 2.
+        /// The rulebook also gets an order with bills.
         Totals = "totals",
         /// That order also gets a count of its bills.
         Counts = "counts",
         /// The fees lose their decimal place.
         WholeFees = "whole-fees",
-        /// The rulebook also gets quotes, which need edition 2.
+        /// The rulebook also gets quotes.
         Quotes = "quotes",
         /// A quote is read by a layout that was saved from another file.
         SavedLayout = "saved-layout",
@@ -328,8 +349,8 @@ impl Kind {
         self <= Self::CancelClosing
     }
 
-    /// Returns whether the step concerns bills or quotes, which only plans of edition 2 get.
-    pub(crate) fn needs_second_edition(self) -> bool {
+    /// Returns whether steps of this kind are scattered over a plan, instead of forming stories.
+    pub(crate) fn is_scattered(self) -> bool {
         self >= Self::Bill
     }
 
@@ -345,7 +366,7 @@ impl Kind {
             Self::Burst => space == Space::Stock,
             Self::Forget => space != Space::Stock,
             _ if (Self::Propose..=Self::Withdraw).contains(&self) => space != Space::People,
-            _ => !self.needs_second_edition(),
+            _ => !self.is_scattered(),
         }
     }
 }

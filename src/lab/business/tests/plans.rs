@@ -21,8 +21,7 @@ fn business(arguments: &str, code: i32) -> String {
     text
 }
 
-/// Returns the name of each plan in `dir`, and the arguments that run it. Those with real processes
-/// wait for minutes, so they belong to `./test --long`.
+/// Returns the name of each plan in `dir`, and the arguments that run it.
 fn saved(dir: &str) -> Vec<(String, String)> {
     let mut plans = Vec::new();
     for entry in fs::read_dir(dir).expect("the directory exists").flatten() {
@@ -31,30 +30,36 @@ fn saved(dir: &str) -> Vec<(String, String)> {
             continue;
         };
 
-        let is_real = fs::read_to_string(entry.path())
-            .expect("text")
-            .contains(REAL);
-        if !is_real {
-            plans.push((name.into(), format!("{dir}/{file}")));
-        } else if tiered(false, true) {
-            plans.push((name.into(), format!("{dir}/{file} --real")));
-        }
+        let text = fs::read_to_string(entry.path()).expect("text");
+        let option = if text.contains(REAL) { "--real" } else { "" };
+        plans.push((name.into(), format!("{dir}/{file} {option}")));
     }
 
     assert!(!plans.is_empty(), "{dir} has no plans");
     plans
 }
 
-#[test]
-fn the_saved_plans_pass_without_an_exception() {
-    let dirs = tiered(&["plans"][..], &["plans", "plans/plants", "plans/long"]);
-    for (_, arguments) in dirs.iter().copied().flat_map(saved) {
+fn assert_plans_need_no_exception(dir: &str) {
+    for (_, arguments) in saved(dir) {
         let output = business(&arguments, 0);
         assert!(!output.contains("needs the exception"), "{output}");
     }
 }
 
 #[test]
+fn the_main_plans_pass_without_an_exception() {
+    assert_plans_need_no_exception("plans");
+}
+
+#[test]
+#[ignore = "long: each of these plans founds a ledger to repeat one rare order of steps"]
+fn the_plans_of_fixed_faults_pass_without_an_exception() {
+    assert_plans_need_no_exception("plans/long");
+    assert_plans_need_no_exception("plans/plants");
+}
+
+#[test]
+#[ignore = "long: each of these plans founds a ledger to repeat one rare order of steps"]
 fn the_plans_that_meet_a_limit_need_no_other_exception() {
     for (dir, exception) in [
         ("plans/uploads", "interrupted-upload"),
@@ -90,18 +95,6 @@ fn the_plan_of_a_planted_bug_fails_with_it() {
 
 #[test]
 fn seeds_pass_and_the_tenth_repeats_exactly() {
-    let seeds = tiered("--first 10 --seeds 1", "--first 7 --seeds 4");
-    business(&format!("{seeds} --steps 30"), 0);
-}
-
-#[test]
-fn seeds_pass_on_the_second_edition_and_while_moving_to_it() {
-    // Seed 3 moves to edition 2, and several saved plans start with it.
-    let seeds = tiered("--first 3 --seeds 1", "--first 2 --seeds 2");
-    business(&format!("--second-edition {seeds} --steps 40"), 0);
-}
-
-#[test]
-fn every_interface_writes_with_real_processes() {
-    business("plans/every-interface-writes.plan --real", 0);
+    let short = "--first 10 --seeds 1 --steps 15";
+    business(tiered(short, "--first 7 --seeds 4 --steps 40"), 0);
 }

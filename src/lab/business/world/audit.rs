@@ -114,16 +114,13 @@ impl World {
 
             for mut step in steps {
                 step.arguments.via = Some(Via::Command);
-                if step.kind == Kind::Put && self.model.rulebook.is_second_edition {
+                if step.kind == Kind::Put {
                     step.arguments.flags.insert(Flag::Rewrite);
                 }
                 let outcome = Box::pin(self.take(&step)).await?;
                 if outcome != Outcome::Done {
                     let detail = format!("`{step}` gives {outcome:?}");
                     let mut origin = Origin::default();
-                    if self.model.rulebook.is_second_edition {
-                        origin.facts.insert(Fact::SecondEdition);
-                    }
                     if self.model.rulebook.has_no_private_fields(record.space) {
                         origin.facts.insert(Fact::NoPrivateFields);
                     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_admin::{LedgerOptions, ports};
-use consortium_client::blocks::Genesis;
+use consortium_client::blocks::{Clients, Genesis};
 use consortium_client::crypto::SecretKey;
 use consortium_client::entries::Entries;
 use consortium_client::{Api, Client, HttpTransport, Keystore, Members, Options, TrustRoot};
@@ -22,6 +22,8 @@ use crate::plan::{Company, Step};
 
 /// The name of the key with which each company's programs sign and read.
 pub(super) const APP: &str = "app";
+/// The name of the keystore and of the key with which the simulator itself makes blocks.
+pub(super) const OBSERVER: &str = "observer";
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) const START_TIME_MAX: Duration = Duration::from_secs(120);
 pub(super) const POLL_PAUSE: Duration = Duration::from_millis(50);
@@ -45,7 +47,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) async fn found(is_real: bool, seed: u64, will_upgrade: bool) -> Result<Self> {
+    pub(super) async fn found(is_real: bool, seed: u64) -> Result<Self> {
         let local = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let addresses = if is_real {
             ports::free_pairs(Company::ALL.len(), &BTreeSet::new())?
@@ -57,9 +59,9 @@ impl Ledger {
 
         let mut options = LedgerOptions::new(4, &Config::default().tables);
         options.founding.names = Company::ALL.iter().map(Company::to_string).collect();
-        if will_upgrade {
-            options.founding.version = 5;
-        }
+        // As after `init --client`, the ledger admits named clients and one further key.
+        let observer = Keystore::at(OBSERVER).key(OBSERVER)?.public();
+        options.parameters.clients = Clients::Listed(vec![Clients::MEMBERS, observer]);
         options.parameters.application = "records".into();
         options.config.resources.log_file_mib = 8;
         options.config.resources.verify_threads = 1;
@@ -155,19 +157,23 @@ impl Ledger {
 
     /// Returns a new client that signs with the key called `name` in `keystore`.
     pub(super) fn client(&self, keystore: Keystore, name: &str) -> Result<Entries> {
+        let client = self.signer(keystore.key(name)?)?;
+        Ok(client.entries().with_keystore(keystore))
+    }
+
+    pub(super) fn signer(&self, key: SecretKey) -> Result<Client> {
         let apis = self
             .urls
             .iter()
             .map(|url| Api::new(url))
             .collect::<Result<_, _>>()?;
-        let client = Client::new(
+        Ok(Client::new(
             Arc::new(HttpTransport(apis)),
             TrustRoot::of(&self.genesis)?,
             &self.genesis.parameters,
-            keystore.key(name)?,
+            key,
             Options::default(),
-        );
-        Ok(client.entries().with_keystore(keystore))
+        ))
     }
 
     /// Starts the product on the company's machine, with no options but `arguments`.
@@ -239,17 +245,6 @@ impl Ledger {
             Some(output) => output,
             None => self.run(company, line).await,
         }
-    }
-
-    /// Moves the ledger to the newest format, unless a restore has done so.
-    pub(super) async fn upgrade(&self) -> Result<()> {
-        if self.genesis.rules().format() > 5 {
-            return Ok(());
-        }
-        for &company in Company::ALL {
-            self.run(company, "upgrade consent").await?.success()?;
-        }
-        Ok(())
     }
 
     /// Loses all members, and founds a successor as `docs/operate/recover.md` describes.

@@ -20,11 +20,6 @@ const DAY: Duration = Duration::from_hours(24);
 
 impl World {
     pub(super) async fn revise(&mut self, step: &Step) -> Result<Outcome> {
-        if step.has(Flag::SecondEdition) {
-            self.ledger.upgrade().await?;
-            tokio::time::sleep(SETTLING_TIME).await;
-        }
-
         let mut rulebook = self.model.rulebook.clone();
         rulebook.apply(&step.arguments);
         self.propose_rulebook(step, rulebook).await
@@ -76,7 +71,7 @@ impl World {
         fs::rename("draft.toml", "proposed.toml")?;
         self.model.proposed = Some(rulebook);
         self.model.approvers = [step.company].into();
-        self.note_adoption(&output.json()).await;
+        self.note_adoption(&output.json());
         if step.has(Flag::Everybody) {
             return self.approve_rulebook(step).await;
         }
@@ -95,27 +90,18 @@ impl World {
             outcome = Outcome::from(&output);
             if outcome == Outcome::Done {
                 self.model.approvers.insert(company);
-                self.note_adoption(&output.json()).await;
+                self.note_adoption(&output.json());
             }
         }
         Ok(outcome)
     }
 
-    async fn note_adoption(&mut self, answer: &serde_json::Value) {
+    fn note_adoption(&mut self, answer: &serde_json::Value) {
         if answer["state"] == "in_effect"
             && let Some(rulebook) = self.model.proposed.take()
         {
             if !self.model.rulebook.spaces.is_empty() {
                 self.revised_at = Some(Instant::now());
-            }
-
-            // On edition 1, the manual tells writers to pause until their desks know the prefix.
-            let moves_space = rulebook.prefixes().into_iter().any(|(space, prefix)| {
-                let earlier = self.model.rulebook.prefix(space);
-                earlier.is_some_and(|earlier| earlier != prefix)
-            });
-            if moves_space && !rulebook.is_second_edition {
-                tokio::time::sleep(SETTLING_TIME).await;
             }
             self.model.adopt(rulebook);
         }
@@ -140,7 +126,6 @@ impl World {
         // A prefix without records is probably mistyped, and no partner would be asked about it.
         let has_records = self.model.keys().iter().any(|key| key.starts_with(&prefix));
         let must_be_refused = step.kind == Kind::Close
-            && self.model.rulebook.is_second_edition
             && self.model.is_in_rulebook(&prefix)
             && !self.model.has_happened(&prefix, Fact::Closing)
             && !has_records;
@@ -156,15 +141,12 @@ impl World {
     }
 
     pub(super) async fn close_prefix(&mut self, step: &Step, prefix: &str) -> Result<Outcome> {
-        let is_complete = step.kind == Kind::Close && step.has(Flag::Everybody);
-        if is_complete && self.model.rulebook.is_second_edition {
+        if step.kind == Kind::Close && step.has(Flag::Everybody) {
             return self.close_with_jobs(step, prefix).await;
         }
 
-        // The companies agree, then copy the records, and then do both for the private fields.
-        let rounds = if step.has(Flag::Everybody) { 3 } else { 1 };
         let mut outcome = Outcome::Skipped;
-        for company in step.companies().repeat(rounds) {
+        for company in step.companies() {
             let option = if step.kind == Kind::Close {
                 format!("--archive {}", archive(company))
             } else {

@@ -19,6 +19,7 @@ mod observer;
 mod programs;
 mod quotes;
 mod requests;
+mod safeguards;
 mod stalls;
 mod sums;
 mod writers;
@@ -55,7 +56,7 @@ pub(crate) struct Settings {
     /// Print each step with its outcome.
     #[arg(long = "verbose")]
     pub(crate) is_verbose: bool,
-    /// Use the Python client in this directory, such as that of an earlier release.
+    /// Use the Python client in this directory, such as that of the previous release.
     #[arg(long, value_name = "DIR", requires = "is_real")]
     #[arg(value_parser = |path: &str| std::fs::canonicalize(path))]
     pub(crate) python_client: Option<PathBuf>,
@@ -153,8 +154,7 @@ async fn live(plan: &Plan, settings: &Settings, report: &mut Report) -> Result<(
 
 impl World {
     async fn found(plan: &Plan, settings: &Settings) -> Result<Self> {
-        let ledger =
-            Ledger::found(settings.is_real, plan.seed, plan.moves_to_second_edition()).await?;
+        let ledger = Ledger::found(settings.is_real, plan.seed).await?;
         let mut offices = BTreeMap::new();
         for &company in Company::ALL {
             ledger
@@ -181,8 +181,7 @@ impl World {
             revised_at: None,
         };
 
-        let mut rulebook = Rulebook::default();
-        plan.given.iter().for_each(|edit| rulebook.apply(edit));
+        let rulebook = Rulebook::first(&plan.given);
         let mut step = Step::new(Company::Alice, Kind::Revise);
         step.arguments.flags.insert(Flag::Everybody);
         let outcome = world.propose_rulebook(&step, rulebook.clone()).await?;
@@ -245,6 +244,11 @@ impl World {
             Kind::DiscloseBill => self.disclose_bill(step.company).await?,
             Kind::ImportQuote => self.import_quote(step).await?,
             Kind::LowerQuote | Kind::ForgetQuote => self.change_quote(step).await?,
+            Kind::ChangeSpace => self.change_space(step).await?,
+            Kind::PutOutside => self.put_outside(step).await?,
+            Kind::ProposeFirstEdition | Kind::ProposeFieldless => {
+                self.propose_unsafe_rulebook(step).await?
+            }
         };
 
         if self.settings.is_verbose {

@@ -10,7 +10,7 @@ use consortium_client::{Keystore, Members, Tail, TrustRoot};
 use futures_util::future::try_join_all;
 
 use super::World;
-use super::ledger::{Ledger, REQUEST_TIME_MAX};
+use super::ledger::{Ledger, OBSERVER, REQUEST_TIME_MAX};
 use crate::Result;
 use crate::findings::Symptom;
 use crate::markers::{self, Marker};
@@ -50,7 +50,7 @@ impl Observer {
         Ok(Self {
             stored: entries.withholding().with_stored_records(),
             readers,
-            writer: ledger.client(Keystore::at("observer"), "default")?,
+            writer: ledger.client(Keystore::at(OBSERVER), OBSERVER)?,
             events: one_member.events(0),
             unopened: Vec::new(),
         })

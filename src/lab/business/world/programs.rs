@@ -133,11 +133,6 @@ impl Office {
 
 impl World {
     pub(super) async fn start(&mut self, company: Company, program: Program) -> Result<Outcome> {
-        if self.model.rulebook.spaces.is_empty()
-            && matches!(program, Program::Desk | Program::Apply)
-        {
-            return Ok(Outcome::Skipped);
-        }
         self.office(company).stop(program);
 
         let log = format!("logs/{company}-{program}");

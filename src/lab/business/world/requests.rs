@@ -50,9 +50,6 @@ impl World {
 
         let mut origin = self.model.origin([Fact::In(record.space), Fact::Via(via)]);
         origin.facts.extend(slip.map(Fact::Slip));
-        if self.model.rulebook.is_second_edition {
-            origin.facts.insert(Fact::SecondEdition);
-        }
         if step.has(Flag::Rewrite) {
             origin.facts.insert(Fact::Rewrite);
         }
@@ -104,16 +101,15 @@ impl World {
     /// Returns the step's interface, or a substitute if that cannot take the step.
     pub(super) fn interface(&self, step: &Step, operation: Operation) -> Via {
         let is_agreement = (Kind::Propose..=Kind::Withdraw).contains(&step.kind);
-        let has_desks = !self.model.rulebook.spaces.is_empty();
 
         match step.arguments.via.unwrap_or(Via::Library) {
-            _ if matches!(step.kind, Kind::Draft | Kind::ApproveDraft) && has_desks => Via::Desk,
+            _ if matches!(step.kind, Kind::Draft | Kind::ApproveDraft) => Via::Desk,
             // Only the owner's identity key, which commands use, erases a whole record.
             _ if operation == Operation::Forget && step.record().space != Space::Packs => {
                 Via::Command
             }
             _ if step.kind == Kind::Attach => Via::Command,
-            Via::Desk if operation != Operation::Forget && has_desks => Via::Desk,
+            Via::Desk if operation != Operation::Forget => Via::Desk,
             _ if is_agreement => Via::Command,
             Via::Import if matches!(operation, Operation::Put | Operation::Set) => Via::Import,
             Via::Desk | Via::Import | Via::Command => Via::Command,
@@ -321,11 +317,9 @@ impl World {
             let is_complete = outcome == Outcome::Done && step.kind == Kind::Forget;
             let mut proposals =
                 Vec::from_iter(self.proposals.iter().map(|proposal| &proposal.write));
-            if self.model.rulebook.is_second_edition {
-                // A request that has yet to be repeated was prepared before the erasure too.
-                let requests = self.requests.iter().map(|request| &request.write);
-                proposals.extend(requests.filter(|write| !write.rewrites_erased()));
-            }
+            // A request that has yet to be repeated was prepared before the erasure too.
+            let requests = self.requests.iter().map(|request| &request.write);
+            proposals.extend(requests.filter(|write| !write.rewrites_erased()));
             if !matches!(outcome, Outcome::Refused(_)) {
                 self.model.forgot(&write, is_complete, &proposals);
             }
@@ -375,11 +369,7 @@ impl World {
                 if existed && self.has_updated_lost_value(&write).await? {
                     write.origin.facts.insert(Fact::UpdatesLostValue);
                 }
-                // Nothing checks the names of fields before a space exists, or after its removal.
-                if self.model.rulebook.prefix(write.record.space).is_none()
-                    || self.model.has_happened(&write.key, Fact::OwnerRemoved)
-                    || write.origin.facts.contains(&Fact::MayBeUnchecked)
-                {
+                if write.origin.facts.contains(&Fact::MayBeUnchecked) {
                     write.fields = write.typed_fields();
                 }
                 self.model.executed(&write, newest.version);

@@ -87,19 +87,26 @@ pub(super) enum Purpose {
 /// Counts of the members' work: in total, per block or per transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Counts {
+    /// The processor time.
     pub processor_us: f64,
     /// Frames between members, counted once per receiver. This is the sum of the next six fields.
     pub frames: f64,
     pub(crate) proposals: f64,
+    /// The frames with a WRITE, an ACCEPT or a PERSIST.
     pub votes: f64,
     pub(crate) batches: f64,
     pub(crate) acknowledgements: f64,
     pub(crate) overlay_frames: f64,
     pub(crate) other_frames: f64,
+    /// The bytes sent.
     pub sent_bytes: f64,
+    /// The signatures created.
     pub signatures_made: f64,
+    /// The signatures verified.
     pub signatures_checked: f64,
+    /// The syncs of the log.
     pub syncs: f64,
+    /// The bytes written to the log.
     pub log_bytes: f64,
 }
 

@@ -20,6 +20,7 @@ const KEYS_MAX: usize = 8;
 /// The number of clients, and how they share signatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Load {
+    /// The number of clients.
     pub clients: usize,
     /// The number of transactions under one signature. It must divide `clients`.
     pub(crate) batch_signature: usize,

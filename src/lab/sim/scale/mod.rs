@@ -31,7 +31,9 @@ const WARM_UP_DIVISOR: u64 = 5;
 pub struct Experiment {
     /// The number of members, all of which are on the committee.
     pub members: usize,
+    /// What the clients send.
     pub load: Load,
+    /// What each kind of work costs.
     pub costs: Costs,
     /// The simulated time to measure.
     pub length: Span,
@@ -110,17 +112,22 @@ impl Experiment {
 /// The results of an experiment.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Figures {
+    /// The number of members.
     pub members: usize,
+    /// What the clients send.
     #[serde(flatten)]
     pub load: Load,
     pub(crate) simulated_seconds: f64,
     pub(crate) committed: usize,
+    /// The transactions that became durable in each simulated second.
     pub committed_per_second: f64,
     /// The median time from sending a transaction until its client learns that it is durable.
     pub p50_ms: f64,
+    /// The mean number of transactions in a block.
     pub tx_per_block: f64,
     /// The processor utilisation of the busiest member.
     pub busiest_percent: f64,
+    /// How often a member refused a client's request.
     pub refusals: u64,
     /// The number of leader changes, including those during the warm-up.
     pub leader_changes: u64,

@@ -453,6 +453,7 @@ async fn who_was_away_for_long_takes_the_checkpoint_where_blocks_are_the_longer_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: writes hundreds of blocks, and varies only the setting prune"]
 async fn who_keeps_all_blocks_takes_them_though_a_checkpoint_is_shorter() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut nodes, last) = far_behind(folder.path(), 4).await;

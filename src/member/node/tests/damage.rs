@@ -40,7 +40,7 @@ async fn put_all(node: &Node) {
 }
 
 /// Every event that `node` gives.
-async fn super::all_events(node: &Node) -> Vec<u64> {
+async fn events(node: &Node) -> Vec<u64> {
     let stream = super::all_events(&node.handle(), 0).await.expect("a stream");
     let events = stream
         .take(COUNT)
@@ -87,7 +87,7 @@ async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
                 fs::write(file(&copy), bytes).expect("written");
                 let node = start_in(&copy, free_socket()).expect("it starts all the same");
                 let all: Vec<u64> = (0..COUNT as u64).collect();
-                assert_eq!(super::all_events(&node).await, all, "{engine}: byte {at:?}");
+                assert_eq!(events(&node).await, all, "{engine}: byte {at:?}");
                 let checks = Host::ready(&node.handle()).await.expect("it answers");
                 let tables = checks.iter().find(|check| check.name == "tables");
                 assert!(tables.is_some_and(|check| check.ok), "{checks:?}");
@@ -115,7 +115,7 @@ async fn without_pruning_damaged_tables_are_rebuilt_with_the_whole_history() {
     fs::write(file(&dir), "rubbish").expect("written");
     for _ in 0..2 {
         let node = start(folder.path(), 0, free_socket()).expect("it starts");
-        assert_eq!(super::all_events(&node).await, Vec::from_iter(0..COUNT as u64));
+        assert_eq!(events(&node).await, Vec::from_iter(0..COUNT as u64));
         assert!(matches!(node.handle().block(Height(1)), Ok(Some(_))));
         node.shutdown().expect("a clean end");
         verified_in(dir.clone());
@@ -192,7 +192,7 @@ async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
             break;
         }
         let node = started.expect("it is made anew");
-        assert_eq!(super::all_events(&node).await.len(), COUNT);
+        assert_eq!(events(&node).await.len(), COUNT);
         node.shutdown().expect("a clean end");
         fs::write(file(&dir), "rubbish").expect("written");
     }
@@ -208,7 +208,7 @@ async fn damage_that_a_start_meets_behind_the_opening_is_mended_by_that_start() 
     // It says where in the log the newest block is.
     spoil(&dir, index::BLOCKS, tip.0);
     let node = start(folder.path(), 0, free_socket()).expect("one start is enough");
-    assert_eq!(super::all_events(&node).await.len(), COUNT);
+    assert_eq!(events(&node).await.len(), COUNT);
     assert_eq!(remade_tables(&dir.join("data/tables")), 1);
     node.shutdown().expect("a clean end");
 }

@@ -74,6 +74,7 @@ async fn write_through(node: &Node, sequence: u64, nodes: &[Node]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "twelve more members, which differ from those with brahms only in the overlay"]
 async fn members_with_few_links_follow_submit_and_join_the_committee_with_hyparview() {
     follow_submit_and_join("hyparview").await;
 }
@@ -113,7 +114,7 @@ async fn follow_submit_and_join(overlay: &str) {
         let settings = fs::read_to_string(&file).expect("the settings");
         fs::write(file, format!("links_target = 8\n{settings}")).expect("writable");
         let mut options = Options::load(&dir).expect("valid settings");
-        // The first member keeps links to everybody, like a member of an earlier release.
+        // The first member keeps links to everybody.
         let overlay = [overlay, "full-gossip"][usize::from(number == 0)];
         options.config.neighbours.overlay = overlay.into();
         options.p2p = Some(socket);

@@ -147,7 +147,7 @@ async fn a_value_that_is_read_many_times_is_stored_once_and_returned_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn whole_results_in_the_rows_of_an_earlier_release_are_read_and_verified() {
+async fn whole_results_in_old_rows_are_read_and_verified() {
     let dir = ledger().await;
     edit_tables(&init::member_dir(dir.path(), 0), |tables, batch| {
         let stored = rows(tables, RESULTS).into_iter();

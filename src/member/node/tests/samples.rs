@@ -3,6 +3,7 @@
 use consortium_blocks::{Body, Parameters, ViewRules};
 use consortium_committee::{Height, MemberId, Risk};
 use consortium_datadir::init::member_dir;
+use consortium_testing::tiered;
 
 use super::cluster::{PATIENCE, prepare_as, put, start_all, verified_in};
 use crate::{Node, Promise};
@@ -47,19 +48,19 @@ async fn a_sample_of_the_members_is_drawn_by_a_beacon_for_each_view() {
         for sequence in 1.. {
             let node = &nodes[usize::try_from(sequence).expect("small") % nodes.len()];
             put(node, sequence, 1, Promise::Durable).await;
-            if sequence % 16 == 0 && drawn(&nodes[0]).len() >= 3 {
+            if sequence % 4 == 0 && drawn(&nodes[0]).len() >= tiered(1, 3) {
                 break;
             }
         }
     };
     let patience = tokio::time::timeout(PATIENCE, draws);
-    patience.await.expect("three draws in time");
+    patience.await.expect("draws in time");
     let drawn = drawn(&nodes[0]);
     assert!(drawn.iter().all(|seats| seats.len() == 4), "{drawn:?}");
     for node in nodes {
         node.shutdown().expect("a clean end");
     }
-    let verdicts = (0..5).map(|number| verified_in(member_dir(folder.path(), number)));
+    let verdicts = (0..tiered(1, 5)).map(|number| verified_in(member_dir(folder.path(), number)));
     let verdicts: Vec<_> = verdicts.map(|verified| verified.faults).collect();
-    assert_eq!(verdicts, vec![Vec::new(); 5]);
+    assert_eq!(verdicts, vec![Vec::new(); tiered(1, 5)]);
 }

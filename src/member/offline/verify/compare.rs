@@ -452,10 +452,10 @@ impl Compare {
             Err(error) => return add(error.to_string()),
         };
 
-        for ((client, number), executed) in &found {
+        for ((client, number), executed) in found.iter() {
             let is_same = ledger
                 .executed(&client, number)
-                .is_some_and(|ours| ours == remembered(executed));
+                .is_some_and(|ours| ours == remembered(&executed));
             if !is_same {
                 add(format!(
                     "a different result for transaction {number} of client {client}"

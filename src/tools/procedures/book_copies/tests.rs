@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use consortium_application::records::{Operation, Rules, Who};
+use consortium_application::records::{Operation, Rules, Transaction, Who};
 use consortium_client::AskError;
 use consortium_client::entries::Entries;
 use consortium_crypto::SecretKey;
@@ -54,7 +54,7 @@ impl Scene {
     /// Makes blocks until the only closing has `phase`, or with `None` until there is none.
     async fn until_phase(&self, phase: Option<Phase>) -> Option<Closing> {
         until_async("a phase of the closing", async || {
-            self.entries.write("tick", "1").await.unwrap();
+            self.execute(Operation::Transact(Transaction::default().delete("tick"))).await;
             let scan = Scan::start(&self.ledger).await.unwrap();
             let page = scan.first(Query::Closings(Range::of(""))).await.unwrap();
             let closing = page.unwrap().answer.closings.pop();

@@ -2,7 +2,7 @@
 //!
 //! The pieces of the records' documents and the parts with their private fields lie under other
 //! prefixes, and each company owns the parts that it has written. A run joins those closings that
-//! have begun, and begins those that its members own. From format 6, the `archive` jobs do so too.
+//! have begun, and begins those that its members own. The `archive` jobs do so too.
 //!
 //! Invariants:
 //! - Documents and parts are closed only once their records are dropped, because until then the
@@ -18,7 +18,7 @@ use consortium_application::records::{FieldSpace, Phase, Query, Range, Who};
 use consortium_client::confidential::PRIVATE;
 use consortium_rulebook::Rulebook;
 
-use super::{AccessError, Options, Outcome, has_single_consent, rulebook};
+use super::{AccessError, Options, Outcome, rulebook};
 use crate::ledger::{Ledger, RequestError, Scan};
 
 /// What the rulebook says about a prefix of records.
@@ -29,8 +29,6 @@ pub struct Companions {
     /// A record outside the prefix whose pieces and parts lie among theirs, as `a/1` does for
     /// `a/1/`. It stays open, so none of them can be closed.
     pub open_record: Option<Bytes>,
-    /// Whether the ledger [`has_single_consent`], so that the jobs close all of this.
-    pub is_automatic: bool,
     has_private_fields: bool,
 }
 
@@ -76,10 +74,7 @@ impl Outcome {
 
 impl Companions {
     pub async fn of(ledger: &Ledger, prefix: &[u8]) -> Result<Self, AccessError> {
-        let mut found = Self {
-            is_automatic: has_single_consent(ledger).await?,
-            ..Self::default()
-        };
+        let mut found = Self::default();
         let book = rulebook(ledger).await?;
         let Some(space) = book.as_ref().and_then(|book| book.space_of(prefix)) else {
             return Ok(found);
@@ -120,10 +115,7 @@ impl Companions {
         let is_own = owner.is_empty() || options.members.is_empty() || has_member(options, owner);
         let begun = begun_under(&scan, &prefix).await?.pop();
         let has_begun = begun.is_some();
-        let is_wanted = options.includes_documents
-            || has_begun
-            || self.is_automatic && has_entries(&scan, &prefix).await?;
-        if !is_wanted {
+        if !has_begun && !has_entries(&scan, &prefix).await? {
             return Ok(None);
         }
 
@@ -156,7 +148,7 @@ impl Companions {
         }))
     }
 
-    /// Like [`Companions::documents`], for the parts that any company has written.
+    /// Returns the closings of the parts that any company has written for the records.
     pub async fn parts(
         &self,
         ledger: &Ledger,

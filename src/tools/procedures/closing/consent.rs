@@ -5,12 +5,8 @@ use consortium_api::{Submitted, Wait as Until};
 use consortium_application::records::{Code, Operation};
 use consortium_crypto::SecretKey;
 use consortium_membership::register::{Act, Done};
-use consortium_rulebook::Edition;
 
-use super::{
-    AccessError, Close, Error, Event, Hazard, Member, OpenBallot, Signers, hazards, is_voted,
-    reader,
-};
+use super::{AccessError, Close, Error, Event, Member, OpenBallot, Signers, reader};
 use crate::effects::{self, Effect};
 use crate::ledger::RequestError;
 use crate::procedure::Reporter;
@@ -18,26 +14,20 @@ use crate::rejection::{Denial, judge};
 use crate::votes;
 
 impl<S: Signers> Close<'_, S> {
-    /// Reports the effect of the closing, and finds out whether it is safe.
+    /// Reports the effect of the closing, and finds out whether it would close any records.
     pub(super) async fn review(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
         let effect = effects::of_closing(self.ledger, &self.state.options.prefix).await?;
-        if !self.state.has_agreed_closings {
-            self.state.hazards = self.hazards(&effect, report).await?;
-        } else if self.would_close_nothing(&effect).await? {
-            self.state.hazards = vec![Hazard::NoRecords];
-        }
+        self.state.has_no_records = self.would_close_nothing(&effect).await?;
         report(Event::Effect(Box::new(effect)));
 
-        // Otherwise the run is about to fail, with an error that names the hazards.
-        if self.state.options.is_forced || self.state.closing.is_some() {
-            for hazard in &self.state.hazards {
-                report(Event::Hazard(hazard.clone()));
-            }
+        // Without the option, the run is about to fail for this reason.
+        if self.state.has_no_records && self.state.options.is_forced {
+            report(Event::NoRecords);
         }
         Ok(())
     }
 
-    /// Scripts from before edition 2 may close empty periods, so those ledgers are exempt.
+    /// Returns whether the run would begin to close an empty prefix of a declared space.
     async fn would_close_nothing(&self, effect: &Effect) -> Result<bool, AccessError> {
         let has_begun = self.state.closing.is_some() || self.state.request.is_some();
         if has_begun || effect.entries.total() > 0 || !effect.has_all_entries() {
@@ -46,40 +36,8 @@ impl<S: Signers> Close<'_, S> {
 
         let book = reader::rulebook(self.ledger).await?;
         Ok(book.is_some_and(|book| {
-            book.edition() > Edition::First && book.space_of(&self.state.options.prefix).is_some()
+            book.space_of(&self.state.options.prefix).is_some()
         }))
-    }
-
-    async fn hazards(
-        &self,
-        effect: &Effect,
-        report: Reporter<'_, Event>,
-    ) -> Result<Vec<Hazard>, AccessError> {
-        let options = &self.state.options;
-        let mut found = Vec::new();
-        let Some(space) = &self.space else {
-            return Ok(found);
-        };
-
-        // A vote speaks for all writers, and a run that freezes the prefix speaks for its members.
-        let mut signers = Vec::new();
-        let is_by_vote = match &self.state.closing {
-            Some(closing) => is_voted(&closing.closed_by),
-            None => {
-                signers.extend(options.members.iter().map(|member| member.name.as_str()));
-                options.is_by_vote
-            }
-        };
-        if !is_by_vote {
-            found.extend(hazards::of_writers(space, effect, &signers));
-        }
-
-        if space.rules.is_forgettable
-            && reader::erasure_reads_written(self.ledger, &space.prefix, report).await?
-        {
-            found.push(Hazard::ErasureRule);
-        }
-        Ok(found)
     }
 
     /// Returns the operation that an owner signs, or on which the members vote.

@@ -411,8 +411,8 @@ fn is_settled(book: &Book, folder: &Folder, stand_in: &StandIn) -> Result<bool, 
 
 /// Returns whether a copy is complete even without this value.
 ///
-/// Releases up to 0.5.0 did not copy the value of the version in the anchor. If the members have
-/// dropped it since, it may exist nowhere, which is no reason to withdraw the rest of the book.
+/// A stored book can lack the value of the version in its anchor. If the members have dropped that
+/// value, it may exist nowhere, which is no reason to withdraw the rest of the book.
 fn is_optional(book: &Book, stand_in: &StandIn) -> Result<bool, BookError> {
     Ok(book.closing.phase >= Phase::Dropping && book.is_in_anchor(stand_in)?)
 }

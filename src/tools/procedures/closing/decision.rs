@@ -4,7 +4,8 @@ use bytes::Bytes;
 use consortium_application::records::{Closing, ClosingRequest, Operation, Phase, Who};
 use consortium_crypto::Digest;
 
-use super::{Error, Hazard, History, Member, Next, Options, Unfinished, is_voted, location_of};
+use super::{Error, History, Member, Next, Options, Unfinished, is_voted, location_of};
+use crate::upgrade::NeedsUpgrade;
 
 #[derive(Clone, Debug)]
 pub struct State {
@@ -15,10 +16,10 @@ pub struct State {
     pub(super) request: Option<ClosingRequest>,
     /// The owner of the space around the prefix.
     pub(super) owner: Option<Who>,
-    /// Whether the ledger's format asks the other writers, and can cancel a closing.
-    pub(super) has_agreed_closings: bool,
-    /// The hazards that the review has found.
-    pub(super) hazards: Vec<Hazard>,
+    /// Whether the ledger's format lets this program begin, continue or cancel a closing.
+    pub(super) is_writable: bool,
+    /// Whether the review has found that the prefix has no records, so that it may be mistyped.
+    pub(super) has_no_records: bool,
     /// Whether this run's vote has left its ballot open.
     pub(super) is_ballot_open: bool,
     /// The joint owners that had not asked for the closing when this run last did.
@@ -118,8 +119,8 @@ impl State {
             closing: None,
             request: None,
             owner: None,
-            has_agreed_closings: false,
-            hazards: Vec::new(),
+            is_writable: false,
+            has_no_records: false,
             is_ballot_open: false,
             awaited_owners: Vec::new(),
             location: None,
@@ -196,7 +197,7 @@ impl State {
     }
 
     pub(super) fn needs_finished_records(&self) -> bool {
-        self.has_agreed_closings && !self.options.is_cancellation && !self.is_decided()
+        !self.options.is_cancellation && !self.is_decided()
     }
 
     fn first_owner(&self) -> String {
@@ -217,6 +218,13 @@ pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Err
     if state.is_behind && !history.has_timed_out(&Wait::RecentState) {
         return Ok(Next::Wait(Wait::RecentState));
     }
+
+    // On any format, a run can still verify or repair the copy of records that are dropped.
+    let phase = state.closing.as_ref().map(|closing| closing.phase);
+    if !state.is_writable && phase < Some(Phase::Dropping) {
+        return Err(NeedsUpgrade.into());
+    }
+
     if options.is_cancellation {
         return cancellation(state, history);
     }
@@ -232,9 +240,8 @@ pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Err
     if needs_review && !history.has_taken(&Step::Review) {
         return Ok(Next::Step(Step::Review));
     }
-    if state.closing.is_none() && !state.hazards.is_empty() && !options.is_forced {
-        let hazards = state.hazards.clone();
-        return Err(Error::Unsafe { hazards });
+    if state.closing.is_none() && state.has_no_records && !options.is_forced {
+        return Err(Error::NoRecords);
     }
     if options.is_dry_run {
         return Ok(Next::Done(Outcome::Reviewed));
@@ -356,13 +363,6 @@ fn while_requested(state: &State, request: &ClosingRequest, history: &History) -
 }
 
 fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
-    if !state.has_agreed_closings {
-        if state.closing.is_none() {
-            check_no_ballot(state)?;
-            check_no_approvals(state)?;
-        }
-        return Err(Error::NotCancellable);
-    }
     if state.is_cancelled {
         check_no_ballot(state)?;
         return Ok(Next::Done(Outcome::Cancelled));
@@ -435,7 +435,6 @@ fn check_no_approvals<E>(state: &State) -> Result<(), Error<E>> {
         space: space.clone(),
         owner: owner.clone(),
         asked_by: asked_by.clone(),
-        is_cancellable: state.has_agreed_closings,
     })
 }
 

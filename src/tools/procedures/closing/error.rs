@@ -6,9 +6,10 @@ use consortium_client::{AskError, entries};
 use consortium_datadir::books::BookError;
 use consortium_offline::ArchiveQueryError;
 
-use super::{Hazard, MissingValues, OpenBallot, Unfinished};
+use super::{MissingValues, OpenBallot, Unfinished};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;
+use crate::upgrade::NeedsUpgrade;
 use crate::votes::VoteError;
 
 /// The reason why a closing cannot continue. `E` is the error of [`Signers`](super::Signers).
@@ -32,20 +33,18 @@ pub enum Error<E> {
     OverlapsRequest { prefix: Bytes, other: Bytes },
     #[error("only the owner can begin a closing")]
     NotOwner { owner: Who },
-    #[error("the prefix cannot be closed safely")]
-    Unsafe { hazards: Vec<Hazard> },
-    #[error("this ledger's format cannot cancel a closing")]
-    NotCancellable,
+    #[error("the prefix has no records, and could never get any")]
+    NoRecords,
+    #[error(transparent)]
+    NeedsUpgrade(#[from] NeedsUpgrade),
     #[error("a ballot for the closing is open")]
     BallotOpen(OpenBallot),
-    /// The ledger does not show what they have asked for. An owner's cancellation can end it only
-    /// if the format `is_cancellable`.
+    /// The ledger does not show what they have asked for.
     #[error("joint owners may have asked for the closing")]
     ApprovalsOpen {
         space: Bytes,
         owner: Who,
         asked_by: Vec<String>,
-        is_cancellable: bool,
     },
     #[error("a space with hidden keys can be closed only as a whole")]
     HiddenName { space: Bytes },

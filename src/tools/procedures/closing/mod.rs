@@ -25,7 +25,6 @@ mod copy;
 mod decision;
 mod erase;
 mod error;
-mod hazards;
 mod reader;
 mod records;
 
@@ -39,7 +38,6 @@ use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Wait as Until};
 use consortium_application::kv;
 use consortium_application::records::{Closing, Phase, Space, Stamp};
-use consortium_blocks::Feature;
 use consortium_client::{AskError, StaleReason};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
@@ -55,8 +53,6 @@ pub use self::copy::{MissingValues, Task, describe_former, describe_keepers};
 pub use self::decision::{OpenBallot, Outcome, State, Step, Wait};
 pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
-pub use self::hazards::Hazard;
-pub use self::reader::has_single_consent;
 pub(crate) use self::reader::{each_page, is_dropped, rulebook};
 pub(crate) use self::records::writers;
 pub use self::records::{Unfinished, unfinished};
@@ -64,6 +60,7 @@ use crate::effects::Effect;
 use crate::ledger::Ledger;
 use crate::procedure::{self, Procedure, Reporter};
 use crate::rights::as_owner;
+use crate::upgrade::is_writable;
 use crate::votes::{self, Decision};
 
 type History = procedure::History<Step, Wait>;
@@ -79,15 +76,13 @@ pub struct Options {
     pub withdraws_copies: bool,
     /// Whether a copy may lack forgettable values that no member has.
     pub allows_missing_values: bool,
-    /// Whether the records' documents are closed too, even before format 6 or if there are none.
-    pub includes_documents: bool,
     /// Whether the members decide on the closing, instead of the space's owner.
     pub is_by_vote: bool,
     /// Whether the run cancels the closing or the request for it.
     pub is_cancellation: bool,
     /// Whether the run ends after it has reported the effect.
     pub is_dry_run: bool,
-    /// Whether the run freezes the prefix in spite of a [`Hazard`].
+    /// Whether the run freezes the prefix even if it has no records.
     pub is_forced: bool,
     /// The members for which the run agrees and confirms.
     pub members: Vec<Member>,
@@ -120,12 +115,10 @@ pub trait Signers {
 pub enum Event {
     /// What the closing does. The next step may be permanent.
     Effect(Box<Effect>),
-    /// The closing is unsafe, but the options allow that, or the prefix is frozen already.
-    Hazard(Hazard),
+    /// The prefix has no records, which the options allow.
+    NoRecords,
     /// The member's `archive` job will not know of the archive, because `dir` cannot be written.
     ArchiveNotNoted { dir: PathBuf, error: io::Error },
-    /// Clients from before format 4 can be deceived once the members have dropped the keys.
-    OldClientsAtRisk,
     /// A response shows a state that may be out of date.
     Stale {
         height: Height,
@@ -201,7 +194,7 @@ impl<'a, S: Signers> Close<'a, S> {
         // A request turns into a closing, so in the other order we could miss both.
         let mut request = None;
         let mut request_height = None;
-        if state.has_agreed_closings && state.closing.is_none() {
+        if state.closing.is_none() {
             let (found, height) = reader::request(self.ledger, prefix, report).await?;
             request = found;
             request_height = Some(height);
@@ -396,8 +389,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
         _: &History,
         report: Reporter<'_, Event>,
     ) -> Result<State, Self::Error> {
-        let is_first = self.was_frozen.is_none();
-        if is_first {
+        if self.was_frozen.is_none() {
             // A test ledger keeps the directory of a member that has left, which cannot confirm.
             if self.state.options.is_test_ledger && self.state.options.members.len() > 1 {
                 let voters = self.voters().await?;
@@ -407,8 +399,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
 
             self.space = reader::space(self.ledger, &self.state.options.prefix, report).await?;
             self.state.owner = self.space.as_ref().map(|space| space.owner.clone());
-            let has_requests = reader::has_feature(self.ledger, Feature::AgreedClosings).await;
-            self.state.has_agreed_closings = has_requests.map_err(AccessError::from)?;
+            self.state.is_writable = is_writable(self.ledger).await.map_err(AccessError::from)?;
             if self.state.options.is_cancellation {
                 self.read_proposals().await?;
             } else if let Some(space) = &self.space {
@@ -430,24 +421,8 @@ impl<S: Signers> Procedure for Close<'_, S> {
             Box::pin(self.find_unfinished(report)).await?;
         }
 
-        // A client from before format 4 cannot read the genesis file of a later ledger.
-        let genesis = self.ledger.genesis.as_ref();
-        let may_have_old_clients = genesis.is_none_or(|genesis| genesis.version < 4);
-
-        let state = &mut self.state;
-        let is_ahead = |closing: &Closing| {
-            closing.prefix == state.options.prefix && closing.phase < Phase::Dropping
-        };
-        if is_first
-            && may_have_old_clients
-            && !state.options.is_cancellation
-            && state.closing.as_ref().is_none_or(is_ahead)
-        {
-            report(Event::OldClientsAtRisk);
-        }
-
-        state.location = self.books.as_ref().map(|books| books.location());
-        Ok(state.clone())
+        self.state.location = self.books.as_ref().map(|books| books.location());
+        Ok(self.state.clone())
     }
 
     fn next_step(state: &State, history: &History) -> Result<Next, Self::Error> {

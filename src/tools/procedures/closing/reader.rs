@@ -4,18 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use consortium_api::UpgradeStatus;
 use consortium_application::records::{
     Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range, Space,
 };
-use consortium_blocks::Feature;
 use consortium_client::confidential::{Names, is_private};
-use consortium_client::{Api, AskError, Page};
+use consortium_client::Page;
 use consortium_committee::Height;
 use consortium_rulebook::Rulebook;
 
 use super::{AccessError, Event};
-use crate::ledger::{Ledger, Progress, RequestError};
+use crate::ledger::{Ledger, Progress};
 use crate::procedure::Reporter;
 
 /// The number of hex digits that the ledger stores in place of a hidden name.
@@ -38,7 +36,7 @@ pub(crate) async fn is_dropped(ledger: &Ledger, prefix: &Bytes) -> bool {
     matches!(found, Ok((Some(closing), _)) if closing.phase >= Phase::Dropping)
 }
 
-/// Like [`closing`], for a request that has not expired.
+/// Returns an unexpired request that overlaps `prefix`, and the height of the state that was read.
 pub(super) async fn request(
     ledger: &Ledger,
     prefix: &Bytes,
@@ -58,42 +56,6 @@ pub(super) async fn request(
 pub(crate) async fn rulebook(ledger: &Ledger) -> Result<Option<Arc<Rulebook>>, AccessError> {
     let book = ledger.asks().entries(ledger.trust()?).rulebook().await;
     book.map_err(|error| AccessError::Rulebook(Box::new(error)))
-}
-
-/// Returns whether one consent covers a whole closing, so that desks can give it and jobs do the
-/// rest. The members accept that by moving to format 6.
-pub async fn has_single_consent(ledger: &Ledger) -> Result<bool, RequestError> {
-    has_feature(ledger, Feature::Editions).await
-}
-
-pub(super) async fn has_feature(ledger: &Ledger, feature: Feature) -> Result<bool, RequestError> {
-    if ledger.need_genesis()?.rules().has(feature) {
-        return Ok(true);
-    }
-
-    // The format has no proof, and one member must not be able to switch off our safeguards.
-    let ask = async |api: Api, limit| api.upgrade(limit).await;
-    let is_same = |a: &UpgradeStatus, b: &UpgradeStatus| a.rules == b.rules;
-    match ledger.agreed(ask, |status| status.height, is_same).await {
-        Ok(status) => Ok(status.rules.has(feature)),
-        // Members of early releases lack the route.
-        Err(RequestError::Unserved {
-            source: AskError::Problem(problem),
-            ..
-        }) if problem.status == 404 => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-/// Returns whether a rule about erasure in the space at `prefix` reads `written`.
-pub(super) async fn erasure_reads_written(
-    ledger: &Ledger,
-    prefix: &Bytes,
-    report: Reporter<'_, Event>,
-) -> Result<bool, AccessError> {
-    let page = first_page(ledger, Query::Rules(prefix.clone(), None), report).await?;
-    let rules = page.answer.rules.and_then(|set| set.compile());
-    Ok(rules.is_some_and(|rules| rules.erasure_reads_written()))
 }
 
 /// Returns whether `prefix` ends within a name that `space` hides. No stored key begins with it.

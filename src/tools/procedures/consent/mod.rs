@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! KEY:SIGNATURE                                    the consent alone
-//! KEY:SIGNATURE:FIRST_EXPIRY:SPACING:OFFER[:OFFER] with the reading key
+//! KEY:SIGNATURE:FIRST_EXPIRY:SPACING:OFFER         with the reading key
 //! ```
 //!
 //! Invariants:
@@ -42,8 +42,6 @@ use crate::upgrade::{StatusError, require_format};
 /// fits into the 4,096 bytes that a terminal accepts.
 const RANGES: usize = 16;
 const SIGNATURE_BYTES: usize = 64;
-/// A line has the announcement of format 4, and possibly that of format 3.
-const OFFERS_MAX: usize = 2;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The line that `client consent` prints.
@@ -56,8 +54,7 @@ pub struct ClientConsent {
 #[derive(Clone, Debug)]
 struct Announcement {
     expiries: Expiries,
-    /// The member submits the first one that the ledger's format knows.
-    offers: Vec<Offer>,
+    offer: Offer,
 }
 
 /// An operation, with the signature of its transaction for each expiry.
@@ -118,31 +115,24 @@ impl ClientConsent {
         }
 
         let (key, signature) = first_announcement(secret);
-        let mut operations = vec![Operation::AnnounceSignedKey(key, signature)];
-        // The genesis file does not show whether the ledger has been upgraded since.
-        if !genesis.is_some_and(|genesis| genesis.rules().has(Feature::SignedReaders)) {
-            operations.push(Operation::AnnounceReadingKey(key));
-        }
+        let operation = Operation::AnnounceSignedKey(key, signature).to_bytes();
+        let operation = Bytes::from(operation.expect("a reading key encodes"));
 
         let default = Parameters::default();
         let parameters = genesis.map_or(&default, |genesis| &genesis.parameters);
         let expiries = Expiries::after(height, parameters.expiry_blocks_max.into());
-        let offer = |operation: &Operation| {
-            let operation = Bytes::from(operation.to_bytes().expect("a reading key encodes"));
-            let sign = |expiry| {
-                let transactions = [transaction(chain, &operation, expiry)];
-                SignedGroup::sign(chain, secret, &transactions).signature
-            };
-            Offer {
-                signatures: expiries.all().map(sign).collect(),
-                operation,
-            }
+        let sign = |expiry| {
+            let transactions = [transaction(chain, &operation, expiry)];
+            SignedGroup::sign(chain, secret, &transactions).signature
+        };
+        let offer = Offer {
+            signatures: expiries.all().map(sign).collect(),
+            operation,
         };
 
-        let offers = operations.iter().map(offer).collect();
         Self {
             consent,
-            announcement: Some(Announcement { expiries, offers }),
+            announcement: Some(Announcement { expiries, offer }),
         }
     }
 
@@ -181,33 +171,23 @@ impl ClientConsent {
         }
 
         let announcement = self.announcement.as_ref();
-        let Announcement { expiries, offers } = announcement.ok_or(AnnounceError::NotCarried)?;
+        let Announcement { expiries, offer } = announcement.ok_or(AnnounceError::NotCarried)?;
         let height = ledger.signers().await?.height;
         let valid = expiries.valid_at(height);
         let (range, expiry) = valid.ok_or(AnnounceError::OtherHeight { height })?;
 
         let chain = ledger.chain().await?;
-        let mut outcome = None;
-        for (index, offer) in offers.iter().enumerate() {
-            let transactions = vec![transaction(&chain, &offer.operation, expiry)];
-            let group = SignedGroup {
-                client,
-                bytes: codec::encode(&transactions).into(),
-                signature: offer.signatures[range],
-            };
-            let statement = group.check(&chain).statement;
-            if !Verifier::ed25519().is_valid(&client, &statement, &group.signature) {
-                return Err(AnnounceError::NotSigned);
-            }
-
-            match submit(ledger, &group).await {
-                Err(error) if is_unknown_operation(&error) && index + 1 < offers.len() => {}
-                submitted => {
-                    outcome = submitted?;
-                    break;
-                }
-            }
+        let transactions = vec![transaction(&chain, &offer.operation, expiry)];
+        let group = SignedGroup {
+            client,
+            bytes: codec::encode(&transactions).into(),
+            signature: offer.signatures[range],
+        };
+        let statement = group.check(&chain).statement;
+        if !Verifier::ed25519().is_valid(&client, &statement, &group.signature) {
+            return Err(AnnounceError::NotSigned);
         }
+        let mut outcome = submit(ledger, &group).await?;
 
         // The response was one member's word, and the holder may have been faster than we were.
         let deadline = Instant::now() + ledger.limit;
@@ -229,37 +209,32 @@ impl fmt::Display for ClientConsent {
         let Consent { key, signature } = &self.consent;
         write!(f, "{key}:{}", hex::encode(signature.0))?;
 
-        let Some(Announcement { expiries, offers }) = &self.announcement else {
+        let Some(Announcement { expiries, offer }) = &self.announcement else {
             return Ok(());
         };
-        write!(f, ":{}:{}", expiries.first, expiries.spacing)?;
-        for offer in offers {
-            let signatures = offer.signatures.iter().flat_map(|signature| signature.0);
-            let bytes = Vec::from_iter(signatures.chain(offer.operation.iter().copied()));
-            write!(f, ":{}", URL_SAFE_NO_PAD.encode(bytes))?;
-        }
-        Ok(())
+        let signatures = offer.signatures.iter().flat_map(|signature| signature.0);
+        let bytes = Vec::from_iter(signatures.chain(offer.operation.iter().copied()));
+        let offer = URL_SAFE_NO_PAD.encode(bytes);
+        write!(f, ":{}:{}:{offer}", expiries.first, expiries.spacing)
     }
 }
 
 impl Announcement {
     fn parse(text: &str) -> Option<Self> {
         let fields = Vec::from_iter(text.split(':'));
-        let [first, spacing, offers @ ..] = &fields[..] else {
+
+        // A line can have a further offer for format 3, on which no reading key is announced.
+        let [first, spacing, offer, ..] = &fields[..] else {
             return None;
         };
-        if !(1..=OFFERS_MAX).contains(&offers.len()) {
-            return None;
-        }
 
         let expiries = Expiries {
             first: first.parse().ok()?,
             spacing: spacing.parse().ok()?,
         };
-        let offers = offers.iter().copied().map(Offer::parse);
         Some(Self {
             expiries,
-            offers: offers.collect::<Option<_>>()?,
+            offer: Offer::parse(offer)?,
         })
     }
 }
@@ -270,7 +245,7 @@ impl Offer {
         let (signatures, operation) = bytes.split_at_checked(RANGES * SIGNATURE_BYTES)?;
         let is_announcement = matches!(
             Operation::from_bytes(operation),
-            Ok(Operation::AnnounceSignedKey(..) | Operation::AnnounceReadingKey(_))
+            Ok(Operation::AnnounceSignedKey(..))
         );
         if !is_announcement {
             return None;
@@ -339,9 +314,10 @@ async fn has_confidential_spaces(ledger: &Ledger) -> Result<bool, RequestError> 
         return Ok(false);
     }
 
-    match require_format(ledger, Feature::ConfidentialSpaces.first_format()).await {
+    // On an older format, this program writes nothing that the client could need the key for.
+    match require_format(ledger, Feature::Editions.first_format()).await {
         Ok(_) => Ok(true),
-        Err(StatusError::OldFormat { .. } | StatusError::OldProgram) => Ok(false),
+        Err(StatusError::OldFormat { .. }) => Ok(false),
         Err(StatusError::Request(error)) => Err(error),
     }
 }
@@ -375,14 +351,6 @@ async fn submit(ledger: &Ledger, group: &SignedGroup) -> Result<Option<Outcome>,
         }
     };
     ledger.first(send).await
-}
-
-fn is_unknown_operation(error: &RequestError) -> bool {
-    matches!(
-        error,
-        RequestError::Unserved { source: AskError::Problem(problem), .. }
-            if problem.code == "invalid"
-    )
 }
 
 #[cfg(test)]

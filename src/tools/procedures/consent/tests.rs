@@ -13,7 +13,7 @@ fn sample() -> ClientConsent {
 }
 
 fn first_offer(line: &mut ClientConsent) -> &mut Offer {
-    &mut line.announcement.as_mut().expect("a reading key").offers[0]
+    &mut line.announcement.as_mut().expect("a reading key").offer
 }
 
 #[test]
@@ -67,8 +67,7 @@ fn every_height_up_to_the_last_has_an_expiry_that_the_ledger_accepts() {
 
 #[tokio::test]
 async fn a_member_announces_the_holders_reading_key_and_no_other() {
-    for format in [3, 4] {
-        let members = TestLedger::of_format(1, format).await;
+    let members = TestLedger::start(1).await;
         let ledger = members.connect();
         let genesis = ledger.genesis.as_ref();
         let chain = ledger.chain().await.expect("a genesis file");
@@ -103,5 +102,4 @@ async fn a_member_announces_the_holders_reading_key_and_no_other() {
         let page = client.reading_keys(vec![consent.key]).await;
         let shown = page.expect("a page").answer.reading_keys[0].key;
         assert_eq!(shown, first_announcement(&key(1)).0);
-    }
 }

@@ -143,7 +143,7 @@ fn writes(agreement: &Agreement) -> Vec<(Vec<Bytes>, &[u8])> {
 }
 
 fn only(mut documents: Vec<Proposed>) -> Result<Document, Error> {
-    // Release 0.4.0 knows only documents that are whole values, and its scripts mean those.
+    // A document that is a whole value takes precedence, because no path can select it.
     if documents.iter().any(|proposed| proposed.path.is_empty()) {
         documents.retain(|proposed| proposed.path.is_empty());
     } else {
@@ -203,7 +203,6 @@ fn refuse_lookalikes(
 
 /// Fails unless the pieces lie in the companion of the records' space. Elsewhere, the proposer
 /// might be able to erase them.
-#[doc(hidden)]
 pub fn check_place(proposed: &Proposed, book: Option<&Rulebook>) -> Result<(), Error> {
     let at = proposed.document.at().unwrap_or_default();
     for key in &proposed.keys {

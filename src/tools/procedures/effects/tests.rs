@@ -153,6 +153,7 @@ async fn an_effect_names_the_entries_rules_agreements_and_books_that_a_step_reac
             json!({"prefix": "claims/", "writers": everybody, "forgettable": true}),
         ),
         (0, json!({"prefix": "packs/", "writers": everybody})),
+        (0, json!({"prefix": "zone", "writers": everybody})),
         (
             1,
             json!({"prefix": "bills/", "writers": everybody, "rules": rules}),
@@ -202,7 +203,7 @@ async fn an_effect_names_the_entries_rules_agreements_and_books_that_a_step_reac
     // The owner's data takes the partner's claims with it, including the closed ones.
     let remove_account = json!({"remove_account": {"account": "member-0"}});
     let remove_claims = json!({"remove_space": {"prefix": "claims/"}});
-    for (operation, entries, spaces) in [(remove_account, [2, 3], 2), (remove_claims, [0, 3], 1)] {
+    for (operation, entries, spaces) in [(remove_account, [2, 3], 3), (remove_claims, [0, 3], 1)] {
         let effect = scene.effect_of(operation).await.unwrap();
         assert_eq!(effect.entries, tally(entries));
         assert_eq!(effect.erased, tally([0, 3]));

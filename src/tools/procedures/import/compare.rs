@@ -259,20 +259,10 @@ impl Judge {
         now: &Version,
     ) -> Result<(Found, Content), Error> {
         let is_dry_run = self.options.is_dry_run;
-        let open = |value| {
-            self.entries
-                .open_resuming(stored_key, now, value, is_dry_run)
-        };
-        let mut content = open(&entry.value).await?;
+        let opening = self.entries.open_resuming(stored_key, now, &entry.value, is_dry_run);
+        let content = opening.await?;
 
-        // The earlier run can have been one of release 0.4.0.
-        if let Some(former) = &entry.former_value
-            && matches!(content, Content::Unreadable(Unreadable::Undelivered))
-        {
-            content = open(former).await?;
-        }
-
-        let mut values = [&entry.value].into_iter().chain(&entry.former_value);
+        let mut values = [&entry.value].into_iter().chain(&entry.untyped_value);
         let is_same = |value: &[u8], found: &[u8]| {
             is_same_value(&self.filled_from(&entry.key, value, found), found)
         };
@@ -292,6 +282,8 @@ impl Judge {
 
     /// Returns whether a version before `now` was forgotten, or has lost private fields. If there
     /// are `fields`, only the loss of those counts.
+    ///
+    /// The ledger would reject such a row in any case. This lets the import skip it and go on.
     pub(super) async fn was_ever_forgotten(
         &self,
         stored_key: &[u8],

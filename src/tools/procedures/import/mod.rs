@@ -17,10 +17,10 @@ mod batches;
 mod compare;
 mod decision;
 mod derived;
+mod keys;
 mod plan;
 mod private;
 mod rows;
-mod slips;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -46,8 +46,6 @@ pub use self::decision::Decision;
 pub use self::derived::Numbering;
 pub use self::plan::Plan;
 use self::rows::Rows;
-#[doc(hidden)]
-pub use self::slips::similar_prefix;
 pub use self::update::Refusal;
 use crate::ledger::Ledger;
 use crate::procedure::{History, Next, Procedure, Reporter};
@@ -74,9 +72,6 @@ pub struct Options {
     pub existing: Existing,
     /// Tries every row, and writes nothing.
     pub is_dry_run: bool,
-    /// Publishes a field even if an open proposal for the rulebook would make it private, or if
-    /// it is private in a space that the rows seem to be meant for.
-    pub allows_near_misses: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,23 +181,10 @@ pub enum Error {
     Cancelled,
     #[error("cannot use a temporary file: {0}")]
     Temporary(#[from] io::Error),
-    /// Nothing would encrypt the field yet, because the rulebook that declares it is not in effect.
-    #[error(
-        "the field {field} is private only in the rulebook that {proposer} has proposed, so \
-         importing it now would publish it"
-    )]
-    NotYetPrivate { field: String, proposer: String },
     #[error("the field {field} is private, but every member could read it as a part of the key")]
     PrivateKey { field: String },
-    #[error(
-        "line {line} looks like a record of {prefix} but its key is outside that space, so \
-         importing it would publish the private field {field}"
-    )]
-    OutsideSpace {
-        line: u64,
-        field: String,
-        prefix: String,
-    },
+    #[error("the key in line {line} is in no space of the rulebook, so nothing was written")]
+    OutsideSpace { line: u64 },
     /// The rows of a batch do not make a valid transaction.
     #[error("{reason}")]
     Batch { reason: String },
@@ -290,7 +272,7 @@ pub async fn rulebook(
 pub struct Judge {
     client: Client,
     entries: Entries,
-    /// Only the size of batches, the comparison and the search for slips depend on it, because
+    /// Only the size of batches, the comparison and the check of keys depend on it, because
     /// `entries` find the private fields themselves.
     rulebook: Option<Rulebook>,
     /// The spaces that have had erasable fields. An erasure outlasts the rulebook that allowed it.
@@ -406,6 +388,7 @@ impl Procedure for Import<'_> {
 
     async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
         if *step == Step::Read {
+            self.importer.judge.client.require_writable().await?;
             let found = rulebook(&self.importer.judge.client).await?;
             self.importer.judge.rulebook = found.and_then(Result::ok);
         }

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::{OpenRulebook, Query, RULEBOOK_PROPOSALS, Range, Version};
+use consortium_application::records::Version;
 use consortium_client::committee::Height;
 use consortium_client::entries::{self, Content, Hidden};
-use consortium_rulebook::{Field, Rulebook, Space};
-use consortium_sheets::{Entry, is_same_value, means};
+use consortium_rulebook::Space;
+use consortium_sheets::{Entry, is_same_value};
 use serde_json::value::RawValue;
 
 use super::plan::Found;
@@ -24,12 +24,6 @@ const PART_BYTES: usize = 1536;
 
 /// Whole records by their keys.
 pub(super) type Records = BTreeMap<Bytes, entries::Entry>;
-
-/// A rulebook with private fields that is waiting for approvals.
-pub(super) struct Proposal {
-    proposer: String,
-    rulebook: Rulebook,
-}
 
 /// Returns an upper bound on the bytes that the parts of the record at `key` add to an operation.
 pub(super) fn overhead_bytes(space: &Space, key: &[u8]) -> usize {
@@ -48,73 +42,6 @@ impl Judge {
     pub(super) fn private_space(&self, key: &[u8]) -> Option<&Space> {
         let space = self.rulebook.as_ref()?.space_of(key);
         space.filter(|space| space.has_private_fields())
-    }
-
-    /// Returns the open proposals that declare private fields, as far as we may read them.
-    pub(super) async fn proposed_rulebooks(&self) -> Result<Vec<Proposal>, Error> {
-        let mut proposals = Vec::new();
-        let all = Query::List(Range::of(RULEBOOK_PROPOSALS), None);
-        let mut next = (!self.options.allows_near_misses).then_some(all);
-        while let Some(query) = next {
-            let page = match self.client.query_contents(query.clone()).await {
-                Ok(page) => page,
-                Err(error) if error.is_access_denied() => break,
-                Err(error) => return Err(error.into()),
-            };
-
-            for version in page.answer.entries.iter().flat_map(|entry| &entry.version) {
-                if let Ok(Some(open)) = OpenRulebook::from_version(version)
-                    && open.deadline_us > page.time_us
-                    && let Ok(rulebook) = Rulebook::parse(&open.proposal.text)
-                    && rulebook.spaces().iter().any(Space::has_private_fields)
-                {
-                    let proposer = open.proposer;
-                    proposals.push(Proposal { proposer, rulebook });
-                }
-            }
-            next = query.after(&page.answer);
-        }
-        Ok(proposals)
-    }
-
-    /// Fails if `row` or its key has a field that is public now, and that one of `proposals` makes
-    /// private. It is a likely slip to load the data before the last company has approved.
-    pub(super) fn refuse_if_proposed(
-        &self,
-        row: &Entry,
-        key_columns: &[String],
-        proposals: &[Proposal],
-    ) -> Result<(), Error> {
-        if proposals.is_empty() {
-            return Ok(());
-        }
-
-        let present = self.private_space(&row.key);
-        let is_private_now = |name: &str| {
-            let mut fields = present.iter().flat_map(|space| &space.fields);
-            fields.any(|field| field.name == name && field.is_private())
-        };
-
-        let object = fields_of(&row.value).unwrap_or_default();
-        for proposal in proposals {
-            let space = proposal.rulebook.space_of(&row.key);
-            let mut fields = space.iter().flat_map(|space| &space.fields);
-            // Without a rulebook, the names of columns are in lower case and keep their spaces.
-            let is_in_row = |name: &str| {
-                let mut columns = object.keys().chain(key_columns);
-                columns.any(|column| means(column, name))
-            };
-            let is_early = |field: &&Field| {
-                field.is_private() && is_in_row(&field.name) && !is_private_now(&field.name)
-            };
-            if let Some(field) = fields.find(is_early) {
-                return Err(Error::NotYetPrivate {
-                    field: field.name.clone(),
-                    proposer: proposal.proposer.clone(),
-                });
-            }
-        }
-        Ok(())
     }
 
     /// Opens those of the `versions` that are records with private fields. Doing that for many at

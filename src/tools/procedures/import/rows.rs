@@ -7,7 +7,7 @@ use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_machine::business_mutants::Bug;
 use consortium_sheets::{Entry, Reader, Sorter, Spool};
 
-use super::slips::Slips;
+use super::keys::PrivateColumns;
 use super::{Error, Event, Importer, Numbering, Problem, private};
 use crate::procedure::Reporter;
 
@@ -68,9 +68,7 @@ impl Importer<'_> {
         rows: &mut Rows,
         report: Reporter<'_, Event>,
     ) -> Result<(), Error> {
-        let proposals = self.judge.proposed_rulebooks().await?;
-        let key_columns = reader.key_columns();
-        let mut slips = Slips::new(&self.judge, key_columns.clone()).await?;
+        let private_columns = PrivateColumns::among(&reader.key_columns(), &self.judge).await?;
         let mut numbering = Numbering::default();
         for entry in reader {
             let mut entry = match entry {
@@ -90,9 +88,13 @@ impl Importer<'_> {
             }
 
             // These checks come before any request, because the key may have a private value.
-            self.judge
-                .refuse_if_proposed(&entry, &key_columns, &proposals)?;
-            slips.check(&entry)?;
+            if let Some(rulebook) = &self.judge.rulebook {
+                let Some(space) = rulebook.space_of(&entry.key) else {
+                    return Err(Error::OutsideSpace { line: entry.line });
+                };
+                private_columns.refuse(&entry.key, space)?;
+            }
+
             self.judge.match_spelling(&mut entry).await?;
             if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
                 let mismatch = consortium_sheets::Problem::wrong_row(expected);

@@ -147,7 +147,7 @@ async fn a_cancelled_import_begins_no_batch_and_a_missing_upload_is_finished() {
     let result = run(cancelled, &mut cancel).await;
     assert_decides(result, Err(RunError::Failed(Error::Cancelled)));
 
-    // A run of any release that is killed before its upload leaves this digest.
+    // A run that is killed before its upload leaves this digest.
     let key = format!("{FORGETTABLE}row-0");
     let put = |value: &[u8]| {
         let key = key.as_bytes();

@@ -174,7 +174,7 @@ impl Judge {
             {
                 let whole = Entry {
                     value: merged.value,
-                    former_value: None,
+                    untyped_value: None,
                     ..row.clone()
                 };
                 let (found, content) = self.find(&whole, stored_key, now).await?;

@@ -113,13 +113,13 @@ impl Archive {
 
         let place = without_keeper(location, member);
         let Some(path) = self.directory() else {
-            return place == earlier_form(without_secrets(&self.url).trim_end_matches('/'));
+            return place == shortest_form(without_secrets(&self.url).trim_end_matches('/'));
         };
 
         // The machine may have been renamed, and the directory may be gone.
         let path = path.canonicalize().unwrap_or_else(|_| path.into());
         let host = place.split_once(':').map_or("", |(host, _)| host);
-        place == earlier_form(&format!("{host}:{}", path.display()))
+        place == shortest_form(&format!("{host}:{}", path.display()))
     }
 
     fn directory(&self) -> Option<&Path> {
@@ -132,7 +132,7 @@ impl Archive {
 }
 
 /// Returns the directories on this machine that `member` has confirmed as `locations`, and that
-/// have books of `chain`. Release 0.4.0 kept no other note of them.
+/// have books of `chain`. The member's directory may have no other note of them.
 pub(super) fn confirmed_directories<'a>(
     locations: impl Iterator<Item = &'a str>,
     member: &str,
@@ -157,8 +157,8 @@ fn without_keeper<'a>(location: &'a str, member: &str) -> &'a str {
     place.unwrap_or(location)
 }
 
-/// Returns `place` as release 0.4.0 has confirmed it.
-fn earlier_form(place: &str) -> String {
+/// Returns `place` in the shortest form in which a ledger may have stored it.
+fn shortest_form(place: &str) -> String {
     let mut text = place.replace(char::is_control, "?");
     while text.len() > LOCATION_BYTES_MAX - NAME_BYTES_MAX - " ()".len() {
         text.pop();

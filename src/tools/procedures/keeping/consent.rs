@@ -1,4 +1,4 @@
-//! Takes the steps of a closing that need no decision of the member's company, from format 6.
+//! Takes the steps of a closing that need no decision of the member's company.
 //!
 //! The job consents if the company has written nothing under the prefix, and to the documents and
 //! lasting private fields of dropped records. If the prefix is frozen, it consents by confirming
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use consortium_application::records::{Closing, Operation, Phase, Stamp};
 use consortium_datadir::config::Settings;
 
-use super::decision::{is_bystander, is_duty};
+use super::decision::is_bystander;
 use super::report::{Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, Subject};
@@ -36,11 +36,8 @@ pub(super) struct Question {
 impl<C: Connect> Keeper<C> {
     /// Returns whether the member keeps the book of the sealed `closing`.
     pub(super) fn keeps(&self, state: &State, closing: &Closing) -> bool {
-        let Some(member) = &state.member else {
+        if state.member.is_none() {
             return false;
-        };
-        if !state.has_single_consent {
-            return is_duty(closing, member);
         }
 
         closing.phase >= Phase::Dropping

@@ -20,7 +20,7 @@
 //! - A member confirms a location only after it has read back all of the copy there, and withdraws
 //!   it only if the copy is known to be missing or damaged. Tested by
 //!   `a_lost_copy_is_withdrawn_until_it_is_repaired_but_an_unreachable_one_is_not`.
-//! - Before format 6, a keeper never consents for its member. Enforced by `is_duty`.
+//! - Before format 6, a keeper never consents for its member. Enforced by `pass` and `keeps`.
 
 mod archives;
 mod buckets;
@@ -231,7 +231,7 @@ impl<C: Connect> Keeper<C> {
                 self.discard_cancelled(&state, index, report);
             }
             if let Some(member) = &state.member
-                && state.has_single_consent
+                && state.is_writable
             {
                 Box::pin(self.answer_closings(&ledger, &state, member)).await;
                 Box::pin(self.close_companions(&ledger, &state, member)).await;

@@ -14,8 +14,9 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_datadir::keys;
 
 use super::decision::{REST_FACTOR, is_duty};
-use crate::closing::{AccessError, Erasures, each_page, has_single_consent};
+use crate::closing::{AccessError, Erasures, each_page};
 use crate::ledger::Ledger;
+use crate::upgrade::is_writable;
 
 /// The closings of one recent state, and what concerns them.
 #[derive(Default)]
@@ -29,7 +30,8 @@ pub(super) struct State {
     /// The sealed closings, by their content digests.
     pub(super) sealed: BTreeMap<Digest, Closing>,
     pub(super) unfinished: Vec<Closing>,
-    pub(super) has_single_consent: bool,
+    /// Whether the ledger's format lets the job take part in a closing that is not yet final.
+    pub(super) is_writable: bool,
     /// These are read only if the job may answer them.
     pub(super) requests: Vec<ClosingRequest>,
     pub(super) erasures: Erasures,
@@ -59,8 +61,8 @@ impl State {
         .await?;
 
         (state.height, state.sequence) = heights.first().copied().unwrap_or_default();
-        state.has_single_consent = has_single_consent(ledger).await?;
-        if state.has_single_consent {
+        state.is_writable = is_writable(ledger).await?;
+        if state.is_writable {
             let query = Query::ClosingRequests(Range::of(""));
             each_page(ledger, query, &mut drop, |page| {
                 state

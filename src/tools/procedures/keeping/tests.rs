@@ -268,7 +268,7 @@ fn a_location_names_its_keeper_and_fits_into_a_confirmation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lost_copy_is_withdrawn_until_it_is_repaired_but_an_unreachable_one_is_not() {
-    let mut running = TestLedger::of_format(1, 4).await;
+    let mut running = TestLedger::start(1).await;
     let members = &running;
     assert_eq!(keep(members, 0, "a").await, Run::default());
     let owner = Owner::with_spaces(members, Mode::default()).await;
@@ -336,7 +336,7 @@ async fn a_lost_copy_is_withdrawn_until_it_is_repaired_but_an_unreachable_one_is
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_shared_copy_counts_once_and_erasures_reach_every_known_archive() {
-    let members = &TestLedger::of_format(2, 4).await;
+    let members = &TestLedger::start(2).await;
     let owner = Owner::with_spaces(members, Mode::default()).await;
     for key in ["people/1", "people/2", "people/3"] {
         owner.entries.write(key, "Ada").await.unwrap();
@@ -466,7 +466,7 @@ async fn the_value_at_the_prefix_is_copied_but_a_book_without_it_is_not_withdraw
         fs::remove_dir_all(members.path(&format!("a/books/{content}/{FOLDER}/{place}"))).unwrap();
     };
 
-    // This leaves the book as release 0.5.0 wrote it.
+    // A stored book can lack this value.
     lose("people/1").await;
     assert_eq!(keep(members, 0, "a").await.problems, []);
     assert_eq!(copies(members, "people/1").await, 1);

@@ -410,7 +410,7 @@ impl<C: Connect> Keeper<C> {
     }
 
     /// Completes the values. Only a person may accept that some are missing, so the copy may lack
-    /// no more than the archive says. Release 0.4.0 did not record that number, so `may_adopt`
+    /// no more than the archive says. A stored book can lack that number, so `may_adopt`
     /// accepts a book without it as it is.
     async fn check_values(
         &mut self,

@@ -34,7 +34,7 @@ impl<'a> Scan<'a> {
         let read = || members.query(query.clone(), &self.rules);
         match self.progress.read(read).await {
             Ok(page) => Ok(Some(page)),
-            // This is an earlier release, or another application than we assumed.
+            // The ledger has another application than we assumed.
             Err(AskError::Problem(problem)) if matches!(problem.status, 404 | 422) => Ok(None),
             Err(error) => Err(self.failed(error)),
         }

@@ -7,22 +7,19 @@ use consortium_application::records::{LIMIT_MAX, Phase, Query, Range};
 
 use super::{Item, Matter, awaited};
 use crate::agreements::now_us;
-use crate::closing::{has_single_consent, records_of, rulebook};
+use crate::closing::{records_of, rulebook};
 use crate::ledger::{Ledger, RequestError, Scan};
 
 pub async fn closings(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<Item>, RequestError> {
     let scan = Scan::start(ledger).await?;
     let mut waiting = Vec::new();
 
-    // Before format 6, no job consents for the members that have written nothing.
-    let needs_all = !has_single_consent(ledger).await.unwrap_or(false);
     let query = Query::ClosingRequests(Range::of("")).limited(LIMIT_MAX);
     scan.each_page(query, |page| {
         let all = page.answer.closing_requests.iter();
         for request in all.filter(|request| request.expires_us > now_us(page)) {
             let missing = awaited(members, |name| {
                 request.awaited.iter().any(|writer| writer == name)
-                    || needs_all && request.agreed.iter().all(|agreed| agreed != name)
             });
             let matter = Matter::ClosingRequest(request.clone());
             waiting.push((request.prefix.clone(), Item::new(matter, missing)));

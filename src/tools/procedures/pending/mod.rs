@@ -1,7 +1,6 @@
 //! Collects everything that waits for a company's decision.
 //!
-//! Each source is read on its own, so that one which fails does not hide the others. A member of an
-//! earlier release lacks some of the sources, which then count as empty.
+//! Each source is read on its own, so that one which fails does not hide the others.
 
 mod closings;
 mod rulebooks;
@@ -217,14 +216,7 @@ fn open_ballots(ballots: &Ballots, own: &BTreeSet<MemberId>) -> Vec<Item> {
 
 async fn upgrades(ledger: &Ledger, own: &BTreeSet<MemberId>) -> Result<Vec<Item>, RequestError> {
     let ask = async |api: consortium_client::Api, limit| api.upgrade(limit).await;
-    let mut answers = ledger.every(ask).await;
-    answers.retain(
-        |answer| !matches!(answer, Err(AskError::Problem(problem)) if problem.status == 404),
-    );
-    if answers.is_empty() {
-        return Ok(Vec::new());
-    }
-
+    let answers = ledger.every(ask).await;
     let statuses = ledger.responses(answers)?.into_iter();
     let best = statuses.max_by_key(|status| (own.contains(&status.member), status.height));
     let Some(status) = best else {

@@ -112,6 +112,7 @@ async fn an_interrupted_repair_swaps_the_key_once_in_each_space() {
     for name in ["bids", "deals"] {
         prefixes.push(company.space(name, identity, &[key(1).public()]).await);
     }
+    company.adopt_export().await;
     company.name("shop", &key(2)).await;
 
     let fresh = async |_: &[Step]| {

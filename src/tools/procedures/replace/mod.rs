@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::Who;
+use consortium_application::records::unstable::successor_name;
 use consortium_client::Keystore;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Verifier};
@@ -35,7 +36,7 @@ pub use self::steps::{Planned, State, Step, Unplanned};
 use crate::agreements::withdraw_orphans;
 use crate::clients::{self, Member};
 use crate::consent::{AnnounceError, ClientConsent};
-use crate::handover::{self, HandedOver, Successor, temporary_name};
+use crate::handover::{self, HandedOver, Successor};
 use crate::home::{Home, LocalKey, REVOKED_PREFIX};
 use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{Procedure, Reporter};
@@ -254,7 +255,7 @@ impl<'a> ReplaceClient<'a> {
 
         Ok(Planned {
             holder,
-            has_temporary_name: member.key_of(&temporary_name(&plan.new)).is_some(),
+            has_temporary_name: member.key_of(&successor_name(&plan.new)).is_some(),
             has_old_secret: self.local(&plan.old).is_some(),
             has_new_secret: self.local(&plan.new).is_some(),
             has_consent: self.given.is_some(),
@@ -484,7 +485,7 @@ impl Procedure for ReplaceClient<'_> {
             }
             Step::GiveUp => self.give_up(report).await?,
             Step::RevokeOldKey => self.revoke(self.name).await?,
-            Step::RevokeTemporaryName => self.revoke(&temporary_name(&self.plan().new)).await?,
+            Step::RevokeTemporaryName => self.revoke(&successor_name(&self.plan().new)).await?,
             Step::NameNewKey => self.name_key(&self.plan().new).await?,
             Step::GrantScopes => {
                 let Plan { new, scopes, .. } = self.plan().clone();

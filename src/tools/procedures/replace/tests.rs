@@ -179,6 +179,9 @@ async fn an_interrupted_replacement_passes_everything_to_one_new_key() {
         .space("deals", identity, &[old.public(), key(1).public()])
         .await;
 
+    // A rulebook fixes the names of the readers, but not their keys.
+    company.adopt_export().await;
+
     let (steps, key_of_shop) = replace(&company, "shop", None).await;
     let new = keystore.key("shop").unwrap();
     assert_eq!(steps, ALL);

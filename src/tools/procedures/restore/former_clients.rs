@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// The clients that do not have their names back yet, by `MEMBER/NAME`.
 pub(super) struct FormerClients(pub(super) BTreeMap<String, FormerClient>);
 
-/// A release that knows no limits cannot read the second form, so it never drops one.
+/// The stored form of a client, which is its bare key unless it has a limit.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum FormerClient {

@@ -4,13 +4,12 @@ use consortium_application::records::{SpaceTerms, SpaceTransition};
 use consortium_rulebook::{Rulebook, Space};
 
 use super::sentences::{Section, Topic, add_access, list, owners, shown};
-use super::terms_of;
 
 /// Returns the terms of the spaces in the order of the file, followed by those of their companions.
 pub(super) fn all_terms(book: &Rulebook) -> Vec<SpaceTerms> {
     let spaces = book.spaces().iter();
     let companions = spaces.clone().filter_map(Space::documents_terms);
-    spaces.map(terms_of).chain(companions).collect()
+    spaces.map(Space::terms).chain(companions).collect()
 }
 
 /// Describes what happens to a companion of `book`. The section is empty if nothing does.

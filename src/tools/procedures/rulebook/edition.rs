@@ -1,43 +1,23 @@
-//! Describes the move of a ledger to edition 2.
+//! Describes what changes when a ledger gets its first rulebook of edition 2.
 
-use consortium_application::records::{LIMIT_MAX, Query, Range, is_for_fields};
-use consortium_blocks::Feature;
-use consortium_rulebook::{Edition, Rulebook};
+use consortium_application::records::{Declarations, LIMIT_MAX, Query, Range, is_for_fields};
 
 use super::export::holds_shared_tables;
 use super::sentences::{Section, Topic, list, shown};
 use super::{Error, Records};
-use crate::upgrade::{StatusError, require_format};
 
 /// The most spaces outside the rulebook that a plan names.
 const NAMED_SPACES_MAX: usize = 10;
 
-/// Describes the step from the edition `before` to that of `book`. It is empty if they are equal.
+/// Says what `declarations` enforce, and which existing spaces they leave out.
 pub(super) async fn section(
     records: &Records<'_>,
-    book: &Rulebook,
-    before: Edition,
+    declarations: &Declarations,
 ) -> Result<Section, Error> {
     let mut section = Section::new("Use edition 2".to_owned());
-    if book.edition() == before {
-        return Ok(section);
-    }
-    let Some(declarations) = book.declarations() else {
-        let text = "A ledger cannot return to edition 1. Add `edition = 2` as the first line.";
-        section.add(Topic::Obstacle, text);
-        return Ok(section);
-    };
-
-    let text = "From now on, only the spaces and fields of the rulebook take values, only a \
-                record's parties write and erase its private fields, and an erased record is \
-                written again only with --rewrite-erased. This cannot be undone.";
+    let text = "From now on, only the spaces and fields of the rulebook take values, and only \
+                another rulebook changes them. This cannot be undone.";
     section.add(Topic::Change, text);
-
-    let format = require_format(records.ledger, Feature::Editions.first_format()).await;
-    if let Err(StatusError::OldFormat { needed, .. }) = format {
-        let text = format!("Edition 2 needs format {needed}. Run `consortium upgrade consent`.");
-        section.add(Topic::Obstacle, text);
-    }
 
     let mut outside = Vec::new();
     let query = Query::Spaces(Range::of("")).limited(LIMIT_MAX);

@@ -12,7 +12,7 @@ use consortium_rulebook::Rulebook;
 use consortium_rules::RuleSet;
 
 use super::state::{Adopted, Records};
-use super::{Error, terms_of};
+use super::Error;
 use crate::ledger::RequestError;
 use crate::survey;
 
@@ -100,7 +100,7 @@ impl Governing {
         let book = book.and_then(Result::ok);
         let space = book.as_ref().and_then(|book| book.space_of(&entry.key));
         let declared = match space {
-            Some(space) => Some((space.name.clone(), terms_of(space))),
+            Some(space) => Some((space.name.clone(), space.terms())),
             None => book.as_ref().and_then(|book| {
                 let space = book.space_with_documents_at(&entry.key)?;
                 let name = format!("the documents of {}", space.name);

@@ -8,7 +8,6 @@
 
 mod agreements;
 mod approval;
-mod counting;
 mod derived;
 mod documents;
 mod edition;
@@ -25,12 +24,11 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use consortium_application::records::{FormError, SpaceTerms};
+use consortium_application::records::FormError;
 use consortium_client::confidential::ConfidentialError;
-use consortium_rulebook::{Rulebook, Space};
+use consortium_rulebook::{ExportError, Rulebook, Space};
 
 pub use self::approval::{Approval, Outcome, grant, reject};
-pub use self::counting::finish_counting;
 pub use self::export::{Exported, export};
 pub use self::governing::Governing;
 pub use self::plan::{Depth, Plan};
@@ -39,6 +37,7 @@ pub use self::sentences::{Section, Sentence, Topic, consent_in_words, missing_in
 pub use self::state::{Adopted, Proposed, Records};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;
+use crate::upgrade::NeedsUpgrade;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -59,10 +58,10 @@ pub enum Error {
     Form(#[from] FormError),
     #[error("this program does not understand what the ledger has stored about the rulebook")]
     Unreadable,
-    #[error("the spaces cannot be written as a rulebook: {reason}")]
-    Unexportable { reason: String },
-    #[error("the spaces cannot be written as a rulebook: {reason}")]
-    PrivateFieldsDiffer { reason: String },
+    #[error(transparent)]
+    Export(#[from] ExportError),
+    #[error(transparent)]
+    NeedsUpgrade(#[from] NeedsUpgrade),
     #[error("the key has no retained version with that number")]
     NoVersion,
     #[error("the key may be a hidden name, which must not be sent to the members")]
@@ -75,16 +74,6 @@ pub enum Error {
     Confidential(#[from] ConfidentialError),
     #[error(transparent)]
     Rejected(Box<Rejection>),
-}
-
-/// Returns what the ledger is to enforce for `space`.
-fn terms_of(space: &Space) -> SpaceTerms {
-    let prefix = space.prefix.clone();
-    let mut terms = SpaceTerms::new(prefix, space.owner.clone(), space.settings.clone());
-    terms.rule_set = space.rule_set.to_bytes().into();
-    terms.readers.clone_from(&space.readers);
-    terms.hides_keys = space.hides_keys;
-    terms
 }
 
 /// Returns the space of `book` that has exactly this prefix.

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use consortium_application::records::{
     Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTerms, SpaceTransition, Who,
 };
-use consortium_rulebook::{Finding, Group, Report, Rulebook, Space};
+use consortium_rulebook::{Edition, Finding, Group, Report, Rulebook, Space};
 use consortium_rules::RuleSet;
 
 use super::edition;
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
 use super::{Error, agreements, declared_at, derived, documents, labels, private_fields, recount};
-use crate::frozen;
+use crate::{frozen, upgrade};
 
 /// The entries of one space that a plan names. It counts the others.
 const NAMED_ENTRIES_MAX: usize = 10;
@@ -42,8 +42,6 @@ pub struct Plan {
     pub sections: Vec<Section>,
     /// The names of the spaces with changed rules that only readers check.
     pub with_new_private_rules: BTreeSet<String>,
-    /// Whether the fields of a confidential or forgettable space change, which only clients check.
-    pub changes_unenforced_fields: bool,
 }
 
 impl Plan {
@@ -55,6 +53,14 @@ impl Plan {
         depth: Depth,
     ) -> Result<Self, Error> {
         let book = Rulebook::parse(text)?;
+        if let Some(refusal) = book.refusals().first() {
+            let reason = refusal.to_string();
+            return Err(Error::Impossible { reason });
+        }
+        let declarations = book.declarations();
+        let declarations = declarations.expect("only edition 1 has none, and it is refused");
+        upgrade::require_writable::<Error>(records.ledger).await?;
+
         let declared = documents::all_terms(&book);
         let (replaces, standings) =
             tokio::try_join!(records.current(), records.standings(&declared))?;
@@ -73,7 +79,6 @@ impl Plan {
 
         let mut sections = Vec::new();
         let mut with_new_private_rules = BTreeSet::new();
-        let mut changes_unenforced_fields = false;
         for (space, standing) in book.spaces().iter().zip(&standings) {
             let before = declared_at(previous.as_ref(), &space.prefix);
             let mut section = sentences::of_space(space, before, &standing.transition);
@@ -83,19 +88,12 @@ impl Plan {
                 &standing.transition,
             ));
             section.extend(sentences::of_writer_fields(space, before));
-            changes_unenforced_fields |= sentences::have_unenforced_fields_changed(space, before);
 
             let mut earlier = Vec::new();
             for old in &earlier_books {
                 earlier.extend(declared_at(Some(old), &space.prefix));
             }
-            let private = private_fields::of_space(
-                space,
-                before,
-                &earlier,
-                &standing.transition,
-                book.edition(),
-            );
+            let private = private_fields::of_space(space, before, &earlier, &standing.transition);
             section.extend(private.sentences);
             let moved = private_fields::of_moved_name(space, &earlier_books, &earlier);
             section.extend(moved);
@@ -131,8 +129,10 @@ impl Plan {
         let transitions = Vec::from_iter(standings.into_iter().map(|each| each.transition));
         sections.push(agreements::misfits(records, &book, previous.as_ref(), &transitions).await);
         sections.push(private_fields::unannounced(records, &book).await?);
-        let edition_before = previous.as_ref().map(Rulebook::edition).unwrap_or_default();
-        sections.push(edition::section(records, &book, edition_before).await?);
+        let is_new_edition = previous.as_ref().map(Rulebook::edition) != Some(Edition::Second);
+        if is_new_edition {
+            sections.push(edition::section(records, &declarations).await?);
+        }
         sections.push(derived::time_zone(&book, previous.as_ref()));
         sections.push(labels::section(&book, previous.as_ref()));
         sections.retain(|section| !section.sentences.is_empty());
@@ -142,9 +142,9 @@ impl Plan {
         let bound = bound.unwrap_or_default();
         let proposer = proposer.unwrap_or_default();
         let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters);
-        consent.needs_vote |= book.edition() > edition_before;
+        consent.needs_vote |= is_new_edition;
         let mut proposal = RulebookProposal::new(basis, text.to_owned(), declared);
-        proposal.declarations = book.declarations();
+        proposal.declarations = Some(declarations);
 
         Ok(Self {
             proposal,
@@ -155,7 +155,6 @@ impl Plan {
             transitions,
             sections,
             with_new_private_rules,
-            changes_unenforced_fields,
         })
     }
 
@@ -218,7 +217,7 @@ impl Plan {
         self.transitions.iter().any(SpaceTransition::is_change)
     }
 
-    /// Returns the number of the version in effect, if it has this text and no space has drifted.
+    /// Returns the number of the version in effect, if it has this text and no space changes.
     pub fn already_in_effect(&self) -> Option<u64> {
         let current = self.replaces.as_ref()?;
         let is_same = current.text == self.proposal.text && !self.changes_spaces();
@@ -263,7 +262,7 @@ async fn obstacles(
     if let Some(other) = &standing.overlapping {
         reasons.push(format!(
             "The prefix {prefix} overlaps the space {} of {}. Choose another prefix, or first \
-             remove that space with `consortium space remove`.",
+             remove that space with `consortium space remove`, once no rulebook declares it.",
             shown(&other.prefix),
             other.owner
         ));
@@ -279,8 +278,8 @@ async fn obstacles(
     } else if declared.needs_secrets(current) && declared.key_holder(current).is_none() {
         reasons.push(format!(
             "A rulebook can set the readers of {prefix} only if a member that owns the space is \
-             itself a reader before and afterwards. Let the owner set them with `consortium \
-             space` first."
+             itself a reader before and afterwards. Keep one such owner, and \
+             remove it with a later rulebook."
         ));
     }
 
@@ -344,8 +343,8 @@ fn occupied(owner: &Who, entry: &Entry) -> String {
              no other company can write."
         ),
         None => format!(
-            "{problem}, but a key without a name has written {key}. Choose another prefix, or let \
-             the owner first create the space with `consortium space create --evict`."
+            "{problem}, but a key without a name has written {key}. Choose another prefix. Before \
+             the first rulebook, the owner can also run `consortium space create --evict`."
         ),
     }
 }

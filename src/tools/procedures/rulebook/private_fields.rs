@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use consortium_application::records::{Mode, Query, SpaceTransition, Who};
-use consortium_rulebook::{Edition, Field, Group, Rulebook, Space};
+use consortium_rulebook::{Field, Group, Rulebook, Space};
 
+use super::Error;
 use super::sentences::{Section, Sentence, Topic, have_private_rules_changed, list, shown};
 use super::signatures::{LoneWrites, lone_writes};
 use super::state::Records;
-use super::{Error, terms_of};
 
 /// The number of keys that one query for reading keys can have.
 const KEYS_PER_QUERY: usize = 32;
@@ -36,7 +36,6 @@ pub(super) fn of_space(
     before: Option<&Space>,
     earlier: &[&Space],
     transition: &SpaceTransition,
-    edition: Edition,
 ) -> Section {
     let mut section = Section::new("");
     let has_new_rules = have_private_rules_changed(space, before);
@@ -44,9 +43,7 @@ pub(super) fn of_space(
         return section;
     }
 
-    // A setting of the current rulebook counts as a change only if the space has drifted.
-    let in_effect = before.filter(|before| transition.current == Some(terms_of(before)));
-    let known = in_effect.map(standing_sentences).unwrap_or_default();
+    let known = before.map(standing_sentences).unwrap_or_default();
     let mut sentences = standing_sentences(space);
     sentences.retain(|new| known.iter().all(|old| old.text != new.text));
     let (warnings, others): (Vec<_>, Vec<_>) = sentences
@@ -61,8 +58,9 @@ pub(super) fn of_space(
         !old.any(|group| group.fields.contains(field))
     };
     let private = space.groups.iter().flat_map(|group| &group.fields);
-    let is_reserved = edition >= Edition::Second && transition.current.is_none();
-    if !is_reserved && let fields @ [_, ..] = &Vec::from_iter(private.filter(is_new))[..] {
+    if transition.current.is_some()
+        && let fields @ [_, ..] = &Vec::from_iter(private.filter(is_new))[..]
+    {
         let text = format!(
             "Do not write {} before this rulebook is in effect. Until then, a value is published \
              if the space takes it as it is now.",

@@ -1,7 +1,7 @@
 //! Describes the change of a space in plain sentences.
 //!
 //! Every difference between the ledger and the file appears. The rules that types compile into are
-//! described as fields, unless the space has drifted, in which case each rule is shown.
+//! described as fields, unless the ledger has other rules than the previous text gives.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -9,11 +9,11 @@ use std::fmt::Display;
 use consortium_application::records::{
     Keep, MissingApprovals, Mode, RulebookConsent, SpaceTerms, SpaceTransition, Who,
 };
-use consortium_rulebook::{Edition, Field, Kind, Rulebook, Space, has_kind};
+use consortium_rulebook::{Field, Kind, Rulebook, Space, has_kind};
 use consortium_rules::{Rule, RuleSet};
 use serde::Serialize;
 
-use super::{declared_at, derived, terms_of};
+use super::{declared_at, derived};
 
 const BY_LEDGER: &str = ", which the ledger enforces";
 
@@ -44,8 +44,6 @@ pub enum Topic {
     Permanent,
     /// An existing entry or an open agreement would stop fitting.
     Misfit,
-    /// The ledger differs from the rulebook in effect.
-    Drift,
     Warning,
     /// The ledger would reject the plan.
     Obstacle,
@@ -96,9 +94,8 @@ pub(super) fn of_space(
 ) -> Section {
     let name = format!("{} ({})", space.name, shown(&space.prefix));
     let current = transition.current.as_ref();
-    let has_drifted = before.is_some_and(|before| current != Some(&terms_of(before)));
 
-    let mut section = match current {
+    match current {
         Some(current) if !transition.declared.replaces(current) => {
             let verb = if transition.is_change()
                 || have_private_rules_changed(space, before)
@@ -116,19 +113,7 @@ pub(super) fn of_space(
         }
         Some(_) => new_space(format!("Remove and create again the space {name}"), space),
         None => new_space(format!("Create the space {name}"), space),
-    };
-
-    if has_drifted && transition.is_change() {
-        let text =
-            "It has drifted from the rulebook in effect, through `space` commands or a ballot.";
-        section
-            .sentences
-            .insert(0, Sentence::new(Topic::Drift, text));
-    } else if has_drifted {
-        let text = "The rulebook adopts what `space` commands or a ballot have already changed.";
-        section.add(Topic::Drift, text);
     }
-    section
 }
 
 /// Returns whether the rules that only readers check differ from those of `before`. The ledger does
@@ -144,7 +129,7 @@ pub(super) fn have_private_rules_changed(space: &Space, before: Option<&Space>) 
 
 /// Returns whether the fields of a space whose values the members cannot read differ from those of
 /// `before`. Only clients check these fields, so the space itself may stay as it is.
-pub(super) fn have_unenforced_fields_changed(space: &Space, before: Option<&Space>) -> bool {
+fn have_unenforced_fields_changed(space: &Space, before: Option<&Space>) -> bool {
     if before.is_none() || space.is_enforced() {
         return false;
     }
@@ -303,13 +288,6 @@ fn new_space(heading: String, space: &Space) -> Section {
 
     if settings.is_forgettable {
         section.add(Topic::Change, "Its owner can have values erased.");
-        if space.readers.is_none() {
-            let text = "Do not write to it before this rulebook is in effect. Until then, clients \
-                        may send its values as plain text, which can never be erased. Members \
-                        refuse that only from companies that have approved, and only for a new \
-                        space.";
-            section.add(Topic::Warning, text);
-        }
     } else if space.groups.iter().any(|group| group.is_erasable) {
         let text = "Apart from its erasable fields, its values can never be erased.";
         section.add(Topic::Permanent, text);
@@ -536,7 +514,7 @@ fn add_rules(section: &mut Section, space: &Space, before: Option<&Space>, curre
     let old_set = RuleSet::from_any_bytes(&current.rule_set).unwrap_or_default();
     let count = section.sentences.len();
 
-    // Without drift, the sentences about fields stand for the rules that they compile into.
+    // The sentences about fields stand for their rules, if `before` gave the ledger those.
     let before = before.filter(|before| before.rule_set.to_bytes() == current.rule_set);
     let (mut new, mut old) = match before {
         Some(before) if before.fields != space.fields => (own_rules(space), own_rules(before)),
@@ -610,13 +588,7 @@ pub(super) fn of_dropped_spaces(book: &Rulebook, previous: Option<&Rulebook>) ->
         let text = "It stays on the ledger as it is, with its records, writers and rules. \
                     `consortium space remove` removes a space.";
         section.add(Topic::Change, text);
-        if space.has_private_fields() {
-            let text = "It can no longer be written, because only the rulebook says who may read \
-                        its private fields.";
-            section.add(Topic::Warning, text);
-        } else if book.edition() >= Edition::Second {
-            section.add(Topic::Warning, "It is retired, so it takes no more values.");
-        }
+        section.add(Topic::Warning, "It is retired, so it takes no more values.");
         sections.push(section);
     }
     sections

@@ -13,8 +13,7 @@ use consortium_client::confidential::is_private;
 use consortium_rulebook::Rulebook;
 use futures_util::future::try_join_all;
 
-use super::sentences::{self, Section, Topic};
-use super::{Error, documents};
+use super::Error;
 use crate::agreements::now_us;
 use crate::ledger::{Ledger, Scan};
 use crate::survey;
@@ -148,7 +147,6 @@ impl<'a> Records<'a> {
 
     /// Returns the proposals that have expired. Their proposers pay for them until they withdraw or
     /// replace them.
-    #[doc(hidden)]
     pub async fn expired_proposals(&self) -> Result<Vec<OpenRulebook>, Error> {
         let mut expired = Vec::new();
         for (version, now_us) in self.stored_proposals().await? {
@@ -290,30 +288,6 @@ impl<'a> Records<'a> {
         let versions = Query::histories(prefix.clone(), None).limited(1);
         let page = self.scan.first(versions).await?;
         Ok(page.is_some_and(|page| page.answer.entries.is_empty()))
-    }
-
-    /// Describes what would undo the changes that `space` commands or votes have made to the spaces
-    /// of the `current` rulebook.
-    pub async fn drift(&self, current: &Adopted) -> Result<Vec<Section>, Error> {
-        let book = Rulebook::parse(&current.text)?;
-        let standings = self.standings(&documents::all_terms(&book)).await?;
-
-        let mut sections = Vec::new();
-        for (space, standing) in book.spaces().iter().zip(&standings) {
-            if standing.transition.is_change() {
-                let mut section = sentences::of_space(space, Some(space), &standing.transition);
-                section
-                    .sentences
-                    .retain(|sentence| sentence.topic != Topic::Drift);
-                sections.push(section);
-            }
-        }
-        for standing in &standings[book.spaces().len()..] {
-            if standing.transition.is_change() {
-                sections.push(documents::section(&book, &standing.transition));
-            }
-        }
-        Ok(sections)
     }
 
     /// Returns the readers of the spaces in `book` that have no grant yet, for the spaces whose

@@ -1,7 +1,7 @@
 //! Tests the decisions of an approval, the sentences of plans, and approvals that are interrupted.
 
 use consortium_application::records::{
-    MissingApprovals, Operation, RulebookConsent, RulebookProposal, SpaceTransition,
+    MissingApprovals, Operation, RulebookAnswer, RulebookConsent, RulebookProposal, SpaceTransition,
 };
 use consortium_crypto::Digest;
 
@@ -9,7 +9,7 @@ use super::approval::{State, Step, next_step};
 use super::*;
 use crate::procedure::{History, Next};
 use crate::testing::spaces::{Company, assert_works, who};
-use crate::testing::{assert_decides, interrupted, key};
+use crate::testing::{TestLedger, assert_decides, interrupted, key};
 
 #[test]
 fn an_approval_proposes_announces_approves_and_grants_in_that_order() {
@@ -81,7 +81,7 @@ fn sentences(old: &str, new: &str) -> Vec<String> {
     let books = [old, new].map(parse);
     let [old, new] = books.each_ref().map(|book| &book.spaces()[0]);
 
-    let transition = SpaceTransition::new(terms_of(new), Some(terms_of(old)));
+    let transition = SpaceTransition::new(new.terms(), Some(old.terms()));
     let section = sentences::of_space(new, Some(old), &transition);
     let sentences = section.sentences.into_iter();
     sentences.map(|sentence| sentence.text).collect()
@@ -109,8 +109,8 @@ fn a_plan_says_which_values_it_has_not_tried() {
         let previous = parse(old);
         let book = parse(new);
         let space = &book.spaces()[0];
-        let current = terms_of(&previous.spaces()[0]);
-        let transition = SpaceTransition::new(terms_of(space), Some(current));
+        let current = previous.spaces()[0].terms();
+        let transition = SpaceTransition::new(space.terms(), Some(current));
 
         let found = sentences::of_untried_values(space, &book, Some(&previous), &transition);
         assert_eq!(found.is_some(), part.is_some(), "{old} -> {new}");
@@ -237,7 +237,7 @@ fn a_plan_describes_only_the_formulas_and_totals_that_change() {
         let new = Rulebook::parse(&text.replace(from, to)).unwrap();
         let mut all = derived::time_zone(&new, Some(&old)).sentences;
         for (old, new) in old.spaces().iter().zip(new.spaces()) {
-            let transition = SpaceTransition::new(terms_of(new), Some(terms_of(old)));
+            let transition = SpaceTransition::new(new.terms(), Some(old.terms()));
             all.extend(sentences::of_space(new, Some(old), &transition).sentences);
         }
         all.retain(|sentence| sentence.topic == Topic::Change);
@@ -344,7 +344,7 @@ async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader
     let company = Company::start().await;
     let member = company.member().await.name;
     let book =
-        |readers: &str| format!("[spaces.deals]\nowner = '{member}'\nreaders = [{readers}]\n");
+        |readers: &str| format!("edition = 2\n[spaces.deals]\nowner = '{member}'\nreaders = [{readers}]\n");
     let prefix = format!("_private/{member}/deals/");
 
     let steps = adopt_with_interruptions(&company, &book(&format!("'{member}'"))).await;
@@ -371,12 +371,13 @@ async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader
 async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined() {
     let company = Company::start().await;
     let member = company.member().await.name;
-    let honest = format!("[spaces.a]\nowner = '{member}'\nrules = {{ never = 'key == \"\"' }}\n");
+    let honest = format!("edition = 2\n[spaces.a]\nowner = '{member}'\nrules = {{ never = 'key == \"\"' }}\n");
     let without_rule = Rulebook::parse(&format!("[spaces.a]\nowner = '{member}'\n")).unwrap();
 
-    let spaces = vec![terms_of(&without_rule.spaces()[0])];
+    let spaces = vec![without_rule.spaces()[0].terms()];
     let basis = RulebookProposal::basis_of(0, []);
-    let forged = RulebookProposal::new(basis, honest.clone(), spaces);
+    let mut forged = RulebookProposal::new(basis, honest.clone(), spaces);
+    forged.declarations = Rulebook::parse(&honest).unwrap().declarations();
     let forged = Operation::ProposeRulebook(Box::new(forged))
         .to_bytes()
         .unwrap();
@@ -394,6 +395,39 @@ async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined(
 
     let steps = adopt_with_interruptions(&company, &honest).await;
     assert_eq!(steps, [Step::Propose, Step::Approve]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_export_takes_a_ledger_with_a_rulebook_of_edition_1_to_edition_2() {
+    let members = TestLedger::of_format(1, 5).await;
+    let old = "[spaces.bills]\nowner = 'member-0'\n\
+               fields.total = { type = 'integer', readers = ['member-0'] }\n\
+               [spaces.notes]\nowner = 'member-0'\n";
+    let spaces = documents::all_terms(&Rulebook::parse(old).unwrap());
+    let proposal = RulebookProposal::new(RulebookProposal::basis_of(0, []), old.into(), spaces);
+    let propose = Operation::ProposeRulebook(Box::new(proposal));
+    members.execute_unchecked(0, &propose).await;
+
+    let ledger = members.connect();
+    let open = async || Records::open(&ledger).await.unwrap();
+    let proposed = open().await.proposals().await.unwrap().remove(0);
+    let answer = Operation::AnswerRulebook(Box::new(RulebookAnswer::approval(&proposed.open)));
+    members.execute_unchecked(0, &answer).await;
+
+    let exported = export(&open().await, &[]).await.unwrap();
+    assert_eq!(exported.text, format!("edition = 2\n\n{old}"));
+    assert!(matches!(&exported.obstacles[..], [only] if only.contains("notes has no fields")));
+
+    let text = format!("{}fields.text = 'text'\n", exported.text);
+    let plan = async |text: &str| Plan::of_text(&open().await, text, None, Depth::Quick).await;
+    assert!(matches!(plan(&text).await, Err(Error::NeedsUpgrade(_))));
+
+    members.upgrade().await;
+    for refused in [old, &exported.text] {
+        assert!(matches!(plan(refused).await, Err(Error::Impossible { .. })));
+    }
+    let company = Company::of(members).await;
+    adopt_with_interruptions(&company, &text).await;
 }
 
 #[test]

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
 use consortium_admin::LedgerOptions;
-use consortium_api::{Condition, Membership};
-use consortium_application::records;
-use consortium_blocks::{GENESIS_VERSION, Genesis};
+use consortium_api::{Condition, Membership, Settled, Wait};
+use consortium_application::records::{self, Operation};
+use consortium_blocks::{GENESIS_VERSION, Genesis, LedgerRules, SignedGroup, Transaction, codec};
 use consortium_client::Api;
+use consortium_committee::Height;
 use consortium_datadir::config::Settings;
-use consortium_datadir::{Config, init};
+use consortium_datadir::{Config, init, keys};
 use consortium_node::{HttpServer, Launch, Node, Options};
 use consortium_testing::{LIMIT, until_async};
 use tempfile::TempDir;
@@ -20,6 +21,7 @@ use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 use crate::ledger::{Ledger, Origin, QUICK};
+use crate::upgrade::consent::Consent;
 
 /// A ledger with the application `records`. Its members stop when it is dropped.
 pub(crate) struct TestLedger {
@@ -103,6 +105,36 @@ impl TestLedger {
         let apis = self.running.keys().map(api).collect();
         let origin = Origin::Listed { has_tls: false };
         Ledger::new(apis, origin, Some(self.genesis.clone()), LIMIT)
+    }
+
+    /// Executes `operation` as member `number` without a client, which would refuse to write on an
+    /// old format.
+    pub(crate) async fn execute_unchecked(&self, number: usize, operation: &Operation) {
+        let ledger = self.connect();
+        let api = &ledger.apis()[number];
+        let tip = api.status(QUICK).await.unwrap().tip;
+        let transaction = Transaction {
+            sequence: tip.sequence,
+            expiry: Height(tip.height.0 + 101),
+            operation: operation.to_bytes().unwrap().into(),
+        };
+
+        let secret = keys::identity(&self.dir(number)).unwrap();
+        let group = SignedGroup::sign(&self.genesis.chain(), &secret, &[transaction]);
+        let answers = api.submit_proved(codec::encode(&group).into(), Wait::Durable, LIMIT);
+        let Some(Settled::Done(done)) = answers.await.unwrap().transactions.pop() else {
+            panic!("{operation:?} was refused");
+        };
+        assert_eq!(done.result.unwrap().code, 0, "{operation:?}");
+    }
+
+    /// Moves the ledger to the newest format.
+    pub(crate) async fn upgrade(&self) {
+        let ledger = self.connect();
+        let dirs = Vec::from_iter(self.running.keys().cloned());
+        let rules = LedgerRules::new(GENESIS_VERSION, self.genesis.rules().revision());
+        let consent = Consent::new(&ledger, &dirs, rules).await.unwrap();
+        crate::run(consent, &mut drop::<crate::upgrade::Event>).await.unwrap();
     }
 
     /// Waits until the membership list of every running member satisfies `is_reached`.

@@ -1,5 +1,7 @@
 //! Samples of confidential spaces, and a company with a client that reads and owns real ones.
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 use consortium_api::{SignerEntry, Signers};
 use consortium_application::records::{NewSpace, Rules, Who};
@@ -14,6 +16,7 @@ use crate::clients::Member;
 use crate::home::Home;
 use crate::ledger::Ledger;
 use crate::repair::judge;
+use crate::rulebook::{self, Approval, Depth, Outcome, Plan, Records};
 use crate::survey::{Owned, Reader};
 
 /// Names, each with the number of its [`key`].
@@ -70,7 +73,10 @@ pub(crate) struct Company {
 
 impl Company {
     pub(crate) async fn start() -> Self {
-        let members = TestLedger::start(1).await;
+        Self::of(TestLedger::start(1).await).await
+    }
+
+    pub(crate) async fn of(members: TestLedger) -> Self {
         let ledger = members.connect();
         let identity = keys::identity(&members.dir(0)).unwrap();
         Self {
@@ -106,6 +112,19 @@ impl Company {
         let add = Act::ListClient(name.into(), Consent::make(&chain, &self.name, name, secret));
         member.submit(&self.ledger, &add, name).await.unwrap();
         self.keyring(secret).await.announce().await.unwrap();
+    }
+
+    /// Adopts a rulebook that declares the spaces as they are.
+    pub(crate) async fn adopt_export(&self) {
+        let records = Records::open(&self.ledger).await.unwrap();
+        let text = rulebook::export(&records, &[]).await.unwrap().text;
+        let plan = Plan::of_text(&records, &text, None, Depth::Quick);
+        let plan = plan.await.unwrap();
+        assert!(!plan.changes_spaces(), "{:?}", plan.sections);
+
+        let approval = Approval::new(&records, &self.home, self.identity.clone(), &plan, None);
+        let outcome = crate::run(approval.unwrap(), &mut drop::<Infallible>).await;
+        assert_eq!(outcome.unwrap(), Outcome::InEffect { number: 1 });
     }
 
     /// Creates a space with one value, whose key is the prefix and `1`, and returns the prefix.

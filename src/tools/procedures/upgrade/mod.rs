@@ -9,8 +9,8 @@ mod room;
 pub mod switch;
 
 use consortium_api::UpgradeStatus;
-use consortium_blocks::LedgerRules;
-use consortium_client::AskError;
+use consortium_blocks::{Feature, LedgerRules};
+use consortium_client::{Api, AskError};
 
 pub use self::report::{Entry, Report};
 pub use self::room::Shortage;
@@ -28,13 +28,16 @@ pub enum Event {
 /// The reason why the rules in effect are unknown or too old.
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {
-    #[error("the running program is too old to take part in an upgrade")]
-    OldProgram,
     #[error("this ledger uses {rules}, but format {needed} is needed")]
     OldFormat { rules: LedgerRules, needed: u8 },
     #[error(transparent)]
     Request(#[from] RequestError),
 }
+
+/// The ledger's format is too old for this program to change its spaces or records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this ledger must be upgraded to format 6 or later before it can be changed")]
+pub struct NeedsUpgrade;
 
 /// What the members report about their rules.
 #[derive(Clone, Debug)]
@@ -46,18 +49,11 @@ struct Responses {
 }
 
 impl Responses {
-    async fn read(ledger: &Ledger) -> Result<Self, StatusError> {
+    async fn read(ledger: &Ledger) -> Result<Self, RequestError> {
         let answers = ledger.every(async |api, limit| api.upgrade(limit).await);
         let answers = answers.await;
 
-        let errors = || answers.iter().filter_map(|answer| answer.as_ref().err());
-        let is_old =
-            |error: &AskError| matches!(error, AskError::Problem(why) if why.status == 404);
-        if answers.iter().all(Result::is_err) && errors().any(is_old) {
-            return Err(StatusError::OldProgram);
-        }
-
-        let is_any_slow = errors().any(|error| *error == AskError::Silent);
+        let is_any_slow = answers.iter().any(|answer| matches!(answer, Err(AskError::Silent)));
         Ok(Self {
             statuses: ledger.responses(answers)?,
             is_any_slow,
@@ -81,6 +77,30 @@ pub async fn require_format(ledger: &Ledger, needed: u8) -> Result<LedgerRules, 
         return Err(StatusError::OldFormat { rules, needed });
     }
     Ok(rules)
+}
+
+/// Returns whether the ledger has a format on which this program writes.
+pub async fn is_writable(ledger: &Ledger) -> Result<bool, RequestError> {
+    if ledger.need_genesis()?.rules().has(Feature::Editions) {
+        return Ok(true);
+    }
+
+    // The format has no proof, and one member must not be able to switch off our safeguards.
+    let ask = async |api: Api, limit| api.upgrade(limit).await;
+    let is_same = |a: &UpgradeStatus, b: &UpgradeStatus| a.rules == b.rules;
+    let status = ledger.agreed(ask, |status| status.height, is_same).await?;
+    Ok(status.rules.has(Feature::Editions))
+}
+
+/// Fails with [`NeedsUpgrade`] unless the ledger [`is_writable`].
+pub(crate) async fn require_writable<E>(ledger: &Ledger) -> Result<(), E>
+where
+    E: From<RequestError> + From<NeedsUpgrade>,
+{
+    if !is_writable(ledger).await? {
+        return Err(NeedsUpgrade.into());
+    }
+    Ok(())
 }
 
 /// Names the accounts whose writes would stop once the ledger has quotas.

@@ -319,22 +319,6 @@ fn json_lines_can_have_comments() {
 }
 
 #[test]
-fn an_import_of_an_earlier_release_is_recognised() {
-    let file = "id;at;due;n;sum\n14.03.2026;14.03.2026 9:30;4. Mai 2026;1,50;+50,00";
-    let first = |words| {
-        let reader = Reader::open(Cursor::new(file), options(words));
-        reader.expect(words).next().expect(words).expect(words)
-    };
-
-    let entry = first("locale=de id:date");
-    assert_eq!(entry.key, b"c/14.03.2026");
-    let former =
-        r#"{"at":"2026-03-14 9:30","due":"4. Mai 2026","id":"2026-03-14","n":1.50,"sum":"+50,00"}"#;
-    assert_eq!(entry.former_value, Some(former.into()));
-    assert_eq!(first("locale=de offset=UTC").former_value, None);
-}
-
-#[test]
 fn a_shared_name_omits_all_its_columns_and_is_ambiguous_in_other_options() {
     let file = "id,Notes,notes\n1,a,b";
     assert_eq!(read(file, "omit=notes"), [r#"c/1 {"id":"1"}"#]);

@@ -417,7 +417,7 @@ fn a_spool_returns_its_entries_with_their_marks() {
         key: line.to_string().into(),
         written_key: None,
         value: vec![7; 400 * line as usize],
-        former_value: (line == 1).then(|| vec![8; 3]),
+        untyped_value: (line == 1).then(|| vec![8; 3]),
         exported_version: line.checked_sub(1),
         hidden_fields: vec!["total".into(); line as usize % 3],
     };

@@ -13,7 +13,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::of_two_or_more().then(rows![
+    let scratch_pad = Topic::of_two_or_more().quick_with(&["python"]).then(rows![
         only_successful_writes_are_changes,
         a_feed_resumes_inside_a_transaction,
         a_damaged_or_foreign_position_is_rejected,
@@ -27,7 +27,7 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).check(rows![
+    Topic::of_four(&[]).quick_with(&["javascript"]).check(rows![
         an_agreement_writes_when_it_executes,
         a_member_cannot_omit_a_change,
         the_end_of_a_removal_causes_another_reload,

@@ -14,7 +14,7 @@ const PUTS: usize = 64;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--members", "1"]).check(rows![
+    Topic::new(&["--members", "1"]).quick_with(&["python"]).check(rows![
         concurrent_puts_share_requests,
         a_rejected_put_does_not_fail_its_neighbours,
         the_proof_of_a_put_does_not_show_its_neighbours,

@@ -17,7 +17,7 @@ const TAG_DIGITS: usize = 64;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--names", "alice"]).check(rows![
+    Topic::new(&["--names", "alice"]).quick_with(&["python"]).check(rows![
         one_program_handles_every_kind_of_space,
         a_confidential_entry_is_unreadable_for_others,
         a_forgettable_value_is_withheld_on_request,

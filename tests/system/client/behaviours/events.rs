@@ -18,7 +18,7 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_four(&[]).prepare(change_view).check(rows![
+    Topic::of_four(&[]).quick_with(&["javascript"]).prepare(change_view).check(rows![
         a_follower_gets_every_kind_of_operation,
         a_follower_gets_identical_transactions_of_several_clients,
         a_follower_waits_for_an_event_that_arrives_slowly,

@@ -17,7 +17,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_two_or_more().check(rows![
+    Topic::of_two_or_more().quick_with(&["javascript"]).check(rows![
         the_stated_size_limits_are_the_real_ones,
         a_short_value_is_charged_by_its_size_class,
         an_interrupted_forgettable_write_can_be_repeated,
@@ -30,7 +30,7 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).check(rows![
+    Topic::of_four(&[]).quick_with(&["python"]).check(rows![
         a_plain_value_stays_out_of_a_recreated_space,
         a_forgettable_value_is_checked_against_its_digest,
     ]);

@@ -26,7 +26,7 @@ const EXPIRY_BLOCKS_MAX: u64 = 40;
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::new(&[]).then(rows![
+    let scratch_pad = Topic::new(&[]).quick_with(&["javascript"]).then(rows![
         an_attempt_in_flight_cannot_execute_after_its_key_was_replaced,
         a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
     ]);
@@ -37,7 +37,7 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).check(rows![
+    Topic::of_four(&[]).quick_with(&["python"]).check(rows![
         a_retry_that_a_member_keeps_cannot_execute_later,
         a_retry_from_another_machine_has_the_same_bytes,
         one_false_height_does_not_move_the_expiry,
@@ -51,7 +51,7 @@ fn all_clients_behave_alike_with_four_members() {
 #[test]
 fn ledgers_of_earlier_formats_remember_a_retry_too() {
     for format in tiered(&["1"][..], &["1", "2"]) {
-        Topic::of_four(&["--format", format, "--application", "kv"])
+        Topic::of_four(&["--format", format, "--application", "kv"]).quick_with(&[])
             .check(rows![a_retry_that_a_member_keeps_cannot_execute_later]);
     }
 }
@@ -67,7 +67,7 @@ fn an_id_outlives_its_transaction_with_every_client() {
         fs::write(place.path(file), genesis.to_string()).expect("written");
     }
     let member = place.start("ledger/alice");
-    Topic::of(place, vec![member]).check(rows![a_late_retry_gets_the_first_result]);
+    Topic::of(place, vec![member]).quick_with(&["javascript"]).check(rows![a_late_retry_gets_the_first_result]);
 }
 
 fn a_late_retry_gets_the_first_result(scene: &mut Scene<'_>) {

@@ -37,7 +37,7 @@ price = { type = 'text', optional = true, readers = ['seller'] }
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice"]);
+    let topic = Topic::new(&["--names", "alice"]).quick_with(&["cli"]);
     let topic = topic.then(rows![nothing_is_sent_without_the_list_of_public_fields]);
     let topic = topic.prepare(|scene| {
         fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
@@ -57,7 +57,7 @@ fn all_clients_behave_alike_with_a_key_for_a_prefix() {
     let members = start_all(&place, "alice");
     fs::write(place.path("rulebook.toml"), RULEBOOK).expect("written");
     command(&place, "rulebook propose rulebook.toml", "alice");
-    Topic::of(place, members).check(rows![a_narrow_scope_does_not_hide_the_private_fields]);
+    Topic::of(place, members).quick_with(&["python"]).check(rows![a_narrow_scope_does_not_hide_the_private_fields]);
 }
 
 fn invoice(scene: &Scene<'_>, name: &str) -> String {

@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::of_four(&[]).prepare(change_view).then(rows![
+    let scratch_pad = Topic::of_four(&[]).quick_with(&["python"]).prepare(change_view).then(rows![
         a_read_takes_no_invented_value,
         a_read_takes_the_newest_response,
         a_client_with_one_address_reads_without_a_mark,

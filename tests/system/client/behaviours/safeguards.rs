@@ -22,7 +22,7 @@ const BIDS: &str = "_private/alice/Bids/";
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::new(&["--names", "alice,mallory"]).then(rows![
+    let scratch_pad = Topic::new(&["--names", "alice,mallory"]).quick_with(&["python", "javascript"]).then(rows![
         an_agreement_fails_after_its_space_has_changed,
         a_key_outside_every_space_is_written_on_a_scratch_pad,
     ]);
@@ -41,7 +41,7 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn only_a_ledger_that_admits_any_key_is_a_scratch_pad() {
-    Topic::new(&["--names", "alice", "--clients", "members"]).check(rows![a_value_needs_a_space]);
+    Topic::new(&["--names", "alice", "--clients", "members"]).quick_with(&["cli"]).check(rows![a_value_needs_a_space]);
 }
 
 fn creation(prefix: &str, settings: &Value) -> String {
@@ -296,7 +296,12 @@ fn an_acceptance_does_not_restore_an_erased_value(scene: &mut Scene<'_>) {
 
     scene.sign_as("partner");
     scene.ok(&accept(&ids[0]));
-    refused(scene, &accept(&ids[1]), "has been erased");
+
+    // Some clients foresee the ledger's answer, and send nothing.
+    let reply = scene.call(&accept(&ids[1]));
+    let message = reply["message"].as_str().unwrap_or_default();
+    assert!(message.contains("erased"), "{reply}");
+    assert_eq!(scene.ok(&read("entries.read", &erased))["content"], "forgotten");
 }
 
 fn a_write_does_not_read_the_spaces_of_other_members(scene: &mut Scene<'_>) {

@@ -30,7 +30,7 @@ fields.status.one_of = ['due', 'paid']
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice"]).prepare(|scene| {
+    let topic = Topic::new(&["--names", "alice"]).quick_with(&["python"]).prepare(|scene| {
         fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
         scene.run("rulebook propose rulebook.toml --as alice");
         scene.run(r#"submit --as alice put orders/1 {"limit":10}"#);

@@ -1,7 +1,7 @@
 //! Advice for the errors of closing a prefix.
 
 use consortium_procedures::closing::{
-    AccessError, Error, Hazard, MissingValues, describe_former, describe_keepers,
+    AccessError, Error, MissingValues, describe_former, describe_keepers,
 };
 
 use crate::cli::shared::closing::subject;
@@ -62,30 +62,12 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             "check the prefix, and repeat this command after the owner has run it. The owner signs \
              with --as or --key, and any member can propose the closing with --vote",
         ),
-        Error::Unsafe { hazards } if hazards == [Hazard::NoRecords] => Failure::refused(
+        Error::NoRecords => Failure::refused(
             ErrorName::ClosingUnsafe,
-            format!("nothing was closed, because {}", of_hazard(&hazards[0])),
+            "nothing was closed, because the prefix has no records, and could never get any",
             "check the prefix, or add --force if it is right",
         ),
-        Error::Unsafe { hazards } => Failure::refused(
-            ErrorName::ClosingUnsafe,
-            format!(
-                "nothing was closed, because it is unsafe before format 5: {}",
-                Vec::from_iter(hazards.iter().map(of_hazard)).join(", and ")
-            ),
-            next![
-                "add --force if the other companies accept that, or upgrade the ledger first; see ",
-                on_ledger("upgrade status")
-            ],
-        ),
-        Error::NotCancellable => Failure::refused(
-            ErrorName::NeedsNewerFormat,
-            "cancelling a closing needs a ledger of format 5",
-            next![
-                "do not confirm the closing, and upgrade the ledger first; see ",
-                on_ledger("upgrade status")
-            ],
-        ),
+        Error::NeedsUpgrade(error) => error.into(),
         Error::BallotOpen(ballot) => Failure::refused(
             ErrorName::CannotCancel,
             format!(
@@ -104,7 +86,6 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             space,
             owner,
             asked_by,
-            is_cancellable,
         } => {
             let space = terminal::bytes(&space);
             let asked_by = terminal::line(&asked_by.join(", "));
@@ -112,18 +93,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 "nothing was cancelled: a request of {asked_by} waits for the other owners of \
                  {space}, and it may be for this closing"
             );
-            if is_cancellable {
-                return Failure::refused(
-                    ErrorName::CannotCancel,
-                    what,
-                    "have an owner run this command without --vote",
-                );
-            }
-
-            let next = format!(
-                "before format 5, an owner can only replace its request. Have {asked_by} ask for a \
-                 change without effect: `consortium space change {space} --owner {owner}`"
-            );
+            let next = "have an owner run this command without --vote";
             Failure::refused(ErrorName::CannotCancel, what, next)
         }
         Error::HiddenName { space } => Failure::refused(
@@ -141,8 +111,8 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 "documents can be closed only after their records, and {} is not closed",
                 terminal::bytes(&records)
             ),
-            "close the records with --with-documents. If this closing has begun, its owner ends \
-             it with --cancel",
+            "close the records, which includes their documents. If this closing has begun, its \
+             owner ends it with --cancel",
         ),
         Error::Unfinished(records) => Failure::refused(
             ErrorName::NotFinished,
@@ -228,23 +198,6 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
         AccessError::Rulebook(error) => entry_advice::of_entries(*error, Some(targets), None),
         AccessError::Book(error) => error.into(),
         AccessError::Anchor(error) => error.into(),
-    }
-}
-
-/// Returns a clause that says why a closing is unsafe.
-pub(super) fn of_hazard(hazard: &Hazard) -> String {
-    match hazard {
-        Hazard::OtherWriters(members) => format!(
-            "the closing freezes the records of {} for ever without their consent",
-            terminal::line(&members.join(", "))
-        ),
-        Hazard::UnknownWriters => "the closing may freeze other members' records for ever without \
-            their consent, since not all records could be examined"
-            .into(),
-        Hazard::ErasureRule => "a rule about erasure reads `written`, which becomes the time of \
-            the closing, so that the owner may erase values that the rule protects now"
-            .into(),
-        Hazard::NoRecords => "the prefix has no records, and could never get any".into(),
     }
 }
 

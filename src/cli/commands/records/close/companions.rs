@@ -18,17 +18,15 @@ pub(super) fn warn_of_open_record(record: &[u8]) {
     ));
 }
 
-/// Says what is left to do. If that `is_automatic`, the `archive` jobs do it.
-pub(super) fn note(companions: &[Companion], is_automatic: bool) {
-    let notes = companions
-        .iter()
-        .filter_map(|companion| note_of(companion, is_automatic));
+/// Says what is left to do, and who does it.
+pub(super) fn note(companions: &[Companion]) {
+    let notes = companions.iter().filter_map(note_of);
     for note in BTreeSet::from_iter(notes) {
         say(note);
     }
 }
 
-fn note_of(companion: &Companion, is_automatic: bool) -> Option<String> {
+fn note_of(companion: &Companion) -> Option<String> {
     let owner = terminal::line(&companion.owner);
     let is_documents = companion.contents == Contents::Pieces;
     let what = if is_documents {
@@ -39,13 +37,9 @@ fn note_of(companion: &Companion, is_automatic: bool) -> Option<String> {
 
     Some(match companion.turn {
         Turn::Now => return None,
-        Turn::AfterRecords | Turn::AfterOwner if is_automatic => {
+        Turn::AfterRecords | Turn::AfterOwner => {
             format!("note: the `archive` jobs close the {what} once the records are dropped")
         }
-        Turn::AfterRecords | Turn::AfterOwner => format!(
-            "next: once the records are dropped, {owner} repeats this command for its {what}, and \
-             then each other member"
-        ),
         Turn::AfterVote => format!(
             "note: {owner} has left the ledger, so only a ballot can close its {what}. See \
              docs/reference/closing.md#documents-and-private-fields"

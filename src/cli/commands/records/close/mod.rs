@@ -41,11 +41,6 @@ the directory of a `dev` ledger, one run does everything. It is safe to interrup
 
 Example:  consortium space close invoices/2026/ --archive s3://books/ledger --as alice";
 
-/// Warns of a risk that cannot be prevented once the members have dropped the keys.
-const OLD_CLIENTS: &str = "Clients from before format 4 do not know closed keys. A dishonest \
-    member can prove to their `get` that such a key is absent, and their lists fail at this prefix \
-    unless the members serve it from an archive. Upgrade the clients that read these keys";
-
 #[derive(Debug, Args)]
 pub(crate) struct CloseArgs {
     /// The prefix of a space, or a longer one inside it.
@@ -59,16 +54,16 @@ pub(crate) struct CloseArgs {
     /// Accept a copy that lacks forgettable values which no member has.
     #[arg(long)]
     allow_missing_values: bool,
-    /// Also close the records' documents, which is the default from format 6.
-    #[arg(long, conflicts_with = "vote")]
-    with_documents: bool,
+    /// Has no effect, because a closing always includes the records' documents.
+    #[arg(long = "with-documents", hide = true)]
+    _with_documents: bool,
     /// Put the closing to a ballot, instead of signing as the owner.
     #[arg(long)]
     vote: bool,
     /// Cancel the closing before its records are dropped, or decline the request for it.
     #[arg(long, conflicts_with_all = ["no_copy", "dry_run"])]
     cancel: bool,
-    /// Proceed even if the prefix is empty, or the ledger's format is too old to close it safely.
+    /// Proceed even if the prefix is empty.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -96,9 +91,6 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
 
     // A credential that may not read the rulebook can still close its records.
     let found = Companions::of(&targets, &prefix).await.unwrap_or_default();
-    if args.with_documents && found.pieces.is_none() {
-        say("note: no space for the documents of these keys was found, so none are closed");
-    }
 
     if let Some(record) = &found.open_record
         && !args.cancel
@@ -167,17 +159,8 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
     }
 
     records.print(&outcome, &further)?;
-    note_next_steps(args, &outcome, found.is_automatic);
-    companions::note(&all, found.is_automatic);
-    if !found.is_automatic && !args.cancel {
-        if found.pieces.is_some() && !args.with_documents {
-            say("note: before format 6, add --with-documents to close the documents too");
-        }
-        let is_done = |other: &Further<'_>| matches!(other.outcome, Outcome::Done(_));
-        if !options.is_dry_run && !further.iter().all(is_done) {
-            say("next: each member that has not confirmed all of this runs the same command");
-        }
-    }
+    note_next_steps(args, &outcome);
+    companions::note(&all);
 
     let Some(last) = failures.pop() else {
         return Ok(());
@@ -202,7 +185,6 @@ fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Option
         archive: args.written_archive().map(str::to_owned),
         withdraws_copies: args.no_copy,
         allows_missing_values: args.allow_missing_values,
-        includes_documents: args.with_documents,
         is_by_vote: args.vote,
         is_cancellation: args.cancel,
         is_dry_run: args.preview.dry_run,
@@ -257,13 +239,13 @@ async fn run<'a>(
     Ok((printer, outcome))
 }
 
-fn note_next_steps(args: &CloseArgs, outcome: &Outcome, is_automatic: bool) {
+fn note_next_steps(args: &CloseArgs, outcome: &Outcome) {
     match outcome {
         Outcome::WaitingForApproval { owners } if !args.cancel => {
-            note_missing_approval(owners, is_automatic)
+            note_missing_approval(owners)
         }
-        Outcome::WaitingForWriters(request) => note_missing_writers(request, is_automatic),
-        Outcome::WaitingForMembers(closing) => note_missing_members(closing, is_automatic),
+        Outcome::WaitingForWriters(request) => note_missing_writers(request),
+        Outcome::WaitingForMembers(closing) => note_missing_members(closing),
         Outcome::Cancelled => say(
             "note: if members have made copies for this closing, their `archive` jobs remove them",
         ),
@@ -435,16 +417,12 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
                 }
                 self.effect = Some(effect);
             }
-            Event::Hazard(hazard) => say(format!("warning: {}", advice::of_hazard(&hazard))),
+            Event::NoRecords => say("warning: the prefix has no records, and could never get any"),
             Event::ArchiveNotNoted { dir, error } => say(format!(
                 "warning: cannot note the archive in {}: {error}. The `archive` job will look \
                  after this copy only if it writes to the same archive",
                 dir.display()
             )),
-            Event::OldClientsAtRisk if self.companion.is_none() => {
-                say(format!("warning: {OLD_CLIENTS}"))
-            }
-            Event::OldClientsAtRisk => {}
             Event::Stale {
                 height,
                 age,
@@ -481,25 +459,20 @@ fn warn_of_longer_names(prefix: &[u8]) {
     ));
 }
 
-fn note_missing_writers(request: &ClosingRequest, is_automatic: bool) {
-    let at_desk = if is_automatic { " or at the desk" } else { "" };
+fn note_missing_writers(request: &ClosingRequest) {
     say(format!(
         "note: nothing is frozen yet. The closing is waiting for {} to consent with the same \
-         command{at_desk}, or to decline with --cancel. The `archive` jobs then make the copies",
+         command or at the desk, or to decline with --cancel. The `archive` jobs then make the \
+         copies",
         terminal::line(&request.awaited.join(","))
     ));
 }
 
-fn note_missing_members(closing: &Closing, is_automatic: bool) {
+fn note_missing_members(closing: &Closing) {
     let command = match subject::of_companion(&closing.prefix) {
         Some(_) => "the same command".into(),
         None => companions::command(&closing.prefix),
     };
-    if !is_automatic {
-        say(format!(
-            "next: each member that is not listed runs {command}"
-        ));
-    }
     say(format!(
         "note: the records stay on the members until the `archive` jobs have made their copies. A \
          member without that job runs {command} with --archive URL"
@@ -513,15 +486,15 @@ fn note_missing_members(closing: &Closing, is_automatic: bool) {
     }
 }
 
-fn note_missing_approval(owners: &[String], is_automatic: bool) {
-    if !owners.is_empty() {
-        say(format!(
-            "note: the space is owned jointly, and nothing is closed yet. It is waiting for {} to \
-             run the same command",
-            terminal::line(&owners.join(","))
-        ));
-    }
-    if owners.is_empty() || !is_automatic {
+fn note_missing_approval(owners: &[String]) {
+    if owners.is_empty() {
         say("next: once the others have approved, repeat this command so that the copy is made");
+        return;
     }
+
+    say(format!(
+        "note: the space is owned jointly, and nothing is closed yet. It is waiting for {} to run \
+         the same command",
+        terminal::line(&owners.join(","))
+    ));
 }

@@ -23,10 +23,8 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::row::{NO_READER, as_text};
-use super::state::Saved;
 use super::terms::{self, HIDDEN, HiddenTerms, TERMS, execute_with_terms, to_json};
 use super::{json, problem_of_read};
-use crate::apply::state::has_table;
 use crate::compare::State;
 use crate::halt::plain;
 use crate::{Halt, LedgerReader};
@@ -247,7 +245,7 @@ impl Proposed {
             return Ok(false);
         };
 
-        // Release 0.4 wrote no rows, so the agreements that were closed by then have none.
+        // An agreement that was closed before this table was created has no rows in it.
         let altered = format!(
             "WITH wanted AS ({TERMS}),
                 shown AS (SELECT * FROM consortium.agreement_changes WHERE agreement = $1)
@@ -301,37 +299,9 @@ impl Proposed {
     }
 }
 
-/// Returns whether the tables of agreements have the form of this release.
-pub(super) async fn is_set_up(client: &Client) -> Result<bool, Halt> {
-    let ask = "SELECT FROM pg_attribute
-        WHERE attrelid = 'consortium.agreements'::regclass AND attname = 'title'";
-    let has_titles = client.execute_typed(ask, &[]).await? > 0;
-    Ok(has_titles && has_table(client, "agreement_changes").await?)
-}
-
-/// Adds the objects that release 0.4 does not have. A reload then fills in the open agreements.
-pub(super) async fn set_up(client: &Client, saved: &mut Saved) -> Result<(), Halt> {
-    if is_set_up(client).await? {
-        return Ok(());
-    }
-
-    if !has_table(client, "agreement_changes").await? {
-        client.batch_execute(include_str!("agreements.sql")).await?;
-    }
-    client.batch_execute(include_str!("titles.sql")).await?;
-    saved.are_agreements_stale = true;
-    saved.save(client).await
-}
-
 /// Returns a page with the agreement `id` and its whole terms, from the height `floor` on.
 pub(super) async fn look_up(ledger: &LedgerReader, id: Digest, floor: u64) -> Result<Page, Halt> {
-    // Members of earlier releases know only the first query.
-    let state = State::Since(floor);
-    let page = ledger.page(&Query::Agreement(id), state).await?;
-    if !page.answer.agreements.iter().any(Agreement::lacks_update) {
-        return Ok(page);
-    }
-    ledger.page(&Query::AgreementTerms(id), state).await
+    ledger.page(&Query::AgreementTerms(id), State::Since(floor)).await
 }
 
 /// Returns the title of `terms` as PostgreSQL can store it.

@@ -34,10 +34,10 @@ use super::schedule::Schedule;
 use super::state::{self, Condition, Saved, Space};
 use super::table::{Erased, Table};
 use crate::Halt;
-use crate::apply::Plan;
 use crate::apply::fault::Trouble;
 use crate::apply::history::Restore;
 use crate::apply::rows::BATCH_BYTES_MAX;
+use crate::apply::{Plan, migrate};
 use crate::compare::State;
 use crate::halt::plain;
 
@@ -87,7 +87,7 @@ impl<'a> Copies<'a> {
         if is_new {
             state::set_up(client).await?;
         }
-        state::upgrade(client).await?;
+        migrate::spaces(client).await?;
 
         let restore = Restore::of(plan);
         // A new history begins with the oldest event, unless the ledger has inherited entries.

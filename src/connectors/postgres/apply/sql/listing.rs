@@ -155,7 +155,6 @@ pub(super) fn not_served(prefix: &[u8]) -> String {
 /// Returns the closing in which `query` starts, if the members have begun to drop it.
 pub(super) async fn dropped(ledger: &LedgerReader, query: &Query) -> Option<Closing> {
     let asked = closing_query(query)?;
-    // Members of earlier releases do not know this query, and have no closings.
     let closings = ledger.page(&asked, State::Since(0)).await.ok()?;
     dropped_at(query, &closings).cloned()
 }

@@ -51,7 +51,7 @@ pub(super) use self::columns::COLUMNS_TRIGGER;
 use self::copies::Copies;
 use self::outbox::Outbox;
 pub use self::state::table_for;
-use super::{Plan, recent};
+use super::{Plan, migrate, recent};
 use crate::Halt;
 use crate::halt::plain;
 
@@ -144,7 +144,10 @@ impl<'a> Sql<'a> {
 
         rights::require_ownership(client).await?;
         let mut copies = Copies::open(plan, client, saved, &now, member.clone()).await?;
-        agreements::set_up(client, &mut copies.saved).await?;
+        if migrate::agreements(client).await? {
+            copies.saved.are_agreements_stale = true;
+            copies.saved.save(client).await?;
+        }
         let outbox = Outbox::open(plan, client, &now, member, &copies.saved).await?;
         // `upkeep` reports the problems that remain.
         rights::review(client, plan.report, outbox.is_some()).await?;
@@ -300,7 +303,7 @@ async fn own_signer(plan: &Plan<'_>) -> Option<SignerEntry> {
         .map(|entry| (*entry).clone())
 }
 
-/// Like [`problem_of`], for a failed read. A writer can make the members refuse a read for ever,
+/// Returns why a read was refused. A writer can make the members refuse a read for ever,
 /// for example by closing the key, and that must not stop the copies.
 fn problem_of_read(error: AskError) -> Result<String, Halt> {
     if let AskError::Problem(problem) = error {

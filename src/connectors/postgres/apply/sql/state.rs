@@ -254,7 +254,7 @@ pub(super) async fn problems(client: &Client) -> Result<Vec<String>, Halt> {
 
 /// Returns the problem of each table that `ledger.spaces` calls incomplete.
 pub(super) async fn incomplete_tables(client: &Client) -> Result<BTreeMap<String, String>, Halt> {
-    // The view of release 0.4 has no column `problem`, and a check does not upgrade it.
+    // A check does not migrate the database, so the view may lack the column `problem`.
     let ask = "SELECT name, coalesce(to_jsonb(s.*) ->> 'problem', '') FROM ledger.spaces s
         WHERE state = 'incomplete'";
     let rows = client.query_typed(ask, &[]).await?;
@@ -273,31 +273,6 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     }
 
     Ok(client.batch_execute(include_str!("setup.sql")).await?)
-}
-
-/// Adds the objects that a schema from `setup.sql` does not have yet.
-pub(super) async fn upgrade(client: &Client) -> Result<(), Halt> {
-    if !has_table(client, "history_gaps").await? {
-        let statements = include_str!("setup-history.sql");
-        client.batch_execute(statements).await?;
-    }
-    if !has_table(client, "history_counter").await? {
-        let statements = include_str!("setup-numbers.sql");
-        client.batch_execute(statements).await?;
-    }
-
-    let ask = "SELECT WHERE to_regproc('consortium.fill_columns') IS NULL";
-    if client.execute_typed(ask, &[]).await? > 0 {
-        client.batch_execute(include_str!("columns.sql")).await?;
-    }
-
-    let ask = "SELECT FROM pg_attribute
-        WHERE attrelid = 'consortium.displaced'::regclass AND attname = 'breach'";
-    if client.execute_typed(ask, &[]).await? == 0 {
-        let add = "ALTER TABLE consortium.displaced ADD hidden_fields jsonb, ADD breach text";
-        client.batch_execute(add).await?;
-    }
-    Ok(())
 }
 
 impl Saved {

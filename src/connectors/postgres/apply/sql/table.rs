@@ -23,7 +23,7 @@ use super::state::Space;
 use crate::Halt;
 use crate::apply::copy::with_suffix;
 use crate::apply::fault::{Fault, Trouble, is_conflict, summary, without_values};
-use crate::apply::migrate::is_referenced;
+use crate::apply::alter::is_referenced;
 use crate::apply::skipped;
 use crate::connect::{qualified, quoted};
 use crate::halt::plain;

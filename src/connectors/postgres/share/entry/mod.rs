@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Definition, TypeDefinition};
 use super::restriction::Binding;
-use super::table::{SourceColumn, Table, published};
+use super::table::{SourceColumn, Table};
 
 /// The number of fields of dropped columns that are remembered. Beyond that, every new field gets a
 /// serial number.
@@ -62,6 +62,9 @@ pub(super) struct Origin {
     /// If the table has a restriction, the numbers of all columns in the stream.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     streamed: Vec<i16>,
+    /// If it has no restriction, the numbers of the columns in the stream that are held back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    held: Vec<i16>,
     /// A column with a higher number was added after the schema was written.
     last_number: i16,
     /// The fields of dropped columns.
@@ -91,15 +94,6 @@ struct Marks {
     listed: Option<Vec<i16>>,
 }
 
-/// Which columns of a table a Relation message describes.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Alignment {
-    Certain(Vec<i16>),
-    /// The columns were matched by name, and the table must be compared afterwards.
-    Likely(Vec<i16>),
-    Unknown,
-}
-
 impl Entry {
     pub(super) fn new(mut schema: Schema, source: &str) -> Self {
         let origin = schema.origin.take().map(serde_json::from_value);
@@ -126,7 +120,7 @@ impl Entry {
         self.origin.selection.is_some() || !self.origin.streamed.is_empty()
     }
 
-    /// Returns whether some columns are not shared, also if an earlier release wrote the entry.
+    /// Returns whether some columns are not shared.
     pub(super) fn hides_columns(&self) -> bool {
         self.origin.hides_columns || self.origin.streamed.len() > self.origin.numbers.len()
     }
@@ -281,13 +275,8 @@ impl Entry {
                 .and_then(|binding| binding.numbers.clone()),
         };
 
+        self.set_streamed(table.streamed.clone(), table.binding.is_some());
         self.origin.last_number = definition.last_number;
-        self.origin.streamed = match table.binding {
-            Some(_) => published(definition, None)
-                .map(|column| column.number)
-                .collect(),
-            None => Vec::new(),
-        };
         let Some(old) = self.origin.marks.take() else {
             self.origin.marks = Some(new);
             return true;
@@ -356,41 +345,56 @@ impl Entry {
         self.origin.is_rewrite_due = false;
     }
 
-    /// Finds the numbers of the columns `names`, which a Relation message lists.
-    ///
-    /// The message has no numbers, and describes the table at some moment between this entry and
-    /// `now`, whose shared columns are `published`. Columns keep their order and new ones come
-    /// last, so their count usually settles the question.
-    pub(super) fn align(&self, names: &[&str], now: &Definition, published: &[i16]) -> Alignment {
-        self.align_from(&self.origin.numbers, names, now, published)
-    }
-
-    /// Like [`Self::align`], for a table that has a restriction. A guess could share the values of
-    /// a hidden column, so this returns the numbers only if they are certain.
-    pub(super) fn align_restricted(&self, names: &[&str], now: &Definition) -> Option<Vec<i16>> {
-        let known = Some(&self.origin.streamed).filter(|numbers| !numbers.is_empty())?;
-        let published: Vec<i16> = published(now, None).map(|column| column.number).collect();
-        match self.align_from(known, names, now, &published) {
-            Alignment::Certain(numbers) => Some(numbers),
-            Alignment::Likely(_) | Alignment::Unknown => None,
+    /// Records the `numbers` of all columns in the stream.
+    pub(super) fn set_streamed(&mut self, mut numbers: Vec<i16>, is_restricted: bool) {
+        let origin = &mut self.origin;
+        origin.last_number = numbers.iter().copied().fold(origin.last_number, i16::max);
+        if is_restricted {
+            origin.streamed = numbers;
+            origin.held.clear();
+        } else {
+            numbers.retain(|number| !origin.numbers.contains(number));
+            origin.held = numbers;
+            origin.streamed.clear();
         }
     }
 
-    /// Records the result of [`Self::align_restricted`].
-    pub(super) fn set_streamed(&mut self, numbers: Vec<i16>) {
-        let origin = &mut self.origin;
-        origin.last_number = numbers.iter().copied().fold(origin.last_number, i16::max);
-        origin.streamed = numbers;
+    /// Returns the numbers of all columns in the stream, in order.
+    fn streamed(&self) -> Vec<i16> {
+        let origin = &self.origin;
+        if !origin.streamed.is_empty() {
+            return origin.streamed.clone();
+        }
+
+        let mut numbers = [&origin.numbers[..], &origin.held].concat();
+        numbers.sort_unstable();
+        numbers
     }
 
-    /// `known` are the numbers of the stream's columns at the time of this entry.
-    fn align_from(
-        &self,
-        known: &[i16],
-        names: &[&str],
-        now: &Definition,
-        published: &[i16],
-    ) -> Alignment {
+    /// Returns whether the shared columns of `table`, which were matched by name, have the places
+    /// that they had. A dump preserves the order of the columns, so a difference suggests that a
+    /// column which is held back has taken the name of a shared one.
+    pub(super) fn has_places_of(&self, table: &Table) -> bool {
+        let was_shared = |number| self.origin.numbers.contains(&number);
+        let before = Vec::from_iter(self.streamed().into_iter().map(was_shared));
+        let is_shared = |number: &i16| table.columns.iter().any(|column| column.number == *number);
+        let now = Vec::from_iter(table.streamed.iter().map(is_shared));
+
+        if before.contains(&false) {
+            now.starts_with(&before)
+        } else {
+            now.is_sorted_by(|earlier, later| earlier >= later)
+        }
+    }
+
+    /// Returns the numbers of the `count` columns that a Relation message lists. A guess could
+    /// share the values of a hidden column, so it returns them only if they are certain.
+    ///
+    /// The message has no numbers, and describes the table at some moment between this entry and
+    /// `now`, whose streamed columns are `published`. Columns keep their order and new ones come
+    /// last, so their count usually settles the question.
+    pub(super) fn align(&self, count: usize, now: &Definition, published: &[i16]) -> Option<Vec<i16>> {
+        let known = self.streamed();
         let is_dropped = |number: &i16| now.columns.iter().all(|column| column.number != *number);
         let added = self.origin.last_number + 1..=now.last_number;
         let added = added.filter(|number| published.contains(number) || is_dropped(number));
@@ -399,42 +403,26 @@ impl Entry {
         let mut is_ambiguous = self.origin.marks.is_none()
             || published.iter().any(|number| !candidates.contains(number));
         let mut matches = Vec::new();
-        for count in known.len()..=candidates.len() {
-            // At this moment `count` columns had been added, and some of them may have been
+        for total in known.len()..=candidates.len() {
+            // At this moment `total` columns had been added, and some of them may have been
             // dropped.
-            let added = &candidates[..count];
+            let added = &candidates[..total];
             let mut surviving = added.to_vec();
             surviving.retain(|number| published.contains(number));
-            if names.len() == surviving.len() {
+            if count == surviving.len() {
                 matches.push(surviving);
-            } else if names.len() == count {
+            } else if count == total {
                 matches.push(added.to_vec());
             } else {
-                is_ambiguous |= (surviving.len()..count).contains(&names.len());
+                is_ambiguous |= (surviving.len()..total).contains(&count);
             }
         }
         matches.dedup();
 
-        let current = now
-            .columns
-            .iter()
-            .filter(|column| published.contains(&column.number));
-        if !is_ambiguous && let [numbers] = &matches[..] {
-            Alignment::Certain(numbers.clone())
-        } else if self
-            .schema
-            .columns
-            .iter()
-            .map(|column| &column.name)
-            .eq(names)
-            && !known.contains(&0)
-        {
-            Alignment::Likely(known.to_vec())
-        } else if current.map(|column| &column.name).eq(names) {
-            Alignment::Likely(published.to_vec())
-        } else {
-            Alignment::Unknown
+        if is_ambiguous || matches.len() > 1 {
+            return None;
         }
+        matches.pop()
     }
 }
 
@@ -487,9 +475,9 @@ pub(super) fn assign_names(tables: &[Table], entries: &Entries) -> Vec<String> {
             others.filter(|other| other.name == definition.name && other.oid != definition.oid)
         };
         let may_be_bare = definition.schema == "public" || namesakes().next().is_none();
-        let is_inherited = |name: &str, origin: &Origin| {
-            // Earlier releases recorded no origin, and always used the table's own name.
-            let is_old = origin.name.is_empty() && name == definition.name && may_be_bare;
+        let is_inherited = |name: &str, entry: &Entry| {
+            let origin = &entry.origin;
+            let is_old = entry.lacks_origin() && name == definition.name && may_be_bare;
             let has_moved = origin.oid == definition.oid && origin.name == definition.name;
             is_old || has_moved && !namesakes().any(|other| is_at(origin, other))
         };
@@ -500,7 +488,7 @@ pub(super) fn assign_names(tables: &[Table], entries: &Entries) -> Vec<String> {
         let known = known.or_else(|| {
             entries
                 .iter()
-                .find(|(name, entry)| is_inherited(name, &entry.origin))
+                .find(|(name, entry)| is_inherited(name, entry))
         });
 
         let [bare, qualified, hashed] = possible_names(definition);

@@ -30,6 +30,7 @@ fn table(schema: &str, oid: u32, last_number: i16, columns: &[&str]) -> Table {
         ..Definition::default()
     };
     Table {
+        streamed: columns.iter().map(|column| column.number).collect(),
         definition,
         columns,
         ..Table::default()
@@ -67,28 +68,44 @@ fn a_column_keeps_its_field_and_no_field_is_used_twice() {
 
 #[test]
 fn a_relation_message_is_matched_by_position_unless_that_is_ambiguous() {
-    use Alignment::{Certain, Likely, Unknown};
     let entry = shared(&table("public", 7, 2, &["1 id text", "2 a text"]));
     let added = table("public", 7, 3, &["1 id text", "2 a text", "3 b text"]);
     let dropped = table("public", 7, 2, &["1 id text"]);
     let replaced = table("public", 7, 3, &["1 id text", "3 b text"]);
-    for (now, names, want) in [
-        (&added, &["id", "renamed"][..], Certain(vec![1, 2])),
-        (&added, &["id", "b", "a"], Certain(vec![1, 2, 3])),
-        (&added, &["id"], Unknown),
-        (&dropped, &["id", "a"], Certain(vec![1, 2])),
-        (&dropped, &["id"], Certain(vec![1])),
-        (&replaced, &["id", "a", "new"], Certain(vec![1, 2, 3])),
-        (&replaced, &["id", "a"], Likely(vec![1, 2])),
-        (&replaced, &["id", "b"], Likely(vec![1, 3])),
-        (&replaced, &["id", "c"], Unknown),
+    for (now, count, want) in [
+        (&added, 2, Some(vec![1, 2])),
+        (&added, 3, Some(vec![1, 2, 3])),
+        (&added, 1, None),
+        (&dropped, 2, Some(vec![1, 2])),
+        (&dropped, 1, Some(vec![1])),
+        (&replaced, 3, Some(vec![1, 2, 3])),
+        (&replaced, 2, None),
     ] {
-        let published: Vec<i16> = now.columns.iter().map(|it| it.number).collect();
-        assert_eq!(
-            entry.align(names, &now.definition, &published),
-            want,
-            "{names:?}"
-        );
+        let found = entry.align(count, &now.definition, &now.streamed);
+        assert_eq!(found, want, "{count} of {:?}", now.streamed);
+    }
+}
+
+#[test]
+fn a_restored_table_must_have_its_shared_columns_in_the_same_places() {
+    // Each letter is a column, which is shared or held back.
+    let with_places = |places: &str| {
+        let mut table = table("public", 7, 3, &["1 id text", "2 a text", "3 b text"]);
+        table.streamed.truncate(places.len());
+        let is_shared = |number: i16| places.chars().nth(number as usize - 1) == Some('s');
+        table.columns.retain(|column| is_shared(column.number));
+        table
+    };
+    for (before, now, want) in [
+        ("ss", "ssh", true),
+        ("sss", "ss", true),
+        ("shs", "shs", true),
+        ("ss", "shs", false),
+        ("ssh", "shs", false),
+        ("ssh", "ss", false),
+    ] {
+        let found = shared(&with_places(before)).has_places_of(&with_places(now));
+        assert_eq!(found, want, "{before} {now}");
     }
 }
 

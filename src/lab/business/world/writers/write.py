@@ -11,19 +11,11 @@ def send(client: Client, request: dict[str, Any]) -> None:
     key = request["key"]
     value = request["value"]
     request_id = request["id"]
-    is_plain_put = request["operation"] == "put" and request["version"] is None
-
-    # The clients of release 0.4.0 and earlier have no entries.
-    if not hasattr(client, "entries"):
-        if not is_plain_put:
-            raise ValueError("an earlier client is used only for plain puts")
-        client.put(key, value, id=request_id)
-        return
 
     entries = client.entries()
     if request["rewrites_erased"]:
         entries = entries.rewriting_erased()
-    if is_plain_put:
+    if request["operation"] == "put" and request["version"] is None:
         entries.write(key, value, id=request_id)
     elif request["operation"] == "put":
         entries.transact({key: value}, if_version={key: request["version"]}, id=request_id)

@@ -9,7 +9,7 @@
 //! - `lies`, which implements the lying member.
 
 use consortium_blocks::{Genesis, Header, Step};
-use consortium_client::Rules;
+use consortium_client::TrustRoot;
 use consortium_client::event_check::EventChecker;
 use consortium_committee::{Certificate, Height};
 use consortium_replica::Applied;
@@ -42,7 +42,7 @@ pub(crate) struct Readers {
     pub(crate) history: History,
     liar: Liar,
     rng: Rng,
-    rules: Rules,
+    rules: TrustRoot,
     checker: EventChecker,
     rule: Rule,
     /// The reads that wait for responses.
@@ -58,7 +58,7 @@ pub(crate) struct Readers {
 impl Readers {
     /// Creates the clients of a ledger in which the member with the index `liar` lies.
     pub(crate) fn new(genesis: &Genesis, liar: usize, rng: Rng) -> Self {
-        let rules = Rules::of(genesis).expect("the founding members must form a valid first view");
+        let rules = TrustRoot::of(genesis).expect("the founding members must form a valid first view");
         Self {
             history: History::new(genesis),
             liar: Liar::new(liar),

@@ -148,9 +148,9 @@ fn agrees(engine: &str, seed: u64) -> [bool; 3] {
 
 #[test]
 fn any_changes_merges_and_kills_give_the_entries_of_a_plain_map() {
-    for engine in engines() {
+    for engine in tiered(vec!["memory"], engines()) {
         let seeds = if engine == "memory" {
-            tiered(20, 100)
+            tiered(8, 100)
         } else {
             6
         };

@@ -1,10 +1,9 @@
-//! Tests closings that involve another member's entries: requests, cancellations, and format 4.
+//! Tests closings that involve another member's entries: requests, cancellations, and old formats.
 
-use consortium_application::Application;
-use consortium_application::records::{ClosingRequest, Records};
-use serde_json::json;
+use consortium_application::records::{ClosingRequest, Transaction};
 
 use super::*;
+use crate::upgrade::NeedsUpgrade;
 
 impl Scene {
     /// Writes `key` as member 1, and returns whether the ledger has accepted that.
@@ -32,27 +31,13 @@ impl Scene {
     }
 }
 
-impl Runs {
-    fn hazards(&self) -> Vec<Hazard> {
-        let mut found = Vec::new();
-        for event in &self.events {
-            if let Event::Hazard(hazard) = event
-                && !found.contains(hazard)
-            {
-                found.push(hazard.clone());
-            }
-        }
-        found
-    }
-}
-
 /// Checks the decisions about `request`, to which only member 0 has agreed.
 fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
     let partner = &scene.members[1];
     let usual = State {
         request: Some(request.clone()),
         owner: Some(Who::Member(scene.members[0].name.clone())),
-        has_agreed_closings: true,
+        is_writable: true,
         ..State::new(scene.options(1, "packs/202"))
     };
     let decide = |change: &dyn Fn(&mut State), taken: &[Step]| {
@@ -138,10 +123,8 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
     };
     let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
     let owner = Who::Member(names.join(","));
-    for has_agreed_closings in [false, true] {
         let proposed = |state: &mut State| {
             declined(state);
-            state.has_agreed_closings = has_agreed_closings;
             state.closing_ballot = Some(ballot.clone());
         };
         assert_decides(
@@ -152,7 +135,6 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
         let approved = |state: &mut State| {
             by_vote(state);
             state.request = None;
-            state.has_agreed_closings = has_agreed_closings;
             state.owner = Some(owner.clone());
             state.approvals = Some(("packs/".into(), names[..1].to_vec()));
         };
@@ -160,10 +142,8 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
             space: "packs/".into(),
             owner: owner.clone(),
             asked_by: names[..1].to_vec(),
-            is_cancellable: has_agreed_closings,
         };
         assert_decides(cancelling(&approved, &[]), Err(open));
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -226,55 +206,29 @@ async fn interrupted_closings_wait_for_the_other_writer_and_can_be_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn format_4_closes_what_is_unsafe_only_if_forced_and_warns_the_partner() {
-    let scene = Scene::of_format(2, 4).await;
-    let rule = "onForget(timestamp(now) <= written + duration('1h'))";
-    let create = json!({"create_space": {
-        "prefix": "claims/", "writers": ["everybody"], "forgettable": true,
-        "rules": [{"message": "only fresh mistakes are erased", "expression": rule}],
-    }});
-    let create = Records::new().operation_from_json(&create).unwrap();
-    scene.execute(Operation::from_bytes(&create).unwrap()).await;
-    scene.create_space("packs/", false).await;
-    assert!(scene.partner_writes("packs/2026/1").await);
-
-    // A vote replaces the writers' consent, but it does not repair the rule.
-    let others = vec![Hazard::OtherWriters(vec![scene.members[1].name.clone()])];
-    for (prefix, is_by_vote, hazards) in [
-        ("packs/2026/", false, others.clone()),
-        ("claims/2026/", false, vec![Hazard::ErasureRule]),
-        ("claims/2026/", true, vec![Hazard::ErasureRule]),
+async fn a_closing_that_an_old_format_has_begun_continues_after_the_upgrade() {
+    let scene = Scene::of_format(1, 4).await;
+    let rules = Rules {
+        writers: [Who::Everybody].into(),
+        ..Rules::default()
+    };
+    for operation in [
+        Operation::CreateSpace("packs/".into(), rules),
+        Operation::Transact(Transaction::default().put("packs/2026/1", "paid")),
+        Operation::Close("packs/2026/".into()),
     ] {
-        let options = Options {
-            is_by_vote,
-            ..scene.options(0, prefix)
-        };
-        let runs = scene.close(options).await;
-        assert!(runs.steps.is_empty(), "{prefix}: {:?}", runs.steps);
-        assert_decides(runs.result, Err(Error::Unsafe { hazards }));
+        scene.running.execute_unchecked(0, &operation).await;
     }
 
-    let forced = Options {
-        is_forced: true,
-        ..scene.options(0, "packs/2026/")
-    };
-    let runs = scene.close(forced).await;
-    assert_eq!(
-        runs.steps,
-        [vec![scene.freeze()], scene.copying(0)].concat()
-    );
-    assert_eq!(runs.hazards(), others);
+    for prefix in ["packs/2026/", "packs/2027/"] {
+        let runs = scene.close(scene.options(0, prefix)).await;
+        assert_eq!(runs.steps, []);
+        assert_decides(runs.result, Err(NeedsUpgrade.into()));
+    }
 
-    let result = scene.close(scene.cancelling(0, "packs/2026/")).await.result;
-    assert_decides(result, Err(Error::NotCancellable));
-
-    let runs = scene.close(scene.options(1, "packs/2026/")).await;
-    assert_eq!(runs.steps, scene.copying(1));
-    assert_eq!(runs.hazards(), others);
+    scene.running.upgrade().await;
+    let runs = scene.close(scene.options(0, "packs/2026/")).await;
+    assert_eq!(runs.steps, scene.copying(0));
     runs.closed();
-
-    // The owner's own entries need no option.
-    let runs = scene.close(scene.options(0, "packs/1")).await;
-    assert_eq!(runs.hazards(), []);
-    assert!(matches!(runs.result, Ok(Outcome::WaitingForMembers(_))));
+    assert_eq!(scene.archived(0, "packs/2026/1").await, paid());
 }

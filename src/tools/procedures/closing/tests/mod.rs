@@ -224,6 +224,7 @@ async fn each_state_of_a_closing_has_one_next_step() {
     };
     let usual = State {
         closing: Some(sample.clone()),
+        is_writable: true,
         owner: Some(Who::Member(format!("{},bob", me.name))),
         location: Some(
             open_books(&scene.archive(0), Access::Read)
@@ -366,6 +367,11 @@ async fn each_state_of_a_closing_has_one_next_step() {
     let closed = |state: &mut State| closing_of(state).phase = Phase::Closed;
     sample.phase = Phase::Closed;
     assert_decides(decide(&ready, &copying), step(Step::Drop));
+    let dropped_on_old_format = |state: &mut State| {
+        closed(state);
+        state.is_writable = false;
+    };
+    assert_decides(decide(&dropped_on_old_format, &copying[..1]), step(Step::CopyPages));
     assert_decides(decide(&dropping, &copying), step(Step::Drop));
     assert_decides(
         decide(&closed, &copying),
@@ -438,8 +444,7 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
-    // From format 6, the first owner need not come back, which a system test covers.
-    let scene = Scene::of_format(2, 5).await;
+    let scene = Scene::start(2).await;
     let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
     scene.create_space("joint/", false).await;
     for key in ["joint/a/1", "joint/b/1"] {
@@ -471,18 +476,15 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     assert_eq!(runs.steps, steps);
     runs.closed();
 
-    // Otherwise the first owner freezes nothing, and must come back for its copy.
+    // Otherwise the first owner freezes nothing. Its request counts as its consent.
     let runs = scene.close(scene.options(0, "joint/b/")).await;
     assert_eq!(runs.steps, [scene.freeze()]);
     let owners = names[1..].to_vec();
     assert_eq!(runs.result.unwrap(), Outcome::WaitingForApproval { owners });
 
     let runs = scene.close(scene.options(1, "joint/b/")).await;
-    assert_eq!(
-        runs.steps,
-        [vec![scene.freeze()], scene.copying(1)].concat()
-    );
-    assert!(matches!(runs.result, Ok(Outcome::WaitingForMembers(_))));
+    assert_eq!(runs.steps, [vec![scene.freeze()], scene.copying(1)].concat());
+    runs.closed();
 
     let mut borrowing = scene.options(0, "joint/b/");
     borrowing.archive = Some(scene.archive(1));

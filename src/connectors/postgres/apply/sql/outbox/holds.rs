@@ -1,9 +1,9 @@
 //! Holds back the requests that wait for a person, and those that must not overtake them.
 //!
-//! A request waits if its confidential space needs an owner's or the operator's action, or if its
-//! outcome is unknown. Any partner can block a space, so the other requests continue, unless they
-//! have a key in common with one that waits. All holds are dropped at intervals, and the requests
-//! are then tried again in order.
+//! A request waits if its confidential space needs an owner's or the operator's action, if the
+//! ledger needs an upgrade, or if its outcome is unknown. Any partner can block a space, so the other
+//! requests continue, unless they have a key in common with one that waits. All holds are dropped
+//! at intervals, and the requests are then tried again in order.
 //!
 //! Invariants:
 //! - Requests for one key execute in order, even if some of them wait.
@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_client::confidential::ConfidentialError;
+use consortium_client::{ClientError, NEEDS_UPGRADE_CODE};
 use tokio::time::Instant;
 
 use crate::apply::SqlOptions;
@@ -97,6 +98,10 @@ impl Holds {
 
 /// Returns whether a person can remove the cause of `error`.
 pub(super) fn has_remedy(error: &ConfidentialError) -> bool {
+    if let ConfidentialError::Client(ClientError::Refused { problem }) = error {
+        return problem.code == NEEDS_UPGRADE_CODE;
+    }
+
     matches!(
         error,
         ConfidentialError::RevokedReader { .. }
@@ -112,6 +117,10 @@ pub(super) fn has_remedy(error: &ConfidentialError) -> bool {
 
 /// Describes an error that [`has_remedy`], and says who must do what.
 pub(super) fn explain(error: &ConfidentialError, options: &SqlOptions) -> String {
+    if let ConfidentialError::Client(ClientError::Refused { problem }) = error {
+        return plain(&format!("{}; {}", problem.message, problem.help));
+    }
+
     let remedy = if let ConfidentialError::Changed { prefix, .. } = error {
         let command = trust_command(prefix, options);
         format!("If its owner confirms that, accept it for apply with `{command}`")

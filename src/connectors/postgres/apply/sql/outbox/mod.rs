@@ -49,18 +49,15 @@ pub(super) use self::uploader::upload;
 use self::window::Window;
 use super::state::Saved;
 use crate::Halt;
-use crate::apply::Plan;
 use crate::apply::history::Restore;
 use crate::apply::state::has_table;
+use crate::apply::{Plan, migrate};
 use crate::halt::plain;
 
 /// The lowest bits of a sequence number, which count how often the request was prepared again.
 const ATTEMPT_MASK: u64 = 3;
 /// The number of outcomes at which they are committed without waiting for more.
 const OUTCOMES_MAX: usize = 8192;
-
-/// The scripts that create the functions, or replace those of an earlier release.
-const FUNCTIONS: [&str; 2] = [include_str!("rights.sql"), include_str!("functions.sql")];
 
 const SETTLE: &str = "
     INSERT INTO consortium.requests AS r (sequence, number, state, attempt, code, message, height,
@@ -156,18 +153,7 @@ impl Outbox {
             };
             create(client, keyring, &chain, now, window).await?;
         }
-        if !has_table(client, "known_writers").await? {
-            client.batch_execute(include_str!("upgrade.sql")).await?;
-        }
-        let ask = "SELECT WHERE to_regprocedure('ledger.set(text, text, jsonb, jsonb)') IS NULL";
-        if client.execute_typed(ask, &[]).await? > 0 {
-            for script in FUNCTIONS {
-                client.batch_execute(script).await?;
-            }
-        }
-        if !has_table(client, "requests_in_order").await? {
-            client.batch_execute(include_str!("order.sql")).await?;
-        }
+        migrate::outbox(client).await?;
         if plan.sql.has_outbox && !set_prefixes(plan, client, saved, !exists).await? {
             plan.report.warning(
                 "this outbox accepts requests for any key, even with a mistyped prefix. To refuse \
@@ -591,7 +577,7 @@ mod tests {
     #[test]
     fn no_function_depends_on_standard_conforming_strings() {
         let others = [include_str!("setup.sql"), include_str!("../columns.sql")];
-        for line in FUNCTIONS.into_iter().chain(others).flat_map(str::lines) {
+        for line in migrate::OUTBOX_FUNCTIONS.into_iter().chain(others).flat_map(str::lines) {
             let has_escape_string = line.contains("E'");
             assert!(has_escape_string || !line.contains('\\'), "{line}");
         }

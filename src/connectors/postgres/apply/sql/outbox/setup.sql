@@ -1,5 +1,5 @@
--- The tables of the outbox, which upgrade.sql completes. mod.rs explains why each request executes
--- exactly once.
+-- The tables of the outbox, which the scripts in migrate/ complete. mod.rs explains why each
+-- request executes exactly once.
 
 CREATE TABLE consortium.outbox (
     is_one boolean PRIMARY KEY DEFAULT true CHECK (is_one),

@@ -21,11 +21,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::Code;
-use consortium_client::ClientError;
 use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
 use consortium_client::confidential::{Keyring, private_keys};
 use consortium_client::entries::Entries;
+use consortium_client::{ClientError, NEEDS_UPGRADE_CODE};
 use consortium_health::{Reading, Task};
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
@@ -380,6 +380,10 @@ impl<'a> Sender<'a> {
             next = Some(Next::Events);
             match problem {
                 Some(problem) if problem.code == "expired" => is_expired = true,
+                // This is no verdict on the request, which can execute after the upgrade.
+                Some(problem) if problem.code == NEEDS_UPGRADE_CODE => {
+                    return Err(ClientError::Refused { problem }.into());
+                }
                 Some(problem) if matches!(problem.status, 400 | 403 | 413 | 422) => {
                     is_refused = true;
                     let is_alone = names.len() == 1 && self.suspects.contains_key(name);

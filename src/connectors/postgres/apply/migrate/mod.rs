@@ -1,0 +1,166 @@
+//! Brings the objects and the state that `apply` has stored in a database up to date.
+//!
+//! A new database gets the basic objects from a `setup.sql`, and then takes the same steps as a
+//! restored dump of any age. Each step is recognised by an object that it creates, and not by a
+//! version number, because an operator can restore the schemas from different dumps.
+
+use std::collections::BTreeMap;
+
+use consortium_tables::{Change, Schema};
+use serde::Deserialize;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::state::{SourceState, has_table};
+use super::table::Definition;
+
+/// The scripts that create or replace the functions of the outbox.
+pub(super) const OUTBOX_FUNCTIONS: [&str; 2] = [
+    include_str!("../sql/outbox/rights.sql"),
+    include_str!("../sql/outbox/functions.sql"),
+];
+
+/// An object whose existence shows that a step has been taken.
+#[derive(Clone, Copy)]
+enum Mark {
+    /// A table or an index in the schema `consortium`.
+    Table(&'static str),
+    /// A table in that schema, and one of its columns.
+    Column(&'static str, &'static str),
+    /// A function's qualified name, which must not be overloaded.
+    Function(&'static str),
+    /// A condition in SQL.
+    Condition(&'static str),
+}
+
+/// The definitions in a source's state, if it was stored without `consortium.copies`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct InlineDefinitions {
+    schemas: BTreeMap<String, Schema>,
+    waiting: Option<Box<Self>>,
+}
+
+impl Mark {
+    async fn exists(self, client: &Client) -> Result<bool, Halt> {
+        let count = match self {
+            Self::Table(name) => return has_table(client, name).await,
+            Self::Column(table, column) => {
+                let ask = "SELECT FROM pg_attribute
+                    WHERE attrelid = ('consortium.' || $1)::regclass AND attname = $2";
+                let names = [(&table as _, Type::TEXT), (&column as _, Type::TEXT)];
+                client.execute_typed(ask, &names).await?
+            }
+            Self::Function(name) => {
+                let ask = "SELECT WHERE to_regproc($1) IS NOT NULL";
+                client.execute_typed(ask, &[(&name, Type::TEXT)]).await?
+            }
+            Self::Condition(condition) => {
+                let ask = format!("SELECT WHERE {condition}");
+                client.execute_typed(&ask, &[]).await?
+            }
+        };
+        Ok(count > 0)
+    }
+}
+
+/// Runs each script whose mark is missing, and returns whether there was one.
+async fn run(client: &Client, steps: &[(Mark, &str)]) -> Result<bool, Halt> {
+    let mut has_run = false;
+    for (mark, script) in steps {
+        if !mark.exists(client).await? {
+            client.batch_execute(script).await?;
+            has_run = true;
+        }
+    }
+    Ok(has_run)
+}
+
+/// Completes the objects for shared tables.
+pub(super) async fn shared_tables(client: &Client) -> Result<(), Halt> {
+    let steps = [
+        (Mark::Table("copies"), include_str!("copies.sql")),
+        (Mark::Column("sources", "heard_at"), include_str!("heard-at.sql")),
+        (Mark::Table("lost_history"), include_str!("restores.sql")),
+        (Mark::Function("consortium.restore_guards"), include_str!("../guards.sql")),
+    ];
+    run(client, &steps).await.map(drop)
+}
+
+/// Completes the objects for the tables of spaces.
+pub(super) async fn spaces(client: &Client) -> Result<(), Halt> {
+    let steps = [
+        (Mark::Table("history_gaps"), include_str!("history.sql")),
+        (Mark::Table("history_counter"), include_str!("numbers.sql")),
+        (Mark::Function("consortium.fill_columns"), include_str!("../sql/columns.sql")),
+        (
+            Mark::Column("displaced", "breach"),
+            "ALTER TABLE consortium.displaced ADD hidden_fields jsonb, ADD breach text",
+        ),
+    ];
+    run(client, &steps).await.map(drop)
+}
+
+const AGREEMENT_STEPS: [(Mark, &str); 2] = [
+    (Mark::Table("agreement_changes"), include_str!("agreement-changes.sql")),
+    (Mark::Column("agreements", "title"), include_str!("titles.sql")),
+];
+
+/// Completes the objects for agreements, and returns whether their rows must be reloaded.
+pub(super) async fn agreements(client: &Client) -> Result<bool, Halt> {
+    run(client, &AGREEMENT_STEPS).await
+}
+
+/// Returns whether the objects for agreements are complete, which a check cannot make them.
+pub(super) async fn has_agreements(client: &Client) -> Result<bool, Halt> {
+    for (mark, _) in AGREEMENT_STEPS {
+        if !mark.exists(client).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Completes the objects of the outbox.
+pub(super) async fn outbox(client: &Client) -> Result<(), Halt> {
+    let has_set = "to_regprocedure('ledger.set(text, text, jsonb, jsonb)') IS NOT NULL";
+    let has_view = "pg_get_viewdef('ledger.outbox'::regclass) LIKE '%executed IS NOT NULL%'";
+    let steps = [
+        (Mark::Table("known_writers"), include_str!("outbox-prefixes.sql")),
+        (Mark::Condition(has_set), &OUTBOX_FUNCTIONS.concat()),
+        (Mark::Table("requests_in_order"), include_str!("outbox-order.sql")),
+        (Mark::Condition(has_view), include_str!("outbox-view.sql")),
+    ];
+    run(client, &steps).await.map(drop)
+}
+
+/// Reads the stored state of `owner`, and moves any definitions in it to its tables.
+pub(super) fn source(
+    owner: &str,
+    json: &str,
+    namespace: Option<String>,
+) -> Result<SourceState, serde_json::Error> {
+    let mut source: SourceState = serde_json::from_str(json)?;
+    source.namespace = namespace;
+
+    let inline: InlineDefinitions = serde_json::from_str(json)?;
+    for (name, schema) in inline.schemas {
+        source.table_mut(&name).applied = Some(schema);
+        source.namespace = Some(owner.into());
+    }
+    for (name, schema) in inline.waiting.unwrap_or_default().schemas {
+        source.table_mut(&name).buffered = Some(Definition::valid(schema));
+    }
+    Ok(source)
+}
+
+/// Returns the value of `Waiting::lacks_pieces` for a state that was stored without that field.
+pub(super) fn lacks_pieces() -> bool {
+    true
+}
+
+/// Reads a buffered part that was stored as a JSON array of changes.
+pub(super) fn json_part(bytes: &[u8]) -> Option<Vec<Change>> {
+    serde_json::from_slice(bytes).ok()
+}

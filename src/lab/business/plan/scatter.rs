@@ -1,0 +1,203 @@
+//! Adds the steps that belong to no story: bills, quotes, and attempts to bypass the rulebook.
+
+use std::collections::BTreeSet;
+
+use super::swarm::Dice;
+use super::{Arguments, Change, Company, Flag, Kind, Plan, Sheet, Step, Via};
+use crate::model::Rulebook;
+
+/// The probability of an attempt to bypass the rulebook before each other step.
+const BYPASS_PERCENT: u32 = 3;
+/// The probability of a step on bills before each other step.
+const BILL_PERCENT: u32 = 20;
+/// The probability that the story of a quote begins before a step.
+const QUOTE_PERCENT: u32 = 4;
+/// The possible numbers of other steps before the sequel of a step.
+const DISTANCES: [usize; 4] = [0, 3, 10, 20];
+/// The parties of bills and quotes, in both orders.
+const PARTIES: [(Company, Company); 2] = [
+    (Company::Alice, Company::Bob),
+    (Company::Bob, Company::Alice),
+];
+
+impl Step {
+    /// Returns the companies that must accept the bill which this step proposes.
+    pub(crate) fn parties_of_bill(&self) -> BTreeSet<Company> {
+        let mut parties = BTreeSet::from([Company::Alice, Company::Bob]);
+        parties.extend(self.arguments.with);
+        parties.remove(&self.company);
+        parties
+    }
+}
+
+impl Plan {
+    /// Adds attempts to bypass the rulebook. Unless the plan `is_real`, one seed in four also gets
+    /// bills, and another one gets quotes.
+    pub(super) fn scatter(&mut self, is_real: bool) {
+        let mut dice = Dice::new(self.seed);
+        self.mark_rewrites(&mut dice);
+        self.add_bypasses(&mut dice);
+        if is_real {
+            return;
+        }
+
+        match self.seed % 4 {
+            0 => self.add_bills(&mut dice),
+            1 => self.add_quotes(&mut dice),
+            _ => {}
+        }
+    }
+
+    /// Without the flag `rewrite`, an erased record would refuse most of the remaining steps.
+    fn mark_rewrites(&mut self, dice: &mut Dice) {
+        let mut erased = BTreeSet::new();
+        for step in &mut self.steps {
+            if step.kind == Kind::Forget {
+                erased.insert(step.record());
+            }
+
+            let has_new_values = matches!(
+                step.kind,
+                Kind::Put | Kind::Set | Kind::Attach | Kind::Propose | Kind::Draft
+            );
+            if has_new_values && erased.contains(&step.record()) && dice.percent(70) {
+                step.arguments.flags.insert(Flag::Rewrite);
+            }
+        }
+    }
+
+    fn add_bypasses(&mut self, dice: &mut Dice) {
+        let kinds = [
+            Kind::ChangeSpace,
+            Kind::ChangeSpace,
+            Kind::ChangeSpace,
+            Kind::PutOutside,
+            Kind::ProposeFirstEdition,
+            Kind::ProposeFieldless,
+        ];
+        let spaces = Vec::from_iter(Rulebook::first(&self.given).spaces.into_keys());
+
+        for index in (0..self.steps.len()).rev() {
+            let Some(kind) = dice.maybe(BYPASS_PERCENT, &kinds) else {
+                continue;
+            };
+
+            // The owner of the spaces has the most rights.
+            let mut step = Step::new(Company::Alice, kind);
+            let arguments = &mut step.arguments;
+            arguments.via = dice.maybe(30, &[Via::Command]);
+            if kind == Kind::ChangeSpace {
+                arguments.space = Some(dice.pick(&spaces));
+                arguments.change = Some(dice.pick(Change::ALL));
+                arguments.flags.extend(dice.maybe(20, &[Flag::Everybody]));
+            }
+            self.steps.insert(index, step);
+        }
+    }
+
+    fn extend_first_rulebook(&mut self, flag: Flag) {
+        let mut arguments = Arguments::default();
+        arguments.flags.insert(flag);
+        self.given.push(arguments);
+    }
+
+    fn insert_later(&mut self, dice: &mut Dice, index: usize, step: Step) {
+        let later = self.steps.len().min(index + dice.pick(&DISTANCES));
+        self.steps.insert(later, step);
+    }
+
+    /// Scatters imports among the steps. A change and an erasure may follow each.
+    fn add_quotes(&mut self, dice: &mut Dice) {
+        self.extend_first_rulebook(Flag::Quotes);
+        for index in (1..self.steps.len()).rev() {
+            let Some(sheet) = dice.maybe(QUOTE_PERCENT, Sheet::ALL) else {
+                continue;
+            };
+            let (company, partner) = dice.pick(&PARTIES);
+
+            // The other shapes are usually refused.
+            if sheet <= Sheet::Subtotals {
+                for kind in [Kind::ForgetQuote, Kind::LowerQuote] {
+                    let sequel = Step::new(dice.pick(&[company, partner]), kind);
+                    self.insert_later(dice, index, sequel);
+                }
+            }
+
+            let mut step = Step::new(company, Kind::ImportQuote);
+            step.arguments.sheet = Some(sheet);
+            step.arguments.with = dice.maybe(40, &[partner]);
+            step.arguments
+                .flags
+                .extend(dice.maybe(40, &[Flag::SavedLayout]));
+            self.steps.insert(index, step);
+        }
+    }
+
+    /// Scatters steps on bills among the others, so that they meet the ledger's events.
+    fn add_bills(&mut self, dice: &mut Dice) {
+        self.extend_first_rulebook(Flag::Totals);
+        let kinds = [
+            Kind::Bill,
+            Kind::Bill,
+            Kind::Bill,
+            Kind::PayBill,
+            Kind::PayBill,
+            Kind::ProposeBill,
+            Kind::ProposeBill,
+            Kind::Fee,
+            Kind::Fee,
+            Kind::DeleteFee,
+            Kind::CloseBill,
+            Kind::HideBill,
+            Kind::DiscloseBill,
+            Kind::SetBudget,
+            Kind::MistypeNumber,
+            Kind::Revise,
+        ];
+        for index in (1..self.steps.len()).rev() {
+            let Some(kind) = dice.maybe(BILL_PERCENT, &kinds) else {
+                continue;
+            };
+
+            let (company, partner) = dice.pick(&PARTIES);
+            let mut step = Step::new(company, kind);
+            if matches!(kind, Kind::Bill | Kind::ProposeBill | Kind::Fee) {
+                step.arguments.count = Some(dice.pick(&[5, 20, 25, 39]));
+            }
+            if kind == Kind::ProposeBill {
+                // Other bills and events come between an agreement and its acceptances.
+                step.arguments.with = dice.maybe(40, &[Company::Carol]);
+                for party in step.parties_of_bill() {
+                    self.insert_later(dice, index, Step::new(party, Kind::AcceptBill));
+                }
+            }
+            if kind == Kind::CloseBill {
+                self.insert_later(dice, index, Step::new(company, Kind::DiscloseBill));
+            }
+            if kind == Kind::PayBill
+                && let Some(anybody) = dice.maybe(40, Company::ALL)
+            {
+                self.insert_later(dice, index, Step::new(anybody, Kind::ReopenBill));
+            }
+            if kind == Kind::SetBudget {
+                step.arguments.count = Some(dice.pick(&[40, 70, 100]));
+            }
+            if kind == Kind::Revise {
+                step.arguments
+                    .flags
+                    .extend([Flag::WholeFees, Flag::Everybody]);
+            }
+            if matches!(kind, Kind::HideBill | Kind::MistypeNumber) {
+                step.arguments.with = Some(partner);
+            }
+            if kind == Kind::Bill {
+                step.arguments
+                    .flags
+                    .extend(dice.maybe(40, &[Flag::Together]));
+            } else {
+                step.arguments.via = dice.maybe(50, &[Via::Desk]);
+            }
+            self.steps.insert(index, step);
+        }
+    }
+}
