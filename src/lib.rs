@@ -72,10 +72,7 @@ pub use {
     consortium_consensus as consensus, consortium_machine as machine,
     consortium_membership as membership, consortium_tables as tables,
 };
-use {
-    consortium_bootstrap as bootstrap, consortium_net as net, consortium_replica as consortium,
-    consortium_storage as storage,
-};
+use {consortium_bootstrap as bootstrap, consortium_net as net, consortium_storage as storage};
 #[cfg(feature = "lab")]
 use {consortium_lab as lab, consortium_machine::mutants, consortium_sim as sim};
 

@@ -12,7 +12,7 @@ use clap::Args;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, EventStream, Options, TrustRoot};
+use consortium::client::{Api, Client, EventStream, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 

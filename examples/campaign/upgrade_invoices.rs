@@ -166,7 +166,9 @@ impl Invoices {
 
     /// Asserts that the members reject a change of a space, which the old program still sends.
     pub(crate) fn assert_spaces_are_governed(&self) {
-        let changed = self.old.run(0, "space change orders/ --add-writers member-1");
+        let changed = self
+            .old
+            .run(0, "space change orders/ --add-writers member-1");
         let error = changed.expect_err("only a rulebook changes a space");
         assert!(error.contains("denied"), "{error}");
     }

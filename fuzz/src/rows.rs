@@ -8,7 +8,7 @@
 //! row's table.
 
 use bytes::Bytes;
-use consortium::api::{DetailedEvent, Event, Outcome};
+use consortium::api::{Event, Outcome};
 use consortium::application::Application;
 use consortium::application::records::{Effect, Operation, Records, Transaction};
 use consortium::committee::Height;
@@ -51,7 +51,7 @@ fn body(input: &[u8]) -> Run {
     run
 }
 
-fn event(input: &[u8]) -> Option<DetailedEvent> {
+fn event(input: &[u8]) -> Option<Event> {
     let mut transaction = Transaction::default();
     let mut effects = Vec::new();
     for item in input::items(input) {
@@ -80,8 +80,11 @@ fn event(input: &[u8]) -> Option<DetailedEvent> {
         client_sequence: 0,
         operation: Records::new().operation_to_json(&operation),
         result: Outcome::new(0, effects.join(" ").as_bytes()),
+        time: None,
+        signer: None,
+        subject: None,
     };
-    Some(event.into())
+    Some(event)
 }
 
 fn check_schema(schema: &Schema) {

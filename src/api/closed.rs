@@ -3,17 +3,14 @@
 use bytes::Bytes;
 use consortium_application::records::Query;
 
-use crate::Problem;
-
-/// The code of the error for a key that has moved from the members to archives.
-pub const CLOSED_CODE: &str = "closed";
+use crate::{Problem, ProblemCode};
 
 impl Problem {
     /// Returns the error for a closed key. `message` names its prefix and the archives.
     pub fn closed(message: String) -> Self {
         let help = "Read the key from one of those archives with --archive URL, or use GET \
                     /v1/record at a member that has the setting closed_books.";
-        Self::new(410, CLOSED_CODE, message, help)
+        Self::new(410, ProblemCode::Closed, message, help)
     }
 }
 

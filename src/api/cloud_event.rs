@@ -8,7 +8,7 @@ use consortium_blocks::{Chance, WithChance};
 use consortium_crypto::Digest;
 use serde::Serialize;
 
-use super::detailed::{DetailedEvent, is_line};
+use super::events::{Event, is_line};
 
 /// One event in the structured mode of CloudEvents.
 #[derive(Debug, Serialize)]
@@ -29,27 +29,27 @@ pub struct CloudEvent<'a> {
     /// Lets a router tell successful operations from rejected ones without parsing `data`.
     resultcode: u16,
     datacontenttype: &'static str,
-    data: WithChance<&'a DetailedEvent>,
+    data: WithChance<&'a Event>,
 }
 
 impl<'a> CloudEvent<'a> {
     /// Wraps an event of the ledger `chain`. `chance` is its probability of being wrong, if any.
-    pub fn new(chain: &Digest, detailed: &'a DetailedEvent, chance: Option<Chance>) -> Self {
+    pub fn new(chain: &Digest, event: &'a Event, chance: Option<Chance>) -> Self {
         let attribute = |text: &'a Option<String>| text.as_deref().filter(|text| is_line(text));
-        let sequence = detailed.event.sequence;
+        let sequence = event.sequence;
 
         Self {
             specversion: "1.0",
             id: sequence.to_string(),
             source: format!("urn:consortium:{chain}"),
             r#type: "consortium.transaction.executed",
-            time: attribute(&detailed.time),
-            subject: attribute(&detailed.subject),
+            time: attribute(&event.time),
+            subject: attribute(&event.subject),
             sequence: format!("{sequence:020}"),
-            signer: attribute(&detailed.signer),
-            resultcode: detailed.event.result.code,
+            signer: attribute(&event.signer),
+            resultcode: event.result.code,
             datacontenttype: "application/json",
-            data: WithChance::new(detailed, chance),
+            data: WithChance::new(event, chance),
         }
     }
 }

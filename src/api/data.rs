@@ -9,6 +9,7 @@
 //! - A number that may exceed 2^53 is also written as a string (see `exact_numbers`).
 
 use consortium_blocks::Bounds;
+use consortium_blocks::Header;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::receipts::GroupProof;
 use consortium_committee::{Certificate, Height, MemberId, Regency, ViewId};
@@ -142,7 +143,7 @@ pub struct Submitted {
     pub persistence: Wait,
     /// The certificate of the transaction's block or of a later block, or `None` until the
     /// transaction is durable. In a response to several transactions, this field is always `None`,
-    /// and they all share the one certificate in [`ProvedAnswers::certificate`].
+    /// and they all share the one certificate in [`Answers::certificate`].
     pub certificate: Option<Certificate>,
     /// The member's signature over the result, or `None` until the transaction has executed.
     pub reply: Option<Reply>,
@@ -205,7 +206,7 @@ pub enum Settled {
 
 /// The response to a transaction group, which is a list of transactions under one client signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProvedAnswers {
+pub struct Answers {
     /// A block certificate that covers all executed transactions in this response, once they are
     /// durable.
     pub certificate: Option<Certificate>,
@@ -403,6 +404,26 @@ pub enum BlockKind {
     Transactions,
 }
 
+/// A block with one page of its transactions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    /// The header. In JSON, its fields appear directly in the block.
+    #[serde(flatten)]
+    pub header: Header,
+    /// The time of the block in ISO 8601 format (UTC).
+    pub time: String,
+    /// The kind of the block's body.
+    pub kind: BlockKind,
+    /// The digest of the header.
+    pub digest: Digest,
+    /// The signers of the certificate that covers the block. Empty until the block is certified.
+    pub signers: Vec<MemberId>,
+    /// The total number of transactions in the block.
+    pub transactions_count: u32,
+    /// The requested page of transactions.
+    pub transactions: Vec<BlockTransaction>,
+}
+
 /// A transaction in a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockTransaction {
@@ -418,6 +439,8 @@ pub struct BlockTransaction {
     /// The result, or `None` if the transaction did not execute in this block, for example because
     /// it is a duplicate.
     pub result: Option<Outcome>,
+    /// The name of the signer, as in [`Event::signer`](crate::Event::signer).
+    pub signer: Option<String>,
 }
 
 /// The response to `GET /v1/transactions/{client}/{sequence}`.
@@ -461,27 +484,6 @@ pub struct ForgettableValue {
     pub value: String,
     /// The encoding of `value`.
     pub encoding: Encoding,
-}
-
-/// An executed transaction, as it appears in the event stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
-    /// Its position among all executed transactions. Sequences start at 0 and have no gaps.
-    #[serde(flatten, with = "super::exact_numbers::sequence")]
-    pub sequence: u64,
-    /// The height of the block that contains the transaction.
-    pub height: Height,
-    /// Its position among the block's executed transactions.
-    pub index: u32,
-    /// The key that signed the transaction.
-    pub client: PublicKey,
-    /// The number that the client chose to identify the transaction.
-    #[serde(flatten, with = "super::exact_numbers::client_sequence")]
-    pub client_sequence: u64,
-    /// The operation in the application's JSON form.
-    pub operation: Json,
-    /// The result of the operation.
-    pub result: Outcome,
 }
 
 /// One of the checks behind `GET /readyz`.

@@ -13,10 +13,9 @@ mod checkpoints;
 mod closed;
 mod cloud_event;
 mod codes;
-mod compat;
 mod data;
-mod detailed;
 mod dry_run;
+mod events;
 pub mod exact_numbers;
 mod former_keys;
 mod health;
@@ -26,6 +25,7 @@ mod overlay;
 #[cfg(feature = "server")]
 pub mod page;
 mod problem;
+mod problem_code;
 mod proofs;
 mod records;
 mod replication;
@@ -42,21 +42,16 @@ pub use self::checkpoints::{
     CheckpointEntry, Checkpoints, NextSnapshot, PAGE_SEGMENTS_MAX, Retained, SectionName,
     SegmentEntry, Snapshot, SnapshotProof,
 };
-pub use self::closed::{CLOSED_CODE, first_key};
+pub use self::closed::first_key;
 pub use self::cloud_event::CloudEvent;
-pub use self::compat::{Answers, Block};
-#[cfg(feature = "server")]
-pub use self::compat::{Entrance, Foyer};
 pub use self::data::{
-    About, BlockKind, BlockTransaction, Clocks, Condition, Encoding, Event, ForgettableValue,
-    MemberName, Operation, Order, Outcome, PAGE_TRANSACTIONS_MAX, Page, ProvedAnswers, ReadyCheck,
-    Refused, Reply, Role, SeatEntry, Settled, Status, Submitted, Tip, Transaction, Value,
-    ViewStatus, Wait, reply_statement,
-};
-pub use self::detailed::{
-    Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose,
+    About, Answers, Block, BlockKind, BlockTransaction, Clocks, Condition, Encoding,
+    ForgettableValue, MemberName, Operation, Order, Outcome, PAGE_TRANSACTIONS_MAX, Page,
+    ReadyCheck, Refused, Reply, Role, SeatEntry, Settled, Status, Submitted, Tip, Transaction,
+    Value, ViewStatus, Wait, reply_statement,
 };
 pub use self::dry_run::{DryRun, DryRunRequest, FailedKey};
+pub use self::events::{Chosen, Event, EventFilter, Whose};
 pub use self::former_keys::{FormerKey, FormerKeys};
 pub use self::health::{
     CommitteeHealth, Finding, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
@@ -72,6 +67,7 @@ pub use self::overlay::{
     UserEvents,
 };
 pub use self::problem::{Problem, Refusal};
+pub use self::problem_code::ProblemCode;
 pub use self::proofs::{BATCH_MAX, EventProof, Hex, PROOFS_KEYS_MAX, RECEIPTS_MAX, StateProofs};
 pub use self::records::{Records, RecordsQuery};
 pub use self::replication::{Replication, ReplicationProcess};

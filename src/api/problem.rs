@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use consortium_application::records::Undeclared;
 use serde::{Deserialize, Serialize};
 
+use crate::ProblemCode;
+
 /// The reason why a member rejected a request or could not complete it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -89,7 +91,7 @@ pub struct Problem {
     /// The HTTP status.
     pub status: u16,
     /// A stable identifier of the error, such as `not_found`. Programs should branch on this.
-    pub code: Cow<'static, str>,
+    pub code: ProblemCode,
     /// A human-readable description of the error, whose wording may change.
     pub message: String,
     /// Advice on what to do next.
@@ -103,13 +105,13 @@ impl Problem {
     /// Creates a problem without a retry delay.
     pub fn new(
         status: u16,
-        code: &'static str,
+        code: ProblemCode,
         message: impl Into<String>,
         help: &'static str,
     ) -> Self {
         Self {
             status,
-            code: Cow::Borrowed(code),
+            code,
             message: message.into(),
             help: Cow::Borrowed(help),
             retry_after_ms: None,
@@ -118,7 +120,7 @@ impl Problem {
 
     pub(super) fn malformed(message: impl Into<String>) -> Self {
         let help = "Correct the request. GET /v1/openapi.json describes every route.";
-        Self::new(400, "malformed", message, help)
+        Self::new(400, ProblemCode::Malformed, message, help)
     }
 
     /// Returns the error for a write with a value that no space of the ledger declares.
@@ -127,7 +129,7 @@ impl Problem {
         let help = match reason {
             Undeclared::NoSpace => {
                 "Nothing was submitted, but this member has seen the request. Compare the key with \
-                 `consortium space list`, or create its space with `consortium rulebook propose` \
+                 `consortium space show`, or create its space with `consortium rulebook propose` \
                  or `consortium space create`."
             }
             Undeclared::NoFields => {
@@ -144,14 +146,14 @@ impl Problem {
                  command line, the Rust client or a desk."
             }
         };
-        Self::new(422, "undeclared", message, help)
+        Self::new(422, ProblemCode::Undeclared, message, help)
     }
 
     pub(super) fn slow_reader() -> Self {
         let help =
             "Reconnect with Last-Event-ID, or set ?from= to the next sequence that you need.";
         let message = "the client read the event stream too slowly";
-        Self::new(408, "slow_reader", message, help)
+        Self::new(408, ProblemCode::SlowReader, message, help)
     }
 
     /// Returns whether the error is temporary, so that a retry on the same member may succeed.
@@ -172,12 +174,12 @@ impl From<Refusal> for Problem {
             Refusal::Malformed { .. } => return Self::malformed(message),
             Refusal::BadSignature => (
                 401,
-                "bad_signature",
+                ProblemCode::BadSignature,
                 "Check that you sign for this ledger, whose chain ID is in GET /v1/status.",
             ),
             Refusal::NotListed => (
                 403,
-                "not_listed",
+                ProblemCode::NotListed,
                 "Sign with a key that is on the ledger's allowlist: a member's own key (--as \
                  MEMBER, since --dir alone does not sign with it) or a client's (--key). If the \
                  ledger admits its members' clients, one member can add your key with `consortium \
@@ -186,43 +188,48 @@ impl From<Refusal> for Problem {
             ),
             Refusal::NotFound { .. } => (
                 404,
-                "not_found",
+                ProblemCode::NotFound,
                 "Check the request. If the item is new, retry shortly or ask another member.",
             ),
             Refusal::Conflict => (
                 409,
-                "conflict",
+                ProblemCode::Conflict,
                 "The earlier operation is not affected. If this is a retry whose values were \
                  salted or encrypted again, that operation may be its first attempt, so check the \
                  history of its keys. Use a new sequence or id only for a different write.",
             ),
             Refusal::Expired { .. } => (
                 410,
-                "expired",
+                ProblemCode::Expired,
                 "If you sent this transaction before, it may have executed, so check the history \
                  of its keys. Only if it has not, submit it with a new id, or sign it with an \
                  expiry a little above the current height.",
             ),
             Refusal::Pruned { .. } => (
                 410,
-                "pruned",
+                ProblemCode::Pruned,
                 "Request newer data, or use a member or an archive that retains more history.",
             ),
-            Refusal::Invalid { .. } => (422, "invalid", "Correct the request and try again."),
+            Refusal::Invalid { .. } => (
+                422,
+                ProblemCode::Invalid,
+                "Correct the request and try again.",
+            ),
             Refusal::Busy { retry_after_ms } => {
                 let help =
                     "The request had no effect. Send it again after the time in Retry-After.";
-                return Self::new(429, "busy", message, help).retry_after(*retry_after_ms);
+                return Self::new(429, ProblemCode::Busy, message, help)
+                    .retry_after(*retry_after_ms);
             }
             Refusal::NotReady { .. } => {
                 let help =
                     "Ask another member, or retry later. GET /readyz?verbose shows the reason.";
-                return Self::new(503, "not_ready", message, help).retry_after(1_000);
+                return Self::new(503, ProblemCode::NotReady, message, help).retry_after(1_000);
             }
             Refusal::Lagging => return Self::slow_reader(),
             Refusal::Failed { .. } => (
                 500,
-                "failed",
+                ProblemCode::Failed,
                 "Check the member's log output. A submitted transaction may have executed, so look \
                  it up or resend the same bytes instead of signing a new one.",
             ),

@@ -7,7 +7,7 @@
 use consortium_committee::{Height, ViewId};
 use serde::{Deserialize, Serialize};
 
-use crate::{MemberName, Problem, Status};
+use crate::{MemberName, Problem, ProblemCode, Status};
 
 /// The value of [`Starting::state`], and the error code for requests during startup.
 pub const BOOTSTRAPPING: &str = "bootstrapping";
@@ -142,6 +142,6 @@ impl Problem {
     pub fn bootstrapping(bootstrap: &Bootstrap) -> Self {
         let message = format!("this member is bootstrapping: {}", bootstrap.brief());
         let help = "Ask another member, or retry later. GET /v1/status shows the progress.";
-        Self::new(503, BOOTSTRAPPING, message, help).retry_after(RETRY_MS)
+        Self::new(503, ProblemCode::Bootstrapping, message, help).retry_after(RETRY_MS)
     }
 }

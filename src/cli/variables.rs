@@ -6,7 +6,7 @@
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use consortium_datadir::config::VARIABLE_PREFIX;
 
 /// The one option without a variable, which would let every later write undo an erasure.
@@ -139,7 +139,7 @@ pub(super) fn check(
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use consortium_datadir::config::Settings;
+    use consortium_datadir::config::Config;
 
     use super::*;
     use crate::cli::args::command;
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn unrelated_options_and_settings_never_share_a_variable() {
-        let settings = serde_json::to_value(Settings::default()).expect("JSON");
+        let settings = serde_json::to_value(Config::default()).expect("JSON");
         let settings = settings.as_object().expect("an object").keys();
         let others = settings
             .map(String::as_str)

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use consortium_api::{Problem, Refusal};
+use consortium_api::{Problem, ProblemCode, Refusal};
 
 /// The reason why a submission or a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -91,7 +91,7 @@ pub enum ClientError {
 
 impl ClientError {
     /// Returns whether this is a rejection with the error `code`.
-    pub(crate) fn has_code(&self, code: &str) -> bool {
+    pub(crate) fn has_code(&self, code: ProblemCode) -> bool {
         matches!(self, Self::Refused { problem } if problem.code == code)
     }
 }
@@ -141,7 +141,7 @@ pub enum AskError {
 
 impl AskError {
     /// Returns whether the member responded with the error `code`.
-    pub(crate) fn has_code(&self, code: &str) -> bool {
+    pub(crate) fn has_code(&self, code: ProblemCode) -> bool {
         matches!(self, Self::Problem(problem) if problem.code == code)
     }
 
@@ -160,14 +160,11 @@ pub(crate) fn malformed(reason: impl ToString) -> AskError {
     AskError::Malformed(reason.to_string())
 }
 
-/// The [`Problem::code`] with which a client reports that a member serves another ledger.
-pub const OTHER_LEDGER_CODE: &str = "other_ledger";
-
 /// Returns the error for a member that serves another ledger, with the status Misdirected Request.
 pub fn other_ledger() -> AskError {
     AskError::Problem(Problem::new(
         421,
-        OTHER_LEDGER_CODE,
+        ProblemCode::OtherLedger,
         "the member at that address serves another ledger",
         "check that --genesis, --api and --dir belong to the same ledger; a restored ledger has a \
          new genesis file and numbers its events from 0",

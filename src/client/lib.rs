@@ -62,10 +62,8 @@
 // | `feed` | The changes of keys that events stand for |
 // | `entries` | One set of calls for every kind of space |
 // | `unstable` | Helpers for our own crates |
-// | `compat` | Old names |
 
 mod client_reads;
-mod compat;
 pub mod confidential;
 mod connect;
 pub mod entries;
@@ -95,18 +93,16 @@ pub use {
     consortium_committee as committee, serde_json,
 };
 
-pub use self::compat::{Doors, Rules};
 pub use self::connect::credentials::{Credentials, CredentialsFile};
 pub use self::connect::discovery::Discovery;
-pub use self::connect::discovery::KEYS_DISABLED_CODE;
 pub use self::connect::event_stream::EventStream;
 pub use self::connect::member_api::{Api, StatusDetails};
 pub use self::connect::members::Members;
 pub use self::connect::roots::Roots;
 pub use self::connect::transport::{Asked, HttpTransport, Transport};
 pub use self::connect::views::walk_views;
+pub use self::error::other_ledger;
 pub use self::error::{AskError, ClientError};
-pub use self::error::{OTHER_LEDGER_CODE, other_ledger};
 pub use self::invisible::is_invisible;
 pub use self::invisible::printable;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
@@ -127,7 +123,7 @@ pub use self::write::agreements::{AgreementEvent, AgreementStep};
 use self::write::client::Shared;
 pub use self::write::client::{Client, EXPIRY_BLOCKS, Options, QUEUE_MAX};
 pub use self::write::failed_key::failed_key_of;
-pub use self::write::guard::{NEEDS_UPGRADE_CODE, new_forgettable_space};
+pub use self::write::guard::new_forgettable_space;
 pub use self::write::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 pub use self::write::salting::ForgettableSpace;
 

@@ -59,7 +59,12 @@ pub(crate) fn resume(place: &Place) -> (Dev, Value) {
 /// Returns the stored commands that only read, each with its output unless it fails.
 fn reads(expected: &Value) -> impl Iterator<Item = (&str, Option<&str>)> {
     let all = expected["reads"].as_array().expect("a list").iter();
-    let all = all.map(|read| (read["command"].as_str().expect("a command"), read["output"].as_str()));
+    let all = all.map(|read| {
+        (
+            read["command"].as_str().expect("a command"),
+            read["output"].as_str(),
+        )
+    });
     all.filter(|(command, _)| !command.starts_with("submit"))
 }
 
@@ -83,7 +88,10 @@ pub(crate) fn upgrade(place: &Place, expected: &Value) {
     let before = read_all(place, expected);
 
     let status = place.json(&words("upgrade consent --dir ledger"));
-    assert_eq!(status["rules"], json!({"format": GENESIS_VERSION, "revision": 0}));
+    assert_eq!(
+        status["rules"],
+        json!({"format": GENESIS_VERSION, "revision": 0})
+    );
     assert_eq!(read_all(place, expected), before);
 }
 

@@ -42,7 +42,10 @@ fn a_ledger_of_format_2_is_upgraded_with_its_names_spaces_history_and_proofs() {
     needs_upgrade(&place, &put("billing"));
 
     let upgraded = place.json(&["upgrade", "consent", "--dir", "ledger"]);
-    assert_eq!(upgraded["rules"], json!({"format": GENESIS_VERSION, "revision": 0}));
+    assert_eq!(
+        upgraded["rules"],
+        json!({"format": GENESIS_VERSION, "revision": 0})
+    );
     repeats_its_answers(&place);
     repeats_its_id(&place);
     fails(&place, &put("former"), "writer");
@@ -63,7 +66,9 @@ fn a_ledger_of_format_2_is_upgraded_with_its_names_spaces_history_and_proofs() {
     for proof in ["list.proof", "history.proof"] {
         verify(&place, "--proof", proof);
     }
-    place.done(&words("restore --archive archive --genesis ledger/genesis.json --dir successor"));
+    place.done(&words(
+        "restore --archive archive --genesis ledger/genesis.json --dir successor",
+    ));
     let successor = fs::read(place.path("successor/genesis.json")).expect("a genesis file");
     let successor: Genesis = serde_json::from_slice(&successor).expect("a genesis file");
     assert_eq!(successor.version, GENESIS_VERSION);

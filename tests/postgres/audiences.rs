@@ -154,9 +154,14 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     let both_follow = |rig: &mut Rig, customer: &str, note: &str| {
         let bobs = format!("SELECT id, amount, {note} FROM invoice WHERE {customer} = 'bob'");
         rig.copies("bob", "TABLE alice_for_bob.invoice", &bobs);
-        let rest = if note == "note" { "margin, note" } else { "note, remark" };
-        let carols =
-            format!("SELECT id, {customer}, amount, {rest} FROM invoice WHERE {customer} = 'carol'");
+        let rest = if note == "note" {
+            "margin, note"
+        } else {
+            "note, remark"
+        };
+        let carols = format!(
+            "SELECT id, {customer}, amount, {rest} FROM invoice WHERE {customer} = 'carol'"
+        );
         rig.copies("carol", "TABLE alice_for_carol.invoice", &carols);
     };
     both_follow(&mut rig, "customer", "note");

@@ -281,8 +281,10 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
 #[test]
 fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     let Some(mut rig) = alone() else { return };
-    rig.alice
-        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text, dictionary regdictionary)");
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE t (id int PRIMARY KEY, body text, dictionary regdictionary)",
+    );
     rig.share(&["--tables", "t"]);
     rig.apply(&[]);
     rig.equal("t");

@@ -20,8 +20,12 @@ impl Rig {
     pub(crate) fn upgrade_ledger(&mut self, member: &str) {
         let consent = ["upgrade", "consent", "--dir", member];
         self.until("an upgrade", |rig| run(&mut rig.command(&consent)).is_ok());
-        let write = ["submit", "--dir", member, "--as", member, "put", "upgraded", "1"];
-        self.until("the new format", |rig| run(&mut rig.command(&write)).is_ok());
+        let write = [
+            "submit", "--dir", member, "--as", member, "put", "upgraded", "1",
+        ];
+        self.until("the new format", |rig| {
+            run(&mut rig.command(&write)).is_ok()
+        });
     }
 }
 

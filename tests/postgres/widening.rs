@@ -120,7 +120,10 @@ fn wider_options_and_other_readers_need_a_confirmation() {
             &[tables, bob, columns, "--where=buyer <> 'carol'"],
             "(buyer <> 'carol')",
         ),
-        (&[tables, bob, rows, "--again"], "shared with --columns before"),
+        (
+            &[tables, bob, rows, "--again"],
+            "shared with --columns before",
+        ),
     ] {
         rig.asks(arguments, addition);
     }

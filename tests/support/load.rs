@@ -14,7 +14,7 @@ use bytes::Bytes;
 use consortium::api::{Submitted, Wait};
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, ClientError, Doors, Options, Rules};
+use consortium::client::{Api, Client, ClientError, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use tokio::time::{Interval, interval};
 
@@ -158,7 +158,7 @@ impl Shared {
     }
 
     async fn clients(self: Arc<Self>, genesis: &Genesis, apis: &[Api], size: Size) {
-        let rules = Rules::of(genesis).expect("a valid genesis file");
+        let rules = TrustRoot::of(genesis).expect("a valid genesis file");
         let mut tasks = tokio::task::JoinSet::new();
         let pace = size.per_second.map(|count| {
             // The timer catches up on missed ticks, so the average rate is the requested one.
@@ -173,7 +173,7 @@ impl Shared {
                 ..Options::default()
             };
             let client = Client::new(
-                Arc::new(Doors(apis.to_vec())),
+                Arc::new(HttpTransport(apis.to_vec())),
                 rules.clone(),
                 &genesis.parameters,
                 SecretKey::from_seed(seed),

@@ -15,9 +15,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use consortium::client::Api;
-use consortium::storage::write_sealed;
-use consortium_admin::LocalAccess;
+use consortium_storage::write_sealed;
 use serde_json::Value;
 
 pub(crate) use self::errors::assert_error;
@@ -128,13 +126,6 @@ impl Place {
         let path = self.path(dir).join("member.toml");
         let settings = fs::read_to_string(&path).expect("a member");
         fs::write(&path, settings.replace("api_ledger_keys = true", "")).expect("written");
-    }
-
-    /// Returns a client with the operator's credentials for the running member in `dir`.
-    pub(crate) fn api(&self, dir: &str) -> Api {
-        let access = LocalAccess::new(&self.path(dir), &self.api_address(dir));
-        let credentials = access.credentials().expect("the operator's credentials");
-        Api::with_credentials(&access.url, &credentials).expect("an address")
     }
 
     /// Returns the host and port of the API of the member in `dir`.

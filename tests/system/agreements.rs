@@ -9,7 +9,7 @@ use consortium::application::records::{Agreement, Proposal, Transaction};
 use consortium::blocks::Genesis;
 use consortium::client::confidential::Keyring;
 use consortium::client::{
-    AgreementEvent, AgreementStep, Api, Client, Doors, Members, Options, Rules,
+    AgreementEvent, AgreementStep, Api, Client, HttpTransport, Members, Options, TrustRoot,
 };
 use consortium::crypto::Digest;
 use serde_json::{Value, json};
@@ -26,7 +26,9 @@ fn done(place: &Place, line: &str) -> String {
 }
 
 fn propose(place: &Place, line: &str) -> String {
-    done(place, &format!("agreement propose {line}")).trim().to_owned()
+    done(place, &format!("agreement propose {line}"))
+        .trim()
+        .to_owned()
 }
 
 #[track_caller]
@@ -133,7 +135,12 @@ fn rejections(place: &Place) {
         1,
         "unmet: still open",
     );
-    assert_fails(place, &format!("agreement reject {id} --as bob"), 1, "denied");
+    assert_fails(
+        place,
+        &format!("agreement reject {id} --as bob"),
+        1,
+        "denied",
+    );
     done(place, &format!("agreement reject {id} --as dave"));
     let shown = place.json(&words(&format!("agreement show {id}")));
     assert_eq!(shown["state"], "rejected");
@@ -176,7 +183,12 @@ fn rejections(place: &Place) {
             "invalid_operation: only put and delete",
         ),
     ] {
-        assert_fails(place, &format!("agreement propose --as alice {rest}"), exit, want);
+        assert_fails(
+            place,
+            &format!("agreement propose --as alice {rest}"),
+            exit,
+            want,
+        );
     }
 }
 
@@ -202,7 +214,12 @@ fn confidential(place: &Place) {
         place,
         &format!("--as alice --with carol put {space}18 blind"),
     );
-    assert_fails(place, &format!("agreement accept {id} --as carol"), 1, "not_a_reader");
+    assert_fails(
+        place,
+        &format!("agreement accept {id} --as carol"),
+        1,
+        "not_a_reader",
+    );
 }
 
 async fn rust_client(place: &Place) {
@@ -217,10 +234,13 @@ async fn rust_client(place: &Place) {
             .iter()
             .map(api),
     );
-    let rules = Rules::of(&genesis).expect("a valid genesis file");
+    let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
     let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| {
         let secret = consortium_datadir::keys::identity(&place.path(&format!("ledger/{name}")));
-        let (doors, secret) = (Arc::new(Doors(apis.clone())), secret.expect("a key"));
+        let (doors, secret) = (
+            Arc::new(HttpTransport(apis.clone())),
+            secret.expect("a key"),
+        );
         Client::new(
             doors,
             rules.clone(),

@@ -80,7 +80,10 @@ fn members_are_named_in_commands_ballots_and_the_log() {
     let unknown = place.run(&words("member weight erin 2 --dir ledger/bob"));
     assert_eq!(code(&unknown), 1);
     assert_error(&err(&unknown), "no_member: no member is named 'erin'");
-    let create = format!("space create s/ --dir ledger --as {} --writers", &id("alice")[..12]);
+    let create = format!(
+        "space create s/ --dir ledger --as {} --writers",
+        &id("alice")[..12]
+    );
     let by_id = format!("{create} {}", id("bob"));
     place.fails(&words(&by_id), 2, "invalid_name: bob");
     assert_eq!(json(&format!("{create} bob"))["owner"], "alice");

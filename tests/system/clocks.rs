@@ -27,7 +27,12 @@ fn a_ledger_that_was_off_for_years_resumes_when_the_date_is_confirmed() {
         code(&check) == 1 && printed.contains("member confirm-date"),
         "{printed}"
     );
-    assert_eq!(code(&run("space create a/ --writers alpha --as alpha --timeout 1")), 3);
+    assert_eq!(
+        code(&run(
+            "space create a/ --writers alpha --as alpha --timeout 1"
+        )),
+        3
+    );
     assert_error(
         &err(&run("member confirm-date 2016-01-03")),
         "not_confirmed",

@@ -111,7 +111,10 @@ fn a_variable_without_its_command_is_never_ignored_in_silence() {
     let readers = ("CONSORTIUM_FOR", "bob");
     let mut add = place.program(&["token", "add", "a", "--may=read", "--dir=alice"]);
     let refused = add.envs([readers]).output().expect("the program runs");
-    assert_error(&err(&refused), "invalid_arguments: CONSORTIUM_TOKEN_ADD_FOR");
+    assert_error(
+        &err(&refused),
+        "invalid_arguments: CONSORTIUM_TOKEN_ADD_FOR",
+    );
     let (token, notes) = run(
         "token add c --may read",
         &[readers, ("CONSORTIUM_TOKEN_ADD_FOR", "1h")],

@@ -421,7 +421,10 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
     );
     ledger.write("wider.toml", rulebook.replace("['alice']", "['everybody']"));
     let plan = unsigned("rulebook plan wider.toml");
-    assert!(plan.contains("Change the space for the documents of packs"), "{plan}");
+    assert!(
+        plan.contains("Change the space for the documents of packs"),
+        "{plan}"
+    );
 
     // Documents are never closed before their records, even if those lie just above the prefix.
     let early = "space close alice/_documents/packs/2027/1/ --archive books";

@@ -204,7 +204,9 @@ fn an_engine_is_refused_for_more_founders_than_it_serves() {
 #[test]
 fn a_ledger_keeps_its_engine_and_does_not_start_without_it() {
     let place = Place::new();
-    place.done(&words("dev --no-start --members 4 --dir old --group-engine snowball"));
+    place.done(&words(
+        "dev --no-start --members 4 --dir old --group-engine snowball",
+    ));
     let (ended, talk) = place.ends(&words("dev --dir old --group-engine certified"));
     assert!(
         ended == Some(2) && talk.contains("created with snowball"),

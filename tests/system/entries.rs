@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use consortium::api::ProblemCode;
 use consortium::application::records::{Code, Condition, Moment, Transaction, stand_in};
 use consortium::blocks::Genesis;
 use consortium::client::confidential::ConfidentialError;
@@ -301,7 +302,7 @@ async fn mix_spaces(entries: &Entries) {
 async fn slips_publish_nothing(entries: &Entries) {
     let refused = entries.write("People/1", "hush-slip").await;
     let is_undeclared = matches!(&refused,
-        Err(Error::Client(ClientError::Refused { problem })) if problem.code == "undeclared");
+        Err(Error::Client(ClientError::Refused { problem })) if problem.code == ProblemCode::Undeclared);
     assert!(is_undeclared, "{refused:?}");
 
     let refused = entries

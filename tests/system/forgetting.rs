@@ -251,7 +251,9 @@ fn a_program_completes_an_interrupted_write_by_repeating_it() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let _inside = runtime.enter();
     let client = Client::new(
-        Arc::new(HttpTransport(urls.iter().flat_map(|it| Api::new(it)).collect())),
+        Arc::new(HttpTransport(
+            urls.iter().flat_map(|it| Api::new(it)).collect(),
+        )),
         TrustRoot::of(&genesis).expect("a valid genesis file"),
         &genesis.parameters,
         keys::identity(&place.path("ledger/member-0")).expect("a key"),
@@ -267,7 +269,12 @@ fn a_program_completes_an_interrupted_write_by_repeating_it() {
         }
     };
     let entries = client.entries().with_keystore(keystore);
-    let put = || entries.write("people/1", b"\0hush").with_id("id").into_future();
+    let put = || {
+        entries
+            .write("people/1", b"\0hush")
+            .with_id("id")
+            .into_future()
+    };
 
     // Programs run their writes on tasks of their own.
     let first = runtime.block_on(runtime.spawn(put())).expect("a task");

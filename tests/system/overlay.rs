@@ -65,7 +65,9 @@ async fn counts(api: &Api, name: &str) {
 async fn members_on_swim_know_each_other_and_order_with_one_on_full_gossip() {
     let place = Place::new();
     let names = ["alice", "bob", "carol", "dave"];
-    place.done(&words("dev --no-start --names alice,bob,carol,dave --dir l"));
+    place.done(&words(
+        "dev --no-start --names alice,bob,carol,dave --dir l",
+    ));
     let swim = "overlay = \"swim:period_ms=200\"";
     settle(&place, "alice", &format!("{swim}\nstatistics_seconds = 1"));
     settle(

@@ -9,7 +9,7 @@ use std::fs;
 use std::time::Duration;
 
 use crate::support::{Dev, Place};
-use consortium::api::{ProvedAnswers, Settled, Submitted, Wait};
+use consortium::api::{Answers, Settled, Submitted, Wait};
 use consortium::application::kv::Operation;
 use consortium::blocks::receipts::{Told, outcome_digest};
 use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
@@ -55,8 +55,8 @@ impl Door {
         let limit = Duration::from_secs(30);
         let sent = self
             .api
-            .submit_proved(codec::encode(group).into(), Wait::Durable, limit);
-        let answers: ProvedAnswers = self.runtime.block_on(sent).expect("an answer");
+            .submit(codec::encode(group).into(), Wait::Durable, limit);
+        let answers: Answers = self.runtime.block_on(sent).expect("an answer");
         let proof = answers.proof.expect("it proves itself");
         assert_eq!(proof.others, others);
         let done = answers

@@ -10,7 +10,7 @@ use crate::support::{Dev, Place, assert_error, code, err};
 use bytes::Bytes;
 use consortium::application::records::{Condition, Moment, Query, Range, Transaction};
 use consortium::blocks::{Genesis, time};
-use consortium::client::{Api, Client, ClientError, Doors, Options, Page, Rules};
+use consortium::client::{Api, Client, ClientError, HttpTransport, Options, Page, TrustRoot};
 use consortium::crypto::{Digest, Domain, SecretKey};
 use serde_json::{Value, json};
 
@@ -249,9 +249,9 @@ fn client(place: &Place) -> Client {
     let genesis = Genesis::from_json(&text).expect("a document");
     let doors = doors(place).into_iter();
     let doors = doors.map(|door| Api::new(&door).expect("an address"));
-    let rules = Rules::of(&genesis).expect("it makes a view");
+    let rules = TrustRoot::of(&genesis).expect("it makes a view");
     let (secret, options) = (SecretKey::from_seed([7; 32]), Options::default());
-    let doors = Arc::new(Doors(doors.collect()));
+    let doors = Arc::new(HttpTransport(doors.collect()));
     Client::new(doors, rules, &genesis.parameters, secret, options)
 }
 

@@ -14,7 +14,14 @@ const NAMES: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
 
 /// Four founders on free ports, all running.
 fn four(place: &Place) -> Vec<Running> {
-    place.done(&["dev", "--no-start", "--dir", ".", "--names", &NAMES.join(",")]);
+    place.done(&[
+        "dev",
+        "--no-start",
+        "--dir",
+        ".",
+        "--names",
+        &NAMES.join(","),
+    ]);
     NAMES.iter().map(|name| place.start(name)).collect()
 }
 

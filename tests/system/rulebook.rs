@@ -172,7 +172,10 @@ fn a_file_that_could_publish_a_private_field_is_refused(place: &Place) {
     let private = "[spaces.bills]\nowner = 'alice'\n\
                    fields.total = { type = 'decimal', readers = ['alice'] }\n";
     let with_notes = format!("edition = 2\n{private}[spaces.notes]\nowner = 'alice'\n");
-    for (text, reason) in [(private, "edition = 2"), (&with_notes, "notes has no fields")] {
+    for (text, reason) in [
+        (private, "edition = 2"),
+        (&with_notes, "notes has no fields"),
+    ] {
         fs::write(place.path("unsafe"), text).expect("written");
         for command in ["check", "plan", "propose --as alice"] {
             says(place, &format!("rulebook {command} unsafe"), 1, &[reason]);

@@ -55,7 +55,10 @@ fn assert_closed(place: &Place) {
 fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     let place = Place::new();
     let json = |line: &str| place.json(&words(line));
-    let dev = Dev::start(&place, &words("--names alice,bob --format 2 --application kv"));
+    let dev = Dev::start(
+        &place,
+        &words("--names alice,bob --format 2 --application kv"),
+    );
     let close = "member client admit members --dir ledger";
     assert_refused(&place, close, "needs_newer_format: needs format 3");
     let too_new = "upgrade consent --format 200 --dir ledger/alice";
@@ -141,7 +144,9 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
     let json = |line: &str| place.json(&words(line));
     let _dev = Dev::start(place, &words("--members 2 --format 6"));
     for space in ["orders/", "people/ --forgettable"] {
-        json(&format!("space create {space} --writers everybody --dir ledger"));
+        json(&format!(
+            "space create {space} --writers everybody --dir ledger"
+        ));
     }
     let erasable = "submit put people/1 Ann --dir ledger";
     assert_refused(place, erasable, "needs_upgrade");
@@ -163,7 +168,10 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
         let done = json("upgrade consent --dir ledger/member-1 --format 7");
         assert_eq!(done["rules"]["format"], 7);
         let since = done["since"].as_u64().expect("a height");
-        while results.last().is_some_and(|last| last["height"].as_u64() < Some(since)) {
+        while results
+            .last()
+            .is_some_and(|last| last["height"].as_u64() < Some(since))
+        {
             results.push(written.recv().expect("every write succeeds"));
         }
         since

@@ -17,7 +17,7 @@ use axum::http::header::{HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Method};
 
 use super::access::Gate;
-use crate::Problem;
+use crate::{Problem, ProblemCode};
 
 /// The maximum number of warnings that one process logs, so that callers cannot fill the log.
 const WARNINGS_MAX: usize = 16;
@@ -57,7 +57,7 @@ impl AllowedHosts {
         if self.names.is_some() {
             let help = "Use the member's IP address, or add the host name to api_hosts in its \
                         member.toml and restart it.";
-            return Err(Problem::new(403, "not_allowed", message, help));
+            return Err(Problem::new(403, ProblemCode::NotAllowed, message, help));
         }
 
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,21 +13,21 @@ use consortium_blocks::{Chance, WithChance};
 use futures_util::{StreamExt, stream};
 
 use super::host::Answer;
-use crate::{Outcome, ProvedAnswers, Refusal, Settled};
+use crate::{Answers, Outcome, Refusal, Settled};
 
 const IS_JSON: &str = "a response should serialize to JSON";
 
-/// [`ProvedAnswers`] in which some results have not been loaded yet.
+/// [`Answers`] in which some results have not been loaded yet.
 pub struct DeferredAnswers {
     /// The response, in which the missing results are truncated.
-    pub answers: ProvedAnswers,
+    pub answers: Answers,
     /// Futures that load the missing results. Each map key is the position of a transaction in the
     /// request.
     pub results: BTreeMap<usize, Answer<'static, Outcome>>,
 }
 
-impl From<ProvedAnswers> for DeferredAnswers {
-    fn from(answers: ProvedAnswers) -> Self {
+impl From<Answers> for DeferredAnswers {
+    fn from(answers: Answers) -> Self {
         let results = BTreeMap::new();
         Self { answers, results }
     }
@@ -35,14 +35,14 @@ impl From<ProvedAnswers> for DeferredAnswers {
 
 impl DeferredAnswers {
     /// Loads all missing results.
-    pub async fn load(mut self) -> Result<ProvedAnswers, Refusal> {
+    pub async fn load(mut self) -> Result<Answers, Refusal> {
         for (position, result) in self.results {
             set_result(&mut self.answers.transactions[position], result.await?);
         }
         Ok(self.answers)
     }
 
-    /// Streams the JSON of [`ProvedAnswers`]. Each result is loaded after the client has read the
+    /// Streams the JSON of [`Answers`]. Each result is loaded after the client has read the
     /// previous one. If a result cannot be loaded, the connection is closed before the response
     /// body is complete.
     pub(super) fn stream(mut self, chance: Option<Chance>) -> Response {

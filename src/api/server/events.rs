@@ -37,7 +37,7 @@ use super::extract::Ask;
 use super::host::Events;
 use super::slots::{Caller, Slot};
 use super::state::{AppState, Member};
-use crate::{Chosen, CloudEvent, DetailedEvent, Encoding, EventFilter, Problem, Refusal, Whose};
+use crate::{Chosen, CloudEvent, Encoding, Event, EventFilter, Problem, Refusal, Whose};
 
 /// If several events are ready at the same time, they are sent together in chunks of about this
 /// size.
@@ -278,7 +278,7 @@ impl OpenStream {
         }
     }
 
-    fn json(&self, event: &DetailedEvent, chance: Option<Chance>) -> String {
+    fn json(&self, event: &Event, chance: Option<Chance>) -> String {
         let json = match self.format {
             Format::Plain | Format::Hex => serde_json::to_string(&WithChance::new(event, chance)),
             Format::Cloudevents => {

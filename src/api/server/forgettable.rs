@@ -14,7 +14,7 @@ use super::access::Pass;
 use super::extract::{Ask, Media, read_body};
 use super::host::Answer;
 use super::state::Member;
-use crate::{Encoding, ForgettableValue, Problem, Refusal};
+use crate::{Encoding, ForgettableValue, Problem, ProblemCode, Refusal};
 
 /// The maximum sizes of a key and a value, which are the same as in `records`.
 const KEY_BYTES_MAX: usize = 1024;
@@ -141,14 +141,19 @@ fn found<T>(holding: Holding<T>) -> Result<T, Problem> {
         }
         Holding::Forgotten => {
             let help = "The value was erased permanently. Its salted digest stays on the ledger.";
-            Problem::new(410, "forgotten", "this value was forgotten", help)
+            Problem::new(
+                410,
+                ProblemCode::Forgotten,
+                "this value was forgotten",
+                help,
+            )
         }
         Holding::Absent => {
             let message = "the key is not in a forgettable space (a key prefix whose values can be \
                            erased), or none of its retained versions has this salted digest";
             let help = "First submit a transaction that sets the key to the value's salted \
                         digest. If you have just done so, retry shortly.";
-            Problem::new(404, "absent", message, help)
+            Problem::new(404, ProblemCode::Absent, message, help)
         }
     })
 }

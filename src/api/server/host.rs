@@ -19,7 +19,7 @@ use super::deferred::DeferredAnswers;
 use super::forgettable::ForgettableHost;
 use crate::statements::Directory;
 use crate::{
-    About, Answers, Ballots, Checkpoints, Chosen, Clocks, DetailedBlock, DryRun, DryRunRequest,
+    About, Answers, Ballots, Block, Checkpoints, Chosen, Clocks, DryRun, DryRunRequest,
     EventFilter, EventProof, Faults, FormerKeys, Health, Membership, Operation, OverlayStatus,
     Page, Problem, ReadyCheck, Records, RecordsQuery, Refusal, Replication, SignedJobReport,
     Signers, Snapshot, Starting, StateProofs, Status, Transaction, UpgradeStatus, Usage,
@@ -164,7 +164,7 @@ pub trait Host: Send + Sync + 'static {
     /// # Errors
     ///
     /// [`Refusal::Pruned`] if the block was pruned.
-    fn block(&self, height: Height, page: Page) -> Answer<'_, DetailedBlock>;
+    fn block(&self, height: Height, page: Page) -> Answer<'_, Block>;
 
     /// Looks up a transaction by its client and sequence.
     ///

@@ -20,9 +20,8 @@ use super::proofs::{ABSENCE, OTHER_APPLICATION, record_map};
 use super::slots::Caller;
 use super::state::Member;
 use crate::{
-    CLOSED_CODE, Checkpoints, DetailedBlock, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX,
-    PAGE_TRANSACTIONS_MAX, PAGE_VIEWS_MAX, Page, Problem, Signers, Snapshot, Transaction, Value,
-    Views,
+    Block, Checkpoints, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX, PAGE_TRANSACTIONS_MAX,
+    PAGE_VIEWS_MAX, Page, Problem, ProblemCode, Signers, Snapshot, Transaction, Value, Views,
 };
 
 #[derive(Deserialize)]
@@ -105,7 +104,7 @@ pub(super) async fn block(
     Extension(pass): Extension<Pass>,
     Named(height): Named<u64>,
     Ask(query): Ask<PageQuery>,
-) -> Result<Json<WithChance<DetailedBlock>>, Problem> {
+) -> Result<Json<WithChance<Block>>, Problem> {
     let page = query.page(PAGE_TRANSACTIONS_MAX)?;
     // With `limit=0`, the response is only the header.
     if page.limit > 0 {
@@ -243,7 +242,7 @@ async fn value(
     let proving = Proving::of(query.certified, query.views);
     let value = member.host.value(key.clone(), proving);
     let value = match member.read_key(&key, value).await {
-        Err(problem) if problem.code == CLOSED_CODE && pass.limited().is_some() => {
+        Err(problem) if problem.code == ProblemCode::Closed && pass.limited().is_some() => {
             return Err(problem.with_help(CLOSED_FOR_PREFIX));
         }
         value => value?,
@@ -266,7 +265,7 @@ async fn value(
     };
 
     let help = "The key was never written, or it was deleted.";
-    let problem = Problem::new(404, "absent", "this key is absent", help);
+    let problem = Problem::new(404, ProblemCode::Absent, "this key is absent", help);
     let absent = Absent {
         problem: &problem,
         value: &value,

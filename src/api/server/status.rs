@@ -13,7 +13,7 @@ use super::access::{Need, Pass};
 use super::errors::respond;
 use super::extract::{Ask, NoQuery, switch};
 use super::state::{AppState, Member, Phase};
-use crate::{Clocks, Finding, Health, Problem, ReadyCheck, Status};
+use crate::{Clocks, Finding, Health, Problem, ProblemCode, ReadyCheck, Status};
 
 /// The content type of the OpenMetrics text format.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -105,7 +105,7 @@ pub(super) async fn ready(
     let names: Vec<_> = failed.iter().map(|check| check.name.as_str()).collect();
     let message = format!("not ready: {}", names.join(", "));
     let help = "Retry later, or check GET /readyz?verbose and the member's log output.";
-    let problem = Problem::new(503, "not_ready", message, help).retry_after(1_000);
+    let problem = Problem::new(503, ProblemCode::NotReady, message, help).retry_after(1_000);
 
     // Only the verbose form needs credentials, so the plain one must stay cheap.
     let health = match state.switch.phase() {

@@ -23,7 +23,7 @@ use super::extract::{Ask, Media, read_body};
 use super::host::Answer;
 use super::signed_body::{self, GROUP_FRAME_BYTES};
 use super::state::{AppState, Limits, Member};
-use crate::{Operation, Problem, ProvedAnswers, Settled, Submitted, Wait};
+use crate::{Answers, Operation, Problem, ProblemCode, Settled, Submitted, Wait};
 
 /// The maximum length of an operation's idempotency key.
 const ID_BYTES_MAX: usize = 128;
@@ -87,9 +87,12 @@ pub(super) async fn submit(
                 }
             };
             let deferred = wait(state, limit, answer).await;
-            let deferred = deferred.map_err(|problem| match &*problem.code {
-                "not_listed" => host.not_listed(&client),
-                _ => problem,
+            let deferred = deferred.map_err(|problem| {
+                if problem.code == ProblemCode::NotListed {
+                    host.not_listed(&client)
+                } else {
+                    problem
+                }
             })?;
 
             pass.remember(&deferred.answers.transactions);
@@ -198,7 +201,12 @@ fn check_id(operation: &Operation) -> Result<(), Problem> {
     let bytes = operation.id.as_ref().map_or(0, String::len);
     if bytes > ID_BYTES_MAX {
         let message = format!("the id has {bytes} bytes, at most {ID_BYTES_MAX} are allowed");
-        return Err(Problem::new(422, "invalid", message, "Use a shorter id."));
+        return Err(Problem::new(
+            422,
+            ProblemCode::Invalid,
+            message,
+            "Use a shorter id.",
+        ));
     }
     Ok(())
 }
@@ -223,7 +231,7 @@ async fn wait<T>(state: &AppState, limit: Duration, answer: Answer<'_, T>) -> Re
 
 /// Builds the response to a list of submitted transactions. The status is 200 unless every
 /// transaction was rejected, in which case it is the status of the first rejection.
-fn list(member: &Member, answers: &ProvedAnswers) -> Response {
+fn list(member: &Member, answers: &Answers) -> Response {
     let is_done = |settled: &Settled| matches!(settled, Settled::Done(_));
     let transactions = answers.transactions.as_slice();
     if let Some(Settled::Refused(refused)) = transactions.first()
@@ -246,7 +254,7 @@ fn list(member: &Member, answers: &ProvedAnswers) -> Response {
 }
 
 /// Extracts the result of the only transaction in a response, and attaches the certificate.
-fn one(mut answers: ProvedAnswers) -> Result<Submitted, Problem> {
+fn one(mut answers: Answers) -> Result<Submitted, Problem> {
     match answers.transactions.pop() {
         Some(Settled::Done(mut submitted)) => {
             if submitted.certificate.is_none() {
@@ -258,7 +266,7 @@ fn one(mut answers: ProvedAnswers) -> Result<Submitted, Problem> {
         None => {
             let help = "Check the member's log output.";
             let message = "the submission returned no result";
-            Err(Problem::new(500, "failed", message, help))
+            Err(Problem::new(500, ProblemCode::Failed, message, help))
         }
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use consortium_procedures::ledger::Progress;
 
-use crate::api::{DetailedBlock, DetailedTransaction};
+use crate::api::{Block, BlockTransaction};
 use crate::cli::shared::error_probability;
 use crate::cli::shared::outcome::describe_ordered;
 use crate::cli::shared::reads::proved;
@@ -53,7 +53,7 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<(), Failu
     error_probability::print(common, &block, chance, || block_table(&block))
 }
 
-fn block_table(block: &DetailedBlock) -> String {
+fn block_table(block: &Block) -> String {
     let header = &block.header;
     let kind = serde_json::to_value(block.kind).unwrap_or_default();
     let signers: Vec<String> = block.signers.iter().map(short).collect();
@@ -75,13 +75,12 @@ fn block_table(block: &DetailedBlock) -> String {
         ("transactions", block.transactions_count.to_string()),
     ]);
 
-    let row = |detailed: &DetailedTransaction| {
-        let transaction = &detailed.transaction;
+    let row = |transaction: &BlockTransaction| {
         let [operation, result] =
             describe_ordered(&transaction.operation, transaction.result.as_ref());
         vec![
             short(transaction.client),
-            or_dash(detailed.signer.as_ref()),
+            or_dash(transaction.signer.as_ref()),
             transaction.sequence.to_string(),
             operation,
             result,

@@ -80,11 +80,11 @@ pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
 
 async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
     let known = target.known.as_ref();
-    let (status, surroundings) = if first.is_ok() {
+    let (status, details) = if first.is_ok() {
         let api = &target.api;
-        let (status, surroundings) = tokio::join!(api.status(LIMIT), api.surroundings(LIMIT));
-        match (status, surroundings) {
-            (Ok(status), Ok(surroundings)) => (Some(status), Some(surroundings)),
+        let (status, details) = tokio::join!(api.status(LIMIT), api.status_details(LIMIT));
+        match (status, details) {
+            (Ok(status), Ok(details)) => (Some(status), Some(details)),
             (Err(_), _) | (_, Err(_)) => (None, None),
         }
     } else {
@@ -112,7 +112,7 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
         cause,
         evidence,
         note: status.and_then(|status| status.note),
-        warnings: surroundings.unwrap_or_default().warnings,
+        warnings: details.unwrap_or_default().warnings,
         views: views.unwrap_or_default(),
     }
 }

@@ -74,7 +74,10 @@ struct Applications {
 
 pub(crate) fn overlays(common: &Common) -> Result<(), Failure> {
     let mut overlays = Vec::new();
-    for plugin in consortium_overlays::overlays().map_err(duplicate_plugin)?.iter() {
+    for plugin in consortium_overlays::overlays()
+        .map_err(duplicate_plugin)?
+        .iter()
+    {
         let overlay = specimen(plugin.name)?;
         let parameter = |parameter: OverlayParameter| Parameter {
             name: parameter.name,

@@ -8,7 +8,7 @@ use clap::Args;
 use consortium_procedures::ledger::Progress;
 use serde_json::{Value, json};
 
-use crate::api::{DetailedEvent, Encoding};
+use crate::api::{Encoding, Event};
 use crate::application::records::{Moment, Query, Range, is_for_fields};
 use crate::blocks::Genesis;
 use crate::cli::shared::closing::listing::closings;
@@ -316,9 +316,9 @@ impl EntryReader<'_> {
     /// Decrypts an event. Returns `None` if it has no key under `prefix`.
     pub(crate) async fn event(
         &self,
-        mut event: DetailedEvent,
+        mut event: Event,
         prefix: &[u8],
-    ) -> Result<Option<DetailedEvent>, Failure> {
+    ) -> Result<Option<Event>, Failure> {
         let opened = self.entries.open_event(&mut event, prefix).await;
         let Some(errors) = opened.map_err(|error| self.failure(error))? else {
             return Ok(None);

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_datadir::member_dir::{first_member_dir, read_text};
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::founders::{self, InvalidGenesis};
@@ -66,9 +66,8 @@ impl From<InvalidGenesis> for Failure {
 }
 
 /// Tells the operator who can reach the new member.
-fn announce(dir: &Path, founder: &Founder, settings: &Settings) {
+fn announce(dir: &Path, founder: &Founder, config: &Config) {
     let Founder { name, address, .. } = founder;
-    let config = &settings.config;
     let api = format!("https://{}", config.listen_api);
 
     say(format!(

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::Health;
 use crate::application::records::Query;
 use crate::cli::shell::terminal;
-use crate::client::{Api, Members, Rules};
+use crate::client::{Api, Members, TrustRoot};
 use crate::committee::MemberId;
 use crate::crypto::Digest;
 
@@ -73,7 +73,7 @@ async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option
     let name = own?.member.clone();
 
     let member = Members::new([api.clone()], limit);
-    let rules = Rules::unchecked(Digest::ZERO, 1);
+    let rules = TrustRoot::unchecked(Digest::ZERO, 1);
     let page = member.query(query(&name), &rules).await.ok()?;
 
     let space_of = async |key| {

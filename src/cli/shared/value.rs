@@ -10,7 +10,7 @@ use consortium_sheets::Locale;
 use serde::Serialize;
 use tokio::task::block_in_place;
 
-use crate::api::{self, CLOSED_CODE, Encoding, Value};
+use crate::api::{self, Encoding, ProblemCode, Value};
 use crate::application::records::{Moment, Query, references_in};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
@@ -378,7 +378,7 @@ async fn certified(
             None => found = progress.read(read).await,
         }
     }
-    if matches!(&found, Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE)
+    if matches!(&found, Err(AskError::Problem(problem)) if problem.code == ProblemCode::Closed)
         && !args.needs_proof()
         && let asks = targets.asks()
         && let Some(value) = asks.agreed_closed_value(key, trust, progress.height).await

@@ -296,7 +296,7 @@ pub(crate) enum ErrorName {
 
 impl ErrorName {
     pub(crate) fn of_problem(problem: &Problem) -> Self {
-        Self::Code((*problem.code).into())
+        Self::Code(problem.code.to_string().into())
     }
 
     /// Returns the name for the result `code` of a transaction that the ledger has rejected.

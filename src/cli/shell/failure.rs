@@ -7,7 +7,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use crate::api::Problem;
+use crate::api::{Problem, ProblemCode};
 pub(crate) use crate::cli::shell::error_name::ErrorName;
 use crate::cli::shell::next_step::{NextStep, Piece, next, on_ledger};
 use crate::cli::shell::options::Common;
@@ -184,15 +184,17 @@ impl From<&Problem> for Failure {
             terminal::line(&problem.help).into()
         };
 
-        let first_attempt = match &*problem.code {
-            "already_executed" => Some(FirstAttempt::Succeeded),
-            "already_rejected" => Some(FirstAttempt::Failed),
-            _ => None,
+        let first_attempt = if problem.code == ProblemCode::AlreadyExecuted {
+            Some(FirstAttempt::Succeeded)
+        } else if problem.code == ProblemCode::AlreadyRejected {
+            Some(FirstAttempt::Failed)
+        } else {
+            None
         };
 
         Self {
             first_attempt,
-            is_unauthenticated: problem.code == "unauthenticated",
+            is_unauthenticated: problem.code == ProblemCode::Unauthenticated,
             ..Self::refused(
                 ErrorName::of_problem(problem),
                 terminal::line(&problem.message),
@@ -304,7 +306,13 @@ mod tests {
     #[test]
     fn the_json_line_escapes_the_code_of_an_error_response() {
         let code = "busy\n\"\u{9b}\u{202e}\u{e0041}";
-        let line = Failure::from(&Problem::new(503, code, "no", "wait")).to_json();
+        let line = Failure::from(&Problem::new(
+            503,
+            ProblemCode::Other(code.into()),
+            "no",
+            "wait",
+        ))
+        .to_json();
         assert!(line.bytes().all(|byte| byte.is_ascii_graphic()), "{line}");
 
         let parsed: serde_json::Value = serde_json::from_str(&line).expect("JSON");
@@ -314,7 +322,12 @@ mod tests {
 
     #[test]
     fn an_error_response_cannot_forge_advice() {
-        let problem = Problem::new(422, "invalid", "no\n  next: rm", "\x1b]0;title\x07");
+        let problem = Problem::new(
+            422,
+            ProblemCode::Invalid,
+            "no\n  next: rm",
+            "\x1b]0;title\x07",
+        );
         assert_eq!(
             Failure::from(&problem).to_string(),
             "error: no\\n  next: rm\n  next: \\u001b]0;title\\u0007"

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use consortium_client::{Api, ClientError, Discovery, KEYS_DISABLED_CODE, Keystore};
+use consortium_client::{Api, ClientError, Discovery, Keystore};
 use consortium_datadir::member_dir::has_keys;
 
+use crate::api::ProblemCode;
 use crate::blocks::Genesis;
 use crate::cli::shell::connections::Connections;
 use crate::cli::shell::failure::{ErrorName, Failure};
@@ -92,7 +93,9 @@ pub(crate) fn members(
     let expects_keys = is_chosen && key.is_ok() && common.ca.is_none();
     match on_own_thread(discovery.connect(urls))? {
         Ok(apis) => Ok(Some(apis)),
-        Err(ClientError::Refused { problem }) if problem.code == KEYS_DISABLED_CODE => Ok(None),
+        Err(ClientError::Refused { problem }) if problem.code == ProblemCode::KeysDisabled => {
+            Ok(None)
+        }
         Err(ClientError::Malformed { .. }) => Ok(None),
         Err(ClientError::Unreachable { .. } | ClientError::TimedOut { .. }) if !expects_keys => {
             Ok(None)

@@ -7,11 +7,11 @@ use consortium_procedures::ledger;
 use crate::blocks::Genesis;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::packaged;
-use crate::client::{Keystore, Rules};
+use crate::client::{Keystore, TrustRoot};
 
 /// Returns a root of trust that resumes from the committees that earlier runs have verified. Its
 /// proofs are short, so they need [`Targets::complete`] before they are saved.
-pub(crate) fn remembered(genesis: &Genesis) -> Result<Rules, Failure> {
+pub(crate) fn remembered(genesis: &Genesis) -> Result<TrustRoot, Failure> {
     Ok(ledger::remembered(genesis, keystore().as_ref())?)
 }
 

@@ -69,7 +69,9 @@ mod tests {
         let directive = format!("{ACCESS_MODULE}=warn");
         assert!(parsed.to_string().contains(&directive), "{parsed}");
 
-        let module = ACCESS_MODULE.replace("consortium_", "src/").replace("::", "/");
+        let module = ACCESS_MODULE
+            .replace("consortium_", "src/")
+            .replace("::", "/");
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(module + ".rs");
         assert!(file.is_file(), "{ACCESS_MODULE} has moved");
     }

@@ -16,7 +16,7 @@ use std::path::{self, Path, PathBuf};
 
 use clap::{ArgMatches, Command};
 use consortium_admin::Cluster;
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_datadir::member_dir;
 use serde_json::Value;
 
@@ -231,7 +231,7 @@ fn ledger_files(common: &Common) -> Vec<UsedFile> {
     for dir in &dirs {
         paths.extend(LEDGER_FILES.map(|name| dir.join(name)));
         paths.extend(member_dir::genesis_file(dir));
-        if let Ok(settings) = Settings::load(dir) {
+        if let Ok(settings) = Config::load(dir) {
             paths.extend([settings.api_certificate, settings.api_key].map(|name| dir.join(name)));
         }
 

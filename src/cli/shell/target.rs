@@ -15,7 +15,7 @@ use consortium_datadir::shell_quoting::word;
 pub(crate) use consortium_procedures::ledger::QUICK;
 use consortium_procedures::ledger::{Contacted, Ledger, Notice, Origin, RequestError};
 
-use crate::api::Standing;
+use crate::api::{ProblemCode, Standing};
 use crate::blocks::Genesis;
 use crate::blocks::proof::Proof;
 use crate::cli::shell::connections::Connections;
@@ -26,7 +26,7 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{say, warn};
 use crate::cli::shell::values::seconds;
 use crate::cli::shell::{key_access, packaged, terminal};
-use crate::client::{Api, AskError, Client, OTHER_LEDGER_CODE, Options, Rules};
+use crate::client::{Api, AskError, Client, Options, TrustRoot};
 use crate::crypto::SecretKey;
 
 /// One member to contact.
@@ -241,7 +241,7 @@ impl Targets {
     }
 
     /// See [`Ledger::trust`].
-    pub(crate) fn trust(&self) -> Result<&Rules, Failure> {
+    pub(crate) fn trust(&self) -> Result<&TrustRoot, Failure> {
         Ok(self.ledger.trust()?)
     }
 
@@ -251,7 +251,7 @@ impl Targets {
     }
 
     /// See [`Ledger::rules`].
-    pub(crate) async fn rules(&self) -> Result<Rules, Failure> {
+    pub(crate) async fn rules(&self) -> Result<TrustRoot, Failure> {
         Ok(self.ledger.rules().await?)
     }
 
@@ -353,7 +353,7 @@ impl From<RequestError> for Failure {
 fn unserved(members: &Contacted, error: &AskError) -> Failure {
     let places = members.addresses.join(", ");
     match error {
-        AskError::Problem(problem) if problem.code == OTHER_LEDGER_CODE => Failure::refused(
+        AskError::Problem(problem) if problem.code == ProblemCode::OtherLedger => Failure::refused(
             ErrorName::OtherLedger,
             format!("{places}: {}", terminal::line(&problem.message)),
             "check that --genesis, --api and --dir all refer to the same ledger",

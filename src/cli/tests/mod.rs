@@ -165,7 +165,10 @@ fn operations_are_parsed_from_arguments_and_lines() {
     };
     let absent = absent.to_bytes().expect("in bounds");
     let words = strings(&["cas", "k", "v"]);
-    assert_eq!(operation_of(&words, None, true, false).expect("a cas"), absent);
+    assert_eq!(
+        operation_of(&words, None, true, false).expect("a cas"),
+        absent
+    );
 }
 
 #[test]

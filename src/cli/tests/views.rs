@@ -19,9 +19,9 @@ use crate::cli::shared::verification::Report;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::target::Targets;
 use crate::cli::tests::words;
-use crate::client::{Api, Client, ClientError, Options, Rules, Shown, check_proof};
+use crate::client::{Api, Client, ClientError, Options, Shown, TrustRoot, check_proof};
 use crate::committee::{Height, ViewId};
-use crate::consortium::Record;
+use consortium_replica::Record;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -191,8 +191,8 @@ async fn signers_of_a_block_are_those_of_its_view() {
 async fn a_client_that_asks_for_the_height_learns_the_views_as_well() {
     let served = Served::start().await;
     let genesis = &served.world.genesis;
-    let rules = Rules::of(genesis).expect("a view");
-    let apis = Arc::new(crate::client::Doors(vec![served.api()]));
+    let rules = TrustRoot::of(genesis).expect("a view");
+    let apis = Arc::new(crate::client::HttpTransport(vec![served.api()]));
     let options = Options::default();
     let secret = crate::crypto::SecretKey::from_seed([5; 32]);
     let client = Client::new(apis, rules.clone(), &genesis.parameters, secret, options);

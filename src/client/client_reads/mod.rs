@@ -8,7 +8,7 @@ mod values;
 
 use std::sync::atomic::Ordering;
 
-use consortium_api::{CLOSED_CODE, Condition};
+use consortium_api::{Condition, ProblemCode};
 use tokio::time::Instant;
 
 use crate::connect::challenge::Attested;
@@ -63,10 +63,11 @@ impl Client {
         // A rejection counts only if f + 1 members give the same code.
         for error in &errors {
             if let AskError::Problem(problem) = error {
-                let is_same =
-                    |other: &&AskError| other.is_rejection() && other.has_code(&problem.code);
+                let is_same = |other: &&AskError| {
+                    other.is_rejection() && other.has_code(problem.code.clone())
+                };
                 let is_agreed = errors.iter().filter(is_same).count() > shared.rules.faults();
-                let is_final = error.is_proof_withheld() || error.has_code(CLOSED_CODE);
+                let is_final = error.is_proof_withheld() || error.has_code(ProblemCode::Closed);
                 if is_agreed || error.is_access_denied() || is_final {
                     let problem = problem.clone();
                     return Err(ClientError::Refused { problem });

@@ -1,10 +1,10 @@
 //! The queries of the `records` application (see `docs/use/records.md`).
 
 use bytes::Bytes;
+use consortium_api::ProblemCode;
 use consortium_application::records::{LIMIT, Moment, Query, Range};
 use consortium_crypto::{Digest, PublicKey};
 
-use crate::connect::denial::PROOF_WITHHELD;
 use crate::read::closed::frozen_page;
 use crate::read::records::PageRequest;
 use crate::read::withheld::PageContents;
@@ -105,7 +105,8 @@ impl Client {
     /// no proof, accepts the page that f + 1 members give.
     pub async fn query_contents(&self, query: Query) -> Result<PageContents, ClientError> {
         match self.query(query.clone()).await {
-            Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
+            Err(ClientError::Refused { problem }) if problem.code == ProblemCode::ProofWithheld => {
+            }
             proved => return proved.map(PageContents::from),
         }
 

@@ -1,9 +1,9 @@
 //! Reads the values of single keys.
 
 use bytes::Bytes;
+use consortium_api::ProblemCode;
 use consortium_application::records::Query;
 
-use crate::connect::denial::PROOF_WITHHELD;
 use crate::{CertifiedValue, Client, ClientError};
 
 impl Client {
@@ -41,7 +41,8 @@ impl Client {
     /// Fails like [`Client::get`].
     pub async fn get_value(&self, key: &[u8]) -> Result<Option<Bytes>, ClientError> {
         match self.get(key).await {
-            Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
+            Err(ClientError::Refused { problem }) if problem.code == ProblemCode::ProofWithheld => {
+            }
             Err(error) if error.is_closed_key() => return self.closed_value(key, error).await,
             found => return Ok(found?.value),
         }

@@ -56,5 +56,4 @@ impl Keyring {
         let submitted = self.client().accept_unopened(agreement).await;
         submitted.map_err(ConfidentialError::Client)
     }
-
 }

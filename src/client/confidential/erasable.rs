@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Problem, Submitted};
+use consortium_api::{Problem, ProblemCode, Submitted};
 use consortium_application::records::{
     Agreement, Code, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in,
     stand_in, with_size_class,
@@ -178,7 +178,7 @@ impl Keyring {
         };
 
         match self.client().inspect(&operation.into()).await {
-            Err(ClientError::Refused { problem }) if problem.code == "no_space" => {
+            Err(ClientError::Refused { problem }) if problem.code == ProblemCode::NoSpace => {
                 ClientError::Refused { problem }.into()
             }
             Ok(_) | Err(_) => error,
@@ -273,7 +273,7 @@ impl Keyring {
                        values can no longer be uploaded, so nothing more was written";
         let help = "Check the history of its keys, and repeat the write with a new id if it has \
                     had no effect.";
-        let problem = Problem::new(410, "expired", message, help);
+        let problem = Problem::new(410, ProblemCode::Expired, message, help);
         Err(ClientError::Refused { problem })
     }
 

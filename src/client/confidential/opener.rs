@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::ProblemCode;
 use consortium_application::records::{
     ConfidentialSpace, ENVELOPE_SALT, LIMIT_MAX, Query, Range, StoredGrant, digest_in,
     sealed_epoch, stand_in, without_epoch,
@@ -103,8 +104,8 @@ impl Fetched {
     fn of(found: Result<Option<Bytes>, AskError>) -> Result<Self, AskError> {
         match found {
             Ok(envelope) => Ok(envelope.map_or(Self::Forgotten, Self::Envelope)),
-            Err(error) if error.has_code("not_found") => Ok(Self::Lacking),
-            Err(error) if error.has_code("absent") => Ok(Self::Absent),
+            Err(error) if error.has_code(ProblemCode::NotFound) => Ok(Self::Lacking),
+            Err(error) if error.has_code(ProblemCode::Absent) => Ok(Self::Absent),
             Err(error) => Err(error),
         }
     }

@@ -231,4 +231,3 @@ fn is_sealed(difference: &Difference) -> Option<bool> {
     let value = version.value.as_ref()?;
     Some(Header::read(value).is_ok() || digest_in(value).is_some())
 }
-

@@ -5,16 +5,14 @@
 //! found (see `first_attempt`), the retry is sealed like it, and must then be equal to it.
 
 use bytes::Bytes;
-use consortium_api::Submitted;
+use consortium_api::{ProblemCode, Submitted};
 use consortium_application::records::{
     Condition, LIMIT_MAX, Query, Version, sealed_epoch, without_epoch,
 };
 
 use super::sealing::{Earlier, Write};
 use super::{ConfidentialError, Keyring, forms, is_private};
-use crate::write::first_attempt::{
-    ALREADY_REJECTED, GUESSES_MAX, ID_IN_USE, id_in_use, may_hide_retry,
-};
+use crate::write::first_attempt::{GUESSES_MAX, id_in_use, may_hide_retry};
 use crate::write::ids::id_of_attempt;
 use crate::{ClientError, Keystore};
 
@@ -26,7 +24,7 @@ const EPOCHS_MAX: usize = 3;
 pub(super) fn doubtful(outcome: &Result<Submitted, ConfidentialError>) -> Option<ClientError> {
     match outcome {
         Err(ConfidentialError::Client(error))
-            if may_hide_retry(error) || error.has_code(ID_IN_USE) =>
+            if may_hide_retry(error) || error.has_code(ProblemCode::IdInUse) =>
         {
             Some(error.clone())
         }
@@ -80,7 +78,7 @@ impl Keyring {
         let Err(ConfidentialError::Client(error)) = outcome else {
             return Ok(false);
         };
-        if !error.has_code(ALREADY_REJECTED) && !error.has_code(ID_IN_USE) {
+        if !error.has_code(ProblemCode::AlreadyRejected) && !error.has_code(ProblemCode::IdInUse) {
             return Ok(false);
         }
 

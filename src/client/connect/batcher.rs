@@ -23,8 +23,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::member_api::RATE_LIMITED;
 use crate::{AskError, lock};
+
+use consortium_api::ProblemCode;
 
 /// The most calls in one batch, which is also the most that members accept.
 pub(crate) const BATCH_MAX: usize = consortium_api::BATCH_MAX;
@@ -69,7 +70,7 @@ pub(crate) type SendBatch<Q, A> = Box<dyn FnOnce(Vec<Q>) -> BoxFuture<'static, A
 /// of the client's token do not let batches through.
 pub(crate) fn is_about_route(error: &AskError) -> bool {
     matches!(error, AskError::Malformed(_))
-        || error.has_code(RATE_LIMITED)
+        || error.has_code(ProblemCode::RateLimited)
         || error.is_access_denied()
         || error.is_proof_withheld()
 }
@@ -271,14 +272,14 @@ mod tests {
     #[test]
     fn an_error_that_one_call_can_cause_is_not_about_the_route() {
         for (status, code, expected) in [
-            (429, RATE_LIMITED, true),
-            (410, "closed", false),
-            (422, "invalid", false),
-            (422, "undeclared", false),
-            (503, "not_ready", false),
+            (429, ProblemCode::RateLimited, true),
+            (410, ProblemCode::Closed, false),
+            (422, ProblemCode::Invalid, false),
+            (422, ProblemCode::Undeclared, false),
+            (503, ProblemCode::NotReady, false),
         ] {
             let error = AskError::Problem(consortium_api::Problem::new(status, code, "", ""));
-            assert_eq!(is_about_route(&error), expected, "{code}");
+            assert_eq!(is_about_route(&error), expected, "{error:?}");
         }
         assert!(!is_about_route(&AskError::Silent));
     }

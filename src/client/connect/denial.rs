@@ -12,7 +12,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_api::Problem;
+use consortium_api::{Problem, ProblemCode};
 use consortium_committee::Sizes;
 use consortium_keyfiles::obstacles;
 use rustls::sign::CertifiedKey;
@@ -20,20 +20,7 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
 use crate::{AskError, ClientError};
 
-const UNAUTHENTICATED: &str = "unauthenticated";
-const FORBIDDEN: &str = "forbidden";
-/// The code of a temporary failure in which all but a few members have responded with `forbidden`.
-const MOSTLY_FORBIDDEN: &str = "mostly_forbidden";
-const PROXY_UNAUTHORIZED: &str = "proxy_unauthorized";
-const PROXY_FORBIDDEN: &str = "proxy_forbidden";
-const PROXY_TOO_LARGE: &str = "proxy_too_large";
-const TLS_FAILED: &str = "tls_failed";
-/// The code with which a member that uses TLS answers plain HTTP.
-const TLS_REQUIRED: &str = "tls_required";
-/// The code of a request whose answer is permitted, but whose proof would show keys that the token
-/// may not read. It is not a denial, because the client may have another way (see `withheld`).
-pub(crate) const PROOF_WITHHELD: &str = "proof_withheld";
-/// The status of a [`TLS_FAILED`] problem, for which no response exists. nginx logs the same number
+/// The status of a [`ProblemCode::TlsFailed`] problem, for which no response exists. nginx logs the same number
 /// for a certificate error.
 const TLS_STATUS: u16 = 495;
 /// The most characters that are quoted from one member's explanation.
@@ -58,12 +45,14 @@ impl AskError {
 
     /// Returns whether enough members withheld a proof because the token may not read every key.
     pub fn is_proof_withheld(&self) -> bool {
-        self.has_code(PROOF_WITHHELD)
+        self.has_code(ProblemCode::ProofWithheld)
     }
 
     /// Returns whether enough members refused a query or its proof because of the token's scopes.
     pub fn is_beyond_scopes(&self) -> bool {
-        self.is_proof_withheld() || self.has_code(FORBIDDEN) || self.has_code(MOSTLY_FORBIDDEN)
+        self.is_proof_withheld()
+            || self.has_code(ProblemCode::Forbidden)
+            || self.has_code(ProblemCode::MostlyForbidden)
     }
 
     /// Returns the error of a request that all members failed, given one error for each member.
@@ -92,21 +81,23 @@ impl ClientError {
 
 pub(crate) fn is_denial(problem: &Problem) -> bool {
     let codes = [
-        UNAUTHENTICATED,
-        FORBIDDEN,
-        PROXY_UNAUTHORIZED,
-        PROXY_FORBIDDEN,
-        PROXY_TOO_LARGE,
-        TLS_FAILED,
+        ProblemCode::Unauthenticated,
+        ProblemCode::Forbidden,
+        ProblemCode::ProxyUnauthorized,
+        ProblemCode::ProxyForbidden,
+        ProblemCode::ProxyTooLarge,
+        ProblemCode::TlsFailed,
     ];
-    codes.contains(&&*problem.code)
+    codes.contains(&problem.code)
 }
 
 /// Returns whether the only ones of the `listed` members that have not forbidden a read could all
 /// be faulty. A write with a narrow token then continues without that read, such as that of the
 /// rulebook, because one member that is down could otherwise stop it.
 pub(crate) fn exceeds_scopes(errors: &[AskError], listed: usize) -> bool {
-    let forbidden = errors.iter().filter(|error| error.has_code(FORBIDDEN));
+    let forbidden = errors
+        .iter()
+        .filter(|error| error.has_code(ProblemCode::Forbidden));
     forbidden.count() + Sizes::of(listed.max(1)).f >= listed
 }
 
@@ -114,7 +105,12 @@ pub(crate) fn exceeds_scopes(errors: &[AskError], listed: usize) -> bool {
 /// missing member may have wider scopes.
 pub(crate) fn mostly_forbidden(error: &AskError) -> AskError {
     let help = "use credentials with wider scopes, or wait for the members that are missing";
-    AskError::Problem(Problem::new(503, MOSTLY_FORBIDDEN, error.to_string(), help))
+    AskError::Problem(Problem::new(
+        503,
+        ProblemCode::MostlyForbidden,
+        error.to_string(),
+        help,
+    ))
 }
 
 /// The denials that one operation has received, at most one from each member.
@@ -209,18 +205,18 @@ pub(crate) fn of_response(
     token: Option<&str>,
 ) -> Option<Problem> {
     let (code, cause, help) = match said {
-        Some(said) if said.code == TLS_REQUIRED => {
+        Some(said) if said.code == ProblemCode::TlsRequired => {
             let help = "use https:// in the address";
             return Some(tls_failed(base, "this port requires TLS", help));
         }
         Some(said) if !is_denial(said) => return None,
         Some(said) if status == 403 => (
-            FORBIDDEN,
+            ProblemCode::Forbidden,
             quoted(&said.message, token),
             "ask the member's operator for a token with that scope (`consortium token add`)",
         ),
         Some(said) => (
-            UNAUTHENTICATED,
+            ProblemCode::Unauthenticated,
             quoted(&said.message, token),
             if token.is_some() {
                 "check that the token was issued by this member, or ask its operator for a new \
@@ -231,23 +227,23 @@ pub(crate) fn of_response(
             },
         ),
         None if status == 401 && token.is_some() => (
-            PROXY_UNAUTHORIZED,
+            ProblemCode::ProxyUnauthorized,
             "the proxy in front of the member rejected the token (HTTP 401)".into(),
             "ask the member's operator which credentials the proxy requires",
         ),
         None if status == 401 => (
-            PROXY_UNAUTHORIZED,
+            ProblemCode::ProxyUnauthorized,
             "the proxy in front of the member requires a valid user name and password (HTTP 401)"
                 .into(),
             "give them in the address, as in https://NAME:PASSWORD@HOST",
         ),
         None if status == 403 => (
-            PROXY_FORBIDDEN,
+            ProblemCode::ProxyForbidden,
             "the proxy in front of the member forbids this request (HTTP 403)".into(),
             "ask the member's operator which credentials the proxy requires",
         ),
         None if status == 413 => (
-            PROXY_TOO_LARGE,
+            ProblemCode::ProxyTooLarge,
             "the request is too large for the proxy in front of the member (HTTP 413)".into(),
             "ask the member's operator to allow bodies of 4 MiB (client_max_body_size in nginx)",
         ),
@@ -262,7 +258,7 @@ pub(crate) fn withheld(base: &str, said: &Problem, token: Option<&str>) -> Probl
     let message = format!("{base}: {}", quoted(&said.message, token));
     let help = "ask the member's operator for a token with the scope read, without a prefix \
                 (`consortium token add`)";
-    Problem::new(403, PROOF_WITHHELD, message, help)
+    Problem::new(403, ProblemCode::ProofWithheld, message, help)
 }
 
 /// Returns the denial for the member at `base`, which left an event out of an unfiltered stream.
@@ -272,7 +268,7 @@ pub(crate) fn skipped(base: &str, sequence: u64) -> Problem {
     );
     let help = "ask the member's operator for the scope read, without a prefix. If the command has \
                 the option --prefix, it can instead follow a prefix that the token may read";
-    Problem::new(403, FORBIDDEN, message, help)
+    Problem::new(403, ProblemCode::Forbidden, message, help)
 }
 
 /// Returns a member's explanation as one short line, without the token in case it was echoed.
@@ -327,7 +323,13 @@ pub(crate) fn unsigned_certificate(base: &str) -> Problem {
 
 /// Replaces the advice about tokens in `denied` with advice for one of the ledger's keys.
 pub(crate) fn advise_key(denied: &mut Problem) {
-    if [UNAUTHENTICATED, FORBIDDEN, PROOF_WITHHELD].contains(&&*denied.code) {
+    if [
+        ProblemCode::Unauthenticated,
+        ProblemCode::Forbidden,
+        ProblemCode::ProofWithheld,
+    ]
+    .contains(&denied.code)
+    {
         let help = "check --key. A key's own member names it with `consortium client add`, and \
                     sets its scopes with `consortium client allow`. A new company needs \
                     `consortium member invite`";
@@ -337,7 +339,7 @@ pub(crate) fn advise_key(denied: &mut Problem) {
 
 /// Returns whether a new greeting and a new token may avoid `error`.
 pub(crate) fn needs_new_session(error: &AskError) -> bool {
-    error.has_code(UNAUTHENTICATED) || error.has_code(TLS_FAILED)
+    error.has_code(ProblemCode::Unauthenticated) || error.has_code(ProblemCode::TlsFailed)
 }
 
 /// Describes `error` in one short line.
@@ -354,7 +356,7 @@ pub(crate) fn not_plain_http(base: &str) -> Problem {
 
 fn tls_failed(base: &str, cause: &str, help: &'static str) -> Problem {
     let message = format!("{base}: {}", quoted(cause, None));
-    Problem::new(TLS_STATUS, TLS_FAILED, message, help)
+    Problem::new(TLS_STATUS, ProblemCode::TlsFailed, message, help)
 }
 
 #[expect(

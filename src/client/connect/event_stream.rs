@@ -83,8 +83,8 @@ impl EventStream {
     /// Waits for the next event. After an error, the stream must not be used again.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
-            if let Chosen::Event(detailed) = self.step().await? {
-                return Ok(detailed.event);
+            if let Chosen::Event(event) = self.step().await? {
+                return Ok(*event);
             }
         }
     }

@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::statements::Directory;
 use consortium_api::{
-    Answers, Block, Checkpoints, Clocks, DetailedBlock, EventFilter, EventProof, Faults,
-    Membership, OverlayStatus, Problem, ProvedAnswers, RECEIPTS_MAX, Refused, Settled, Signers,
-    Snapshot, Standing, Status, Transaction, UserEventOrder, UserEvents, Value, Views, Wait,
+    Answers, Block, Checkpoints, Clocks, EventFilter, EventProof, Faults, Membership,
+    OverlayStatus, Problem, ProblemCode, RECEIPTS_MAX, Refused, Settled, Signers, Snapshot,
+    Standing, Status, Transaction, UserEventOrder, UserEvents, Value, Views, Wait,
 };
 use consortium_blocks::{Chance, time};
 use consortium_committee::{Height, ViewId};
@@ -45,8 +45,6 @@ const RESERVED_BYTES_MAX: usize = 4 << 20;
 pub(crate) const PATH_BYTES_MAX: usize = 7_000;
 /// The extra time that a submission waits, so that the member's own timeout error can arrive.
 const GRACE: Duration = Duration::from_millis(500);
-/// The error code of a request that exceeds the rate limit of a token or of a proxy.
-pub(crate) const RATE_LIMITED: &str = "rate_limited";
 /// The shortest pause after a rate limit, so that a member cannot make the client spin.
 const RATE_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The pause after a rate limit whose response does not give one.
@@ -269,21 +267,11 @@ impl Api {
 
     /// Returns a block with one page of its transactions, starting at the position `first`
     /// (`GET /v1/blocks/{height}`).
-    pub async fn detailed_block(
-        &self,
-        height: u64,
-        first: u32,
-        limit: Duration,
-    ) -> Result<DetailedBlock, AskError> {
+    pub async fn block(&self, height: u64, first: u32, limit: Duration) -> Result<Block, AskError> {
         let path = format!("/v1/blocks/{height}?first={first}");
-        let mut block: DetailedBlock = self.get(&path, limit).await?;
+        let mut block: Block = self.get(&path, limit).await?;
         block.time = time::write(block.header.timestamp_us);
         Ok(block)
-    }
-
-    /// Like [`Api::detailed_block`], but without the time and the signers' names.
-    pub async fn block(&self, height: u64, first: u32, limit: Duration) -> Result<Block, AskError> {
-        Ok(self.detailed_block(height, first, limit).await?.into())
     }
 
     /// Looks up a transaction by its client and sequence, with its offline proof if `with_proof` is
@@ -390,12 +378,12 @@ impl Api {
 
     /// Submits an encoded group of signed transactions, and waits for the stage `wait`
     /// (`POST /v1/transactions`). The results come with a Merkle proof if the member provides one.
-    pub async fn submit_proved(
+    pub async fn submit(
         &self,
         group: Bytes,
         wait: Wait,
         limit: Duration,
-    ) -> Result<ProvedAnswers, AskError> {
+    ) -> Result<Answers, AskError> {
         let wait = match wait {
             Wait::Ordered => "ordered",
             Wait::Executed => "executed",
@@ -412,7 +400,7 @@ impl Api {
             && let Ok(all) = serde_json::from_slice::<AllRefused>(&body)
         {
             let transactions = all.transactions.into_iter().map(Settled::Refused);
-            return Ok(ProvedAnswers {
+            return Ok(Answers {
                 certificate: None,
                 transactions: transactions.collect(),
                 proof: None,
@@ -423,16 +411,6 @@ impl Api {
         }
 
         crate::connect::submit_response::parse(&body).map_err(malformed)
-    }
-
-    /// Like [`Api::submit_proved`], but without the proof.
-    pub async fn submit(
-        &self,
-        group: Bytes,
-        wait: Wait,
-        limit: Duration,
-    ) -> Result<Answers, AskError> {
-        Ok(self.submit_proved(group, wait, limit).await?.into())
     }
 
     /// Returns what the member knows about its peers through gossip (`GET /v1/overlay`).
@@ -622,13 +600,17 @@ impl Api {
                 if token.and_then(Token::header) == bearer {
                     return Err(AskError::Problem(denied));
                 }
-            } else if status == 429 && said.as_ref().is_none_or(|said| said.code == RATE_LIMITED) {
+            } else if status == 429
+                && said
+                    .as_ref()
+                    .is_none_or(|said| said.code == ProblemCode::RateLimited)
+            {
                 let (pause, problem) = rate_limit(said, retry_after);
                 if pause >= patience.saturating_sub(start.elapsed()) {
                     return Err(AskError::Problem(problem));
                 }
                 sleep(pause).await;
-            } else if let Some(said) = said.filter(|said| said.code == denial::PROOF_WITHHELD) {
+            } else if let Some(said) = said.filter(|said| said.code == ProblemCode::ProofWithheld) {
                 // Otherwise any member could make a client do without proofs.
                 if !self.may_be_scoped() {
                     return Err(malformed(
@@ -665,7 +647,12 @@ enum Reply {
 fn rate_limit(said: Option<Problem>, retry_after: Option<HeaderValue>) -> (Duration, Problem) {
     let mut problem = said.unwrap_or_else(|| {
         let message = "the proxy in front of the member limits the rate of requests (HTTP 429)";
-        Problem::new(429, RATE_LIMITED, message, "send fewer requests")
+        Problem::new(
+            429,
+            ProblemCode::RateLimited,
+            message,
+            "send fewer requests",
+        )
     });
 
     let seconds = retry_after.and_then(|header| header.to_str().ok()?.parse().ok());

@@ -1,10 +1,10 @@
 //! Parses the response to a submission in one pass.
 //!
-//! [`ProvedAnswers`] has an untagged enum and a flattened field, so serde copies each result into
+//! [`Answers`] has an untagged enum and a flattened field, so serde copies each result into
 //! temporary maps before it reads it. The plain structs here read the usual response, in which no
 //! transaction was rejected, several times faster. Any other response takes the general path.
 
-use consortium_api::{Outcome, ProvedAnswers, Reply, Settled, Submitted, Wait};
+use consortium_api::{Answers, Outcome, Reply, Settled, Submitted, Wait};
 use consortium_blocks::receipts::GroupProof;
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, PublicKey};
@@ -47,8 +47,8 @@ impl<'de> Deserialize<'de> for Hex {
     }
 }
 
-/// Parses the JSON of [`ProvedAnswers`].
-pub(crate) fn parse(body: &[u8]) -> serde_json::Result<ProvedAnswers> {
+/// Parses the JSON of [`Answers`].
+pub(crate) fn parse(body: &[u8]) -> serde_json::Result<Answers> {
     // Checking the whole text once is cheaper than checking each string in it.
     let text = std::str::from_utf8(body).unwrap_or_default();
     let Ok(response) = serde_json::from_str::<Response>(text) else {
@@ -68,7 +68,7 @@ pub(crate) fn parse(body: &[u8]) -> serde_json::Result<ProvedAnswers> {
             reply: done.reply.map(|reply| *reply),
         }))
     });
-    Ok(ProvedAnswers {
+    Ok(Answers {
         certificate: response.certificate,
         transactions: settled.collect(),
         proof: response.proof,
@@ -98,10 +98,10 @@ mod tests {
         let refused = Settled::Refused(Refused {
             client,
             sequence: 4,
-            error: Problem::new(409, "conflict", "x", "y"),
+            error: Problem::new(409, consortium_api::ProblemCode::Conflict, "x", "y"),
         });
         for transactions in [vec![done.clone()], vec![done, refused]] {
-            let answers = ProvedAnswers {
+            let answers = Answers {
                 certificate: None,
                 transactions,
                 proof: None,
@@ -115,7 +115,7 @@ mod tests {
                 for byte in *b"0x\"\\}\xff" {
                     let mut json = json.clone();
                     json[at] = byte;
-                    let general = serde_json::from_slice::<ProvedAnswers>(&json).ok();
+                    let general = serde_json::from_slice::<Answers>(&json).ok();
                     assert_eq!(parse(&json).ok(), general, "byte {byte} at {at}");
                 }
             }

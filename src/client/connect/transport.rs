@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Answers, ProvedAnswers, Records, Status, Transaction, Value, Views, Wait};
+use consortium_api::{Answers, Records, Status, Transaction, Value, Views, Wait};
 use consortium_committee::{MemberId, ViewId};
 use consortium_crypto::PublicKey;
 use consortium_membership::Liveness;
@@ -38,19 +38,6 @@ pub trait Transport: Send + Sync + 'static {
         wait: Wait,
         limit: Duration,
     ) -> Asked<'_, Answers>;
-
-    /// Like [`Transport::submit`], but includes the Merkle proof of the results if the member
-    /// provides one.
-    fn submit_proved(
-        &self,
-        member: usize,
-        group: Bytes,
-        wait: Wait,
-        limit: Duration,
-    ) -> Asked<'_, ProvedAnswers> {
-        let asked = self.submit(member, group, wait, limit);
-        Box::pin(async move { asked.await.map(ProvedAnswers::from) })
-    }
 
     /// Looks up a transaction by its client and sequence, with its offline proof.
     ///
@@ -175,16 +162,6 @@ impl Transport for HttpTransport {
         limit: Duration,
     ) -> Asked<'_, Answers> {
         Box::pin(self.0[member].submit(group, wait, limit))
-    }
-
-    fn submit_proved(
-        &self,
-        member: usize,
-        group: Bytes,
-        wait: Wait,
-        limit: Duration,
-    ) -> Asked<'_, ProvedAnswers> {
-        Box::pin(self.0[member].submit_proved(group, wait, limit))
     }
 
     fn transaction(

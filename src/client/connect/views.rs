@@ -6,7 +6,7 @@
 //! request continues after the steps that other requests have added, so a slow member delays only
 //! the requests that were sent to it.
 
-use consortium_api::{ProvedAnswers, Settled};
+use consortium_api::{Answers, Settled};
 use consortium_blocks::{Step, ViewChain};
 use consortium_committee::ViewId;
 use consortium_crypto::Verifier;
@@ -114,7 +114,7 @@ pub(crate) async fn approach(
 
 /// Returns whether a member's response (`answers`) has a certificate or a reply from a newer
 /// committee than the client has verified.
-pub(crate) fn is_ahead(rules: &TrustRoot, answers: &ProvedAnswers) -> bool {
+pub(crate) fn is_ahead(rules: &TrustRoot, answers: &Answers) -> bool {
     let settled = answers.transactions.iter().filter_map(|one| match one {
         Settled::Done(submitted) => Some(submitted),
         Settled::Refused(_) => None,

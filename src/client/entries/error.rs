@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, Submitted};
+use consortium_api::{ProblemCode, Submitted};
 use consortium_application::code_name;
 use consortium_application::records::FieldError;
 use consortium_membership::register::LimitRefusal;
@@ -209,7 +209,7 @@ impl Error {
     /// Returns whether the source claims that it lacks a closed key. Nothing has proved that yet.
     pub fn claims_closed(&self) -> bool {
         matches!(self, Self::NoBook)
-            || matches!(self, Self::Read(error) if error.has_code(CLOSED_CODE))
+            || matches!(self, Self::Read(error) if error.has_code(ProblemCode::Closed))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decrypts whole operations, for the callers that show events and agreements instead of entries.
 
 use bytes::Bytes;
-use consortium_api::{DetailedEvent, Event};
+use consortium_api::Event;
 use consortium_application::Application;
 use consortium_application::records::{Agreement, Operation, Query, Records, Transaction};
 use consortium_crypto::PublicKey;
@@ -24,19 +24,19 @@ impl Entries {
     /// `None` if the event is known to have no key under `prefix`.
     pub async fn open_event(
         &self,
-        event: &mut DetailedEvent,
+        event: &mut Event,
         prefix: &[u8],
     ) -> Result<Option<Vec<ConfidentialError>>, Error> {
         let records = Records::new();
-        let operation = match event.event.operation.as_str() {
+        let operation = match event.operation.as_str() {
             Some(digits) => hex::decode(digits).ok(),
-            None => records.operation_from_json(&event.event.operation).ok(),
+            None => records.operation_from_json(&event.operation).ok(),
         };
         let Some(operation) = operation else {
             return Ok(Some(Vec::new()));
         };
 
-        let Some(sealer) = self.sealer_of(&operation, &event.event).await? else {
+        let Some(sealer) = self.sealer_of(&operation, event).await? else {
             let keys = records.keys(&operation);
             let may_match = keys.is_empty() || keys.iter().any(|key| may_concern(key, prefix));
             return Ok(may_match.then(Vec::new));
@@ -49,8 +49,8 @@ impl Entries {
             return Ok(None);
         }
 
-        event.event.operation = records.operation_to_json(&opened);
-        let named = DetailedEvent::new(event.event.clone(), 0, None, &records.keys(&opened));
+        event.operation = records.operation_to_json(&opened);
+        let named = event.clone().described(0, &records.keys(&opened));
         event.subject = named.subject;
 
         let errors = failures.into_iter().map(ConfidentialError::without_request);

@@ -3,6 +3,7 @@
 //! Unlike a listing, this cannot continue in a newer state if the members no longer hold the first
 //! one, so it starts again.
 
+use consortium_api::ProblemCode;
 use consortium_application::records::{LIMIT_MAX, Query, Range};
 use consortium_committee::Height;
 
@@ -45,7 +46,7 @@ impl Entries {
                     origin.complete(file.proof_mut()).await?;
                     return Ok(file);
                 }
-                Err(Error::Read(error)) if error.has_code("pruned") => {}
+                Err(Error::Read(error)) if error.has_code(ProblemCode::Pruned) => {}
                 Err(error) => return Err(error),
             }
         }

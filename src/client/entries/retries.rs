@@ -11,13 +11,14 @@
 //! - A write that was built from reads gets `conflict` only if it contradicts the first attempt,
 //!   or if that has failed. Enforced by `explain_conflict`.
 
+use consortium_api::ProblemCode;
 use consortium_crypto::sha256;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
 use crate::confidential::{ConfidentialError, split};
-use crate::write::first_attempt::{ID_IN_USE, id_in_use};
+use crate::write::first_attempt::id_in_use;
 use crate::write::ids::id_of_attempt;
 use crate::{Client, ClientError, Keystore};
 
@@ -94,7 +95,7 @@ impl Entries {
         error: ClientError,
     ) -> Error {
         // A plan also gives up if it cannot be built like the first attempt.
-        let is_unlike_first = checked.needs_plan() && error.has_code(ID_IN_USE);
+        let is_unlike_first = checked.needs_plan() && error.has_code(ProblemCode::IdInUse);
         if error != ClientError::Conflict && !is_unlike_first {
             return error.into();
         }
@@ -131,7 +132,7 @@ impl Entries {
         let client = &self.writer()?.client;
         let found = match client.first_attempt(named, Vec::new()).await {
             // A former key has used the id, but its operation is gone.
-            Err(error) if error.has_code(ID_IN_USE) => None,
+            Err(error) if error.has_code(ProblemCode::IdInUse) => None,
             found => found?,
         };
         let Some(first) = found else {
@@ -171,7 +172,8 @@ fn is_refusal(error: &Error) -> bool {
 
         // An operation that is invalid now has always been.
         Error::Client(error @ ClientError::Refused { problem }) => {
-            error.is_closed_key() || problem.status == NOT_ALLOWED && problem.code != "invalid"
+            error.is_closed_key()
+                || problem.status == NOT_ALLOWED && problem.code != ProblemCode::Invalid
         }
 
         Error::Confidential(_)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 
 use bytes::Bytes;
-use consortium_api::{Submitted, Wait};
+use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::{Condition, FieldSet, Operation, Query, Transaction, Update};
 use consortium_committee::Height;
@@ -239,7 +239,7 @@ impl Entries {
         let (submitted, keys) = match Box::pin(submitted).await {
             Ok((submitted, keys)) => (Some(unless_rejected(submitted)?), keys),
             Err(Error::Client(ClientError::Refused { problem }))
-                if id.is_some() && problem.code == "already_executed" =>
+                if id.is_some() && problem.code == ProblemCode::AlreadyExecuted =>
             {
                 Box::pin(self.require_delivery(&checked, &action)).await?;
                 (None, Vec::new())

@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use consortium_api::{Chosen, DetailedEvent, EventFilter, Usage};
+use consortium_api::{Chosen, Event, EventFilter, ProblemCode, Usage};
 use consortium_application::kv;
 use consortium_application::records::{record_of_part, without_epoch};
 use consortium_blocks::time;
@@ -73,7 +73,7 @@ pub struct Feed {
     tail: Tail,
     position: Position,
     /// The event that has been taken from `tail`, but whose changes are not in `ready` yet.
-    event: Option<DetailedEvent>,
+    event: Option<Event>,
     ready: VecDeque<Change>,
     /// The height at which the members last reported on their removals.
     removals_height: Height,
@@ -219,22 +219,23 @@ impl Feed {
     /// Reads one event, and queues its changes.
     #[crate::compiled_once]
     async fn advance(&mut self) -> Result<(), AskError> {
-        let detailed = match &self.event {
+        let event = match &self.event {
             Some(event) => event,
             None => match self.tail.step().await {
                 Ok(Chosen::Event(event)) => self.event.insert(*event),
                 Ok(Chosen::Passed { .. }) => return Err(malformed("an event was left out")),
-                Err(error) if error.has_code("pruned") => return self.skip_pruned(error).await,
+                Err(error) if error.has_code(ProblemCode::Pruned) => {
+                    return self.skip_pruned(error).await;
+                }
                 Err(error) => return Err(error),
             },
         };
 
-        let event = &detailed.event;
-        let time_us = detailed.time.as_deref().and_then(time::read);
+        let time_us = event.time.as_deref().and_then(time::read);
         let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
         let base = Change {
             client: Some(event.client),
-            signers: Vec::from_iter(detailed.signer.clone()),
+            signers: Vec::from_iter(event.signer.clone()),
             ..Change::new(Kind::Put, event.sequence, event.height, time_us)
         };
 

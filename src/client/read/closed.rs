@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, ForgettableValue, Records, Value, first_key};
+use consortium_api::{ForgettableValue, ProblemCode, Records, Value, first_key};
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_application::records::{Closing, Next, Phase, Query, Range, digest_in, stand_in};
 use consortium_application::{Service, offers};
@@ -34,7 +34,7 @@ use crate::{Api, AskError, CertifiedValue, ClientError, Members, Page, Proved, T
 impl ClientError {
     /// Returns whether the members no longer have the key, because its prefix is closed.
     pub fn is_closed_key(&self) -> bool {
-        matches!(self, Self::Refused { problem } if problem.code == CLOSED_CODE)
+        matches!(self, Self::Refused { problem } if problem.code == ProblemCode::Closed)
     }
 }
 
@@ -208,7 +208,7 @@ impl Members {
 
         let height = match &found {
             Ok(value) if value.may_be_closed(rules) => value.height,
-            Err(error) if error.has_code(CLOSED_CODE) => Height(0),
+            Err(error) if error.has_code(ProblemCode::Closed) => Height(0),
             Ok(_) | Err(_) => return found,
         };
 
@@ -267,7 +267,7 @@ impl Members {
         let limit = self.limit;
         let question = |api: Api| async move {
             match api.value(key, true, limit).await {
-                Err(error) if error.has_code(CLOSED_CODE) => Ok(true),
+                Err(error) if error.has_code(ProblemCode::Closed) => Ok(true),
                 value => value.map(|_| false),
             }
         };

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consortium_api::{Chosen, DetailedBlock, DetailedEvent, EventFilter, Problem};
+use consortium_api::{Block, Chosen, Event, EventFilter, Problem, ProblemCode};
 use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
 
 use super::freshness::first_proof;
 use super::prover::Prover;
 use super::witnesses::{Tally, Vote, contains, events_of, poll};
-use crate::connect::denial::{PROOF_WITHHELD, is_denial};
+use crate::connect::denial::is_denial;
 use crate::connect::hedge::Hedge;
 use crate::connect::views;
 use crate::error::malformed;
@@ -107,7 +107,7 @@ impl EventVerifier {
         filter: &EventFilter,
         claims: &mut VecDeque<Chosen>,
     ) -> Result<VecDeque<Chosen>, Rejected> {
-        let mut events: Vec<&DetailedEvent> = Vec::new();
+        let mut events: Vec<&Event> = Vec::new();
         for claim in claims.iter() {
             if let Chosen::Event(event) = claim {
                 events.push(event);
@@ -140,10 +140,10 @@ impl EventVerifier {
     async fn events(
         &self,
         member: usize,
-        claims: &[&DetailedEvent],
+        claims: &[&Event],
         accepts_hex: bool,
     ) -> Result<Vec<CheckedEvent>, Rejected> {
-        let sequences: Vec<u64> = claims.iter().map(|claim| claim.event.sequence).collect();
+        let sequences: Vec<u64> = claims.iter().map(|claim| claim.sequence).collect();
         let mut proved = self.batch_proof(&sequences).await;
         // A narrow token is denied the whole proof because of one event, which may be a later one.
         if sequences.len() > 1 && proved.as_ref().is_err_and(AskError::is_proof_withheld) {
@@ -191,7 +191,9 @@ impl EventVerifier {
     /// Returns the error for the event `sequence`, for which no member has given a valid proof.
     fn without_proof(&self, sequence: u64, error: AskError) -> Rejected {
         match error {
-            AskError::Problem(problem) if is_denial(&problem) || problem.code == PROOF_WITHHELD => {
+            AskError::Problem(problem)
+                if is_denial(&problem) || problem.code == ProblemCode::ProofWithheld =>
+            {
                 denied(sequence, problem)
             }
             // The invalid proof can only have come from the member that streamed the event.
@@ -209,7 +211,7 @@ impl EventVerifier {
         accepts_hex: bool,
     ) -> Result<(), Rejected> {
         let changes_names =
-            |checked: &CheckedEvent| checked.event.event.operation.get("ledger").is_some();
+            |checked: &CheckedEvent| checked.event.operation.get("ledger").is_some();
         let may_change_names = events.iter().any(changes_names);
         if may_change_names {
             lock(&self.memory).names.clear();
@@ -249,7 +251,7 @@ impl EventVerifier {
                 signer: event.signer.clone(),
                 until_us: header.timestamp_us.saturating_add(NAME_LIFETIME_US),
             };
-            names.insert(event.event.client, name);
+            names.insert(event.client, name);
         }
         Ok(())
     }
@@ -257,7 +259,7 @@ impl EventVerifier {
     /// Returns whether the event's signer name matches the genesis file or was confirmed recently.
     fn is_named(&self, checked: &CheckedEvent) -> bool {
         let CheckedEvent { event, header, .. } = checked;
-        let client = &event.event.client;
+        let client = &event.client;
         let signer = &event.signer;
         let mut founders = self
             .rules
@@ -314,10 +316,10 @@ impl EventVerifier {
     /// Verifies the events in a block from `member`, and compares the unproved fields with other
     /// members. Returns whether the header and every transaction were proved or confirmed.
     #[crate::compiled_once]
-    async fn block(&self, member: usize, block: &DetailedBlock) -> Result<bool, Rejected> {
+    async fn block(&self, member: usize, block: &Block) -> Result<bool, Rejected> {
         let height = block.header.height.0;
         let events = events_of(block);
-        let claims: Vec<&DetailedEvent> = events.iter().collect();
+        let claims: Vec<&Event> = events.iter().collect();
         let mut rest = &claims[..];
         while !rest.is_empty() {
             let checked = self.events(member, rest, false).await?;
@@ -386,7 +388,7 @@ impl EventVerifier {
 
 /// A block that has been checked against proofs and other members, without finding a contradiction.
 pub struct CheckedBlock {
-    pub block: DetailedBlock,
+    pub block: Block,
     /// Whether the block's header and all its transactions were confirmed, either by proofs or by
     /// other members.
     pub is_verified: bool,
@@ -421,16 +423,16 @@ impl Members {
 fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter) -> Chosen {
     let keys = keys.unwrap_or_else(|| vec![filter.prefix.clone()]);
     // The operations of agreements are always in hex.
-    let operation = match event.event.operation.as_str() {
+    let operation = match event.operation.as_str() {
         Some(digits) if filter.party.is_some() => hex::decode(digits).unwrap_or_default(),
         Some(_) | None => Vec::new(),
     };
 
     let name = event.signer.as_deref();
-    if filter.takes(&keys, &event.event.client, name) && filter.takes_agreement(&operation, name) {
+    if filter.takes(&keys, &event.client, name) && filter.takes_agreement(&operation, name) {
         return Chosen::Event(Box::new(event));
     }
-    let last = event.event.sequence;
+    let last = event.sequence;
     Chosen::Passed { last }
 }
 

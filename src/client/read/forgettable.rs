@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, ForgettableValue};
+use consortium_api::{ForgettableValue, ProblemCode};
 use consortium_application::records::{LIMIT_MAX, Query, digest_in, stand_in};
 use consortium_committee::{Height, Sizes};
 
@@ -67,7 +67,9 @@ impl Members {
         let found = self.forgettable_with_salt(key, stored).await;
         let is_gone = match &found {
             Ok(value) => value.is_none(),
-            Err(error) => error.has_code("absent") || error.has_code(CLOSED_CODE),
+            Err(error) => {
+                error.has_code(ProblemCode::Absent) || error.has_code(ProblemCode::Closed)
+            }
         };
         let listed = self.current().apis.len();
         let is_one_enough = listed <= 1 || faults.max(Sizes::of(listed).f) == 0;
@@ -146,7 +148,7 @@ fn is_same_answer(one: &Downloaded, other: &Downloaded) -> bool {
     match one {
         Ok(_) => other.is_ok(),
         Err(AskError::Problem(problem)) => {
-            matches!(other, Err(error) if error.has_code(&problem.code))
+            matches!(other, Err(error) if error.has_code(problem.code.clone()))
         }
         Err(_) => false,
     }
@@ -154,7 +156,7 @@ fn is_same_answer(one: &Downloaded, other: &Downloaded) -> bool {
 
 fn none_if_forgotten(downloaded: Downloaded) -> Result<Option<SaltAndValue>, AskError> {
     match downloaded {
-        Err(error) if error.has_code("forgotten") => Ok(None),
+        Err(error) if error.has_code(ProblemCode::Forgotten) => Ok(None),
         downloaded => downloaded.map(Some),
     }
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_application::records::{Moment, Query};
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
@@ -190,7 +190,7 @@ impl Members {
 
         if !found
             .as_ref()
-            .is_err_and(|error| error.has_code(CLOSED_CODE))
+            .is_err_and(|error| error.has_code(ProblemCode::Closed))
         {
             return found;
         }

@@ -9,7 +9,7 @@
 //! members' log of clients must show the revocation, or the stream must have seen the key with a
 //! name. No proof shows either, so f + 1 members must agree.
 
-use consortium_api::{Ballots, Event, Problem, Signers};
+use consortium_api::{Ballots, Event, Problem, ProblemCode, Signers};
 use consortium_application::Application;
 use consortium_application::records::Records;
 use consortium_committee::Height;
@@ -20,8 +20,6 @@ use consortium_membership::register::is_own;
 
 use super::withheld::since;
 use crate::{Api, AskError, Members};
-
-const KEY_REPLACED: &str = "key_replaced";
 
 /// Tracks whether a follower's key still has its name, according to the members.
 pub(super) struct KeyWatch {
@@ -38,7 +36,7 @@ pub(super) struct KeyWatch {
 impl AskError {
     /// Returns whether a follower cannot continue, because its key has lost its name.
     pub fn is_key_replaced(&self) -> bool {
-        self.has_code(KEY_REPLACED)
+        self.has_code(ProblemCode::KeyReplaced)
     }
 }
 
@@ -75,7 +73,7 @@ impl KeyWatch {
 
         Err(AskError::Problem(Problem::new(
             409,
-            KEY_REPLACED,
+            ProblemCode::KeyReplaced,
             "the reader's key has been replaced or revoked, so only its new key can continue",
             "restart the program with the new key, from the same position",
         )))

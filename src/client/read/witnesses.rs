@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consortium_api::{DetailedBlock, DetailedEvent, Event};
+use consortium_api::{Block, Event};
 
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::malformed;
@@ -104,12 +104,8 @@ pub(crate) async fn poll<F: Future<Output = Vote>>(
 
 impl Api {
     /// Fetches all pages of the block at `height`. `limit` applies to each page.
-    pub async fn whole_block(
-        &self,
-        height: u64,
-        limit: Duration,
-    ) -> Result<DetailedBlock, AskError> {
-        let mut block = self.detailed_block(height, 0, limit).await?;
+    pub async fn whole_block(&self, height: u64, limit: Duration) -> Result<Block, AskError> {
+        let mut block = self.block(height, 0, limit).await?;
         if block.header.height.0 != height || block.digest != block.header.digest() {
             let reason = format!(
                 "the member returned a header with the wrong height or digest for block \
@@ -125,7 +121,7 @@ impl Api {
                 return Ok(block);
             }
 
-            let page = self.detailed_block(height, have, limit).await?;
+            let page = self.block(height, have, limit).await?;
             if page.transactions.is_empty() {
                 return Err(malformed("a page of the block's transactions is empty"));
             }
@@ -141,12 +137,11 @@ impl Api {
 
 /// Returns the events of a whole block. A transaction that occurs twice in a block executes only
 /// once, so it yields one event.
-pub(crate) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
+pub(crate) fn events_of(block: &Block) -> Vec<Event> {
     let header = &block.header;
     let mut seen = BTreeSet::new();
     let mut events = Vec::new();
-    for detailed in &block.transactions {
-        let transaction = &detailed.transaction;
+    for transaction in &block.transactions {
         if let Some(result) = &transaction.result
             && seen.insert((transaction.client, transaction.sequence))
         {
@@ -158,28 +153,33 @@ pub(crate) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
                 client_sequence: transaction.sequence,
                 operation: transaction.operation.clone(),
                 result: result.clone(),
+                time: None,
+                signer: transaction.signer.clone(),
+                subject: None,
             };
-            let signer = detailed.signer.clone();
-            events.push(DetailedEvent::new(event, header.timestamp_us, signer, &[]));
+            events.push(event.described(header.timestamp_us, &[]));
         }
     }
 
     let first = header.receipts.size.saturating_sub(events.len() as u64);
-    for DetailedEvent { event, .. } in &mut events {
+    for event in &mut events {
         event.sequence = first + u64::from(event.index);
     }
     events
 }
 
 /// Returns whether `block` contains all the claimed events, with the same signer and time.
-pub(crate) fn contains(block: &DetailedBlock, claims: &[Cow<DetailedEvent>]) -> bool {
+pub(crate) fn contains(block: &Block, claims: &[Cow<Event>]) -> bool {
     let events = events_of(block);
     claims.iter().all(|claim| {
-        events
-            .get(claim.event.index as usize)
-            .is_some_and(|theirs| {
-                let is_timed = claim.time.is_none() || claim.time == theirs.time;
-                theirs.event == claim.event && theirs.signer == claim.signer && is_timed
-            })
+        events.get(claim.index as usize).is_some_and(|theirs| {
+            // A block shows no subjects, and a claim need not state a time.
+            let expected = Event {
+                time: claim.time.as_ref().and(theirs.time.clone()),
+                subject: claim.subject.clone(),
+                ..theirs.clone()
+            };
+            expected == **claim
+        })
     })
 }

@@ -3,9 +3,9 @@
 
 use super::*;
 
-type Lie = fn(&mut ProvedAnswers);
+type Lie = fn(&mut Answers);
 
-fn change(answers: &mut ProvedAnswers, change: impl Fn(&mut Submitted)) {
+fn change(answers: &mut Answers, change: impl Fn(&mut Submitted)) {
     for settled in &mut answers.transactions {
         if let Settled::Done(submitted) = settled {
             change(submitted);
@@ -186,8 +186,13 @@ impl Transport for Plain {
     }
 
     fn submit(&self, member: usize, group: Bytes, wait: Wait, _: Duration) -> Asked<'_, Answers> {
-        let asked = self.0.submit_proved(member, group, wait, Duration::ZERO);
-        Box::pin(async move { asked.await.map(Answers::from) })
+        let asked = self.0.submit(member, group, wait, Duration::ZERO);
+        Box::pin(async move {
+            asked.await.map(|answers| Answers {
+                proof: None,
+                ..answers
+            })
+        })
     }
 
     fn status(&self, member: usize) -> Asked<'_, Status> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{
-    Answers, MemberName, Order, Outcome, Problem, ProvedAnswers, Refused, Reply, Role, Settled,
+    Answers, MemberName, Order, Outcome, Problem, ProblemCode, Refused, Reply, Role, Settled,
     Status, Submitted, Tip, ViewEntry, Views, Wait, reply_statement,
 };
 use consortium_blocks::proof::{Proof, TransactionProof};
@@ -56,7 +56,7 @@ enum Acts {
     /// Gives a certificate that nobody signed.
     Forges,
     /// Says something else than what is so.
-    Lies(fn(&mut ProvedAnswers)),
+    Lies(fn(&mut Answers)),
     /// Gives no path, as through a custom transport.
     GivesNoPath,
     /// Answers nothing, not even how it is.
@@ -252,7 +252,7 @@ impl World {
         (tree, vec![before, block])
     }
 
-    fn answers(&self, member: usize, bytes: &Bytes, wait: Wait) -> ProvedAnswers {
+    fn answers(&self, member: usize, bytes: &Bytes, wait: Wait) -> Answers {
         let receipts = self.receipts(&self.group(bytes));
         let (tree, headers) = self.log(&receipts);
         let block = headers[1].digest();
@@ -263,7 +263,7 @@ impl World {
             let submitted = self.submitted(member, receipt, block, wait);
             Settled::Done(Box::new(submitted))
         });
-        ProvedAnswers {
+        Answers {
             certificate: (wait == Wait::Durable).then(|| self.certify(self.height(), block)),
             transactions: settled.collect(),
             proof: is_bound.then(|| GroupProof {
@@ -343,23 +343,13 @@ impl Transport for World {
         self.listed
     }
 
-    fn submit(&self, _: usize, _: Bytes, _: Wait, _: Duration) -> Asked<'_, Answers> {
-        panic!("a client of this version asks for proofs too");
-    }
-
-    fn submit_proved(
-        &self,
-        member: usize,
-        group: Bytes,
-        wait: Wait,
-        _: Duration,
-    ) -> Asked<'_, ProvedAnswers> {
+    fn submit(&self, member: usize, group: Bytes, wait: Wait, _: Duration) -> Asked<'_, Answers> {
         let acts = self.acts.lock().expect("no test panics here")[member];
         let mut sent = self.sent.lock().expect("no test panics here");
         sent.push((member, group.clone(), Instant::now()));
         Box::pin(async move {
             if self.transactions(&group)[0].expiry == Height(0) {
-                let problem = Problem::new(410, "expired", "expired", "help");
+                let problem = Problem::new(410, ProblemCode::Expired, "expired", "help");
                 return Err(AskError::Problem(problem));
             }
 
@@ -383,13 +373,14 @@ impl Transport for World {
                 Acts::Silent | Acts::Hangs => std::future::pending().await,
                 Acts::Gone => return Err(AskError::Broken("connection refused".into())),
                 Acts::Denies => {
-                    let problem = Problem::new(401, "unauthenticated", "expired", "help");
+                    let problem =
+                        Problem::new(401, ProblemCode::Unauthenticated, "expired", "help");
                     return Err(AskError::Problem(problem));
                 }
                 Acts::Refuses(status, retry_after_ms) => {
                     return Err(AskError::Problem(Problem {
                         retry_after_ms,
-                        ..Problem::new(status, "code", "refused", "help")
+                        ..Problem::new(status, ProblemCode::Failed, "refused", "help")
                     }));
                 }
             }
@@ -411,7 +402,8 @@ impl Transport for World {
             Acts::Denies => None,
             Acts::Silent | Acts::Refuses(..) | Acts::Gone | Acts::Forges | Acts::Lies(_) => None,
         };
-        let none = || AskError::Problem(Problem::new(404, "not_found", "unknown", "help"));
+        let none =
+            || AskError::Problem(Problem::new(404, ProblemCode::NotFound, "unknown", "help"));
         let result = found
             .ok_or_else(none)
             .map(|(submitted, proof)| consortium_api::Transaction {
@@ -906,7 +898,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
     let refused = Refused {
         client: secret.public(),
         sequence: 4,
-        error: Problem::new(409, "conflict", "x", "y"),
+        error: Problem::new(409, ProblemCode::Conflict, "x", "y"),
     };
     let rules = TrustRoot::unchecked(Digest::ZERO, 1);
     let submission = Submission {
@@ -919,7 +911,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
     };
     let mut result_quorum =
         crate::write::result_quorum::ResultQuorum::new(&rules, &submission, std::iter::once(4), 1);
-    let answers = ProvedAnswers {
+    let answers = Answers {
         certificate: None,
         transactions: vec![Settled::Refused(refused)],
         proof: None,
@@ -953,7 +945,7 @@ fn messages_of_a_stream_are_events_comments_or_the_end() {
     let consortium_api::Chosen::Event(read) = read else {
         panic!("{read:?}");
     };
-    assert_eq!((read.event.sequence, read.event.client_sequence), (3, 5));
+    assert_eq!((read.sequence, read.client_sequence), (3, 5));
     assert_eq!((read.time, read.signer), (None, None));
     let end = b"event: error\ndata: {\"status\":503,\"code\":\"closing\",\"message\":\"m\",\
         \"help\":\"h\"}\n\n";

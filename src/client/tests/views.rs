@@ -47,7 +47,7 @@ struct Script {
 impl Script {
     fn respond(&self, path: &str) -> Option<(u16, String)> {
         let problem = |status| {
-            let problem = Problem::new(status, "malformed", "no", "");
+            let problem = Problem::new(status, ProblemCode::Malformed, "no", "");
             Some((status, serde_json::json!(problem).to_string()))
         };
         let is_short = path.ends_with("&views=false");

@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_api::{DetailedEvent, Event, EventProof, Outcome};
+use consortium_api::{Event, EventProof, Outcome};
 use consortium_application::{Application, Registry, ordered_json, ordered_keys};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_several};
 use consortium_blocks::{Header, Transaction, codec, time};
@@ -42,7 +42,7 @@ pub struct Fact {
 #[derive(Clone, Debug)]
 pub struct CheckedEvent {
     /// The event in its canonical form. Its `signer` field has not been verified yet.
-    pub event: DetailedEvent,
+    pub event: Event,
     /// The header of its block.
     pub(crate) header: Header,
     /// The keys that the event's operation concerns, or `None` if this program was built without
@@ -145,7 +145,7 @@ impl EventChecker {
 
     /// Compares the event that a member sent (`claim`) with the proved `fact`. The error names the
     /// first field that differs.
-    pub fn compare(&self, claim: &DetailedEvent, fact: Fact) -> Result<CheckedEvent, ClientError> {
+    pub fn compare(&self, claim: &Event, fact: Fact) -> Result<CheckedEvent, ClientError> {
         self.compare_as(claim, fact, false)
     }
 
@@ -153,11 +153,10 @@ impl EventChecker {
     /// has it in that form and `accepts_hex` is set.
     pub(crate) fn compare_as(
         &self,
-        claim: &DetailedEvent,
+        claim: &Event,
         fact: Fact,
         accepts_hex: bool,
     ) -> Result<CheckedEvent, ClientError> {
-        let event = &claim.event;
         let receipt = &fact.receipt;
         let differs = |field: &str| {
             let sequence = receipt.sequence;
@@ -166,37 +165,37 @@ impl EventChecker {
             ))
         };
 
-        let result = event.result.encoding.read(&event.result.value);
+        let result = claim.result.encoding.read(&claim.result.value);
         let result = result.ok_or_else(|| differs("result"))?;
-        let outcome = outcome_digest(event.result.code, &result);
+        let outcome = outcome_digest(claim.result.code, &result);
 
-        let is_placed = |first: u64| first.checked_add(event.index.into()) == Some(event.sequence);
+        let is_placed = |first: u64| first.checked_add(claim.index.into()) == Some(claim.sequence);
         let is_timed = |text: &String| *text == time::write(fact.header.timestamp_us);
         let fields = [
-            ("sequence", event.sequence == receipt.sequence),
-            ("height", event.height.0 == receipt.height),
+            ("sequence", claim.sequence == receipt.sequence),
+            ("height", claim.height.0 == receipt.height),
             ("index", fact.first_sequence.is_none_or(is_placed)),
             ("time", claim.time.as_ref().is_none_or(is_timed)),
-            ("client", event.client == receipt.client),
-            ("id", event.client_sequence == receipt.client_sequence),
+            ("client", claim.client == receipt.client),
+            ("id", claim.client_sequence == receipt.client_sequence),
             ("result", outcome == receipt.outcome),
         ];
         if let Some((field, _)) = fields.iter().find(|(_, is_same)| !is_same) {
             return Err(differs(field));
         }
 
-        let rendered = if accepts_hex && event.operation.is_string() && !is_own(&fact.operation) {
+        let rendered = if accepts_hex && claim.operation.is_string() && !is_own(&fact.operation) {
             Some(const_hex::encode(&fact.operation).into())
         } else {
             self.render(&fact.operation)
         };
         let mut is_operation_proved = rendered.is_some();
-        if rendered.as_ref() != Some(&event.operation) {
+        if rendered.as_ref() != Some(&claim.operation) {
             // A member that runs another release may render the same operation as different JSON,
             // so compare the encoded operations instead.
-            match self.operation_bytes(&event.operation) {
+            match self.operation_bytes(&claim.operation) {
                 Some(bytes) if bytes == fact.operation => {
-                    is_operation_proved |= event.operation.is_string();
+                    is_operation_proved |= claim.operation.is_string();
                 }
                 // This program does not include the ledger's application, so it cannot check how an
                 // operation is rendered as JSON. Accept any JSON, even a string.
@@ -206,9 +205,12 @@ impl EventChecker {
         }
 
         let event = Event {
-            operation: rendered.unwrap_or_else(|| event.operation.clone()),
-            result: Outcome::new(event.result.code, &result),
-            ..*event
+            operation: rendered.unwrap_or_else(|| claim.operation.clone()),
+            result: Outcome::new(claim.result.code, &result),
+            time: None,
+            signer: claim.signer.clone(),
+            subject: None,
+            ..*claim
         };
         Ok(CheckedEvent {
             is_complete: is_operation_proved && fact.first_sequence.is_some(),
@@ -224,17 +226,13 @@ impl EventChecker {
     }
 
     /// Returns `claim` as it appears in a block, in which operations are JSON instead of hex.
-    pub(crate) fn as_in_block<'a>(
-        &self,
-        claim: &'a DetailedEvent,
-        accepts_hex: bool,
-    ) -> Cow<'a, DetailedEvent> {
+    pub(crate) fn as_in_block<'a>(&self, claim: &'a Event, accepts_hex: bool) -> Cow<'a, Event> {
         let mut claim = Cow::Borrowed(claim);
         if accepts_hex
-            && let Some(hex) = claim.event.operation.as_str()
+            && let Some(hex) = claim.operation.as_str()
             && let Some(json) = hex::decode(hex).ok().and_then(|bytes| self.render(&bytes))
         {
-            claim.to_mut().event.operation = json;
+            claim.to_mut().operation = json;
         }
         claim
     }
@@ -242,16 +240,15 @@ impl EventChecker {
     fn describe(
         &self,
         event: Event,
-        claim: &DetailedEvent,
+        claim: &Event,
         operation: &[u8],
         header: Header,
     ) -> CheckedEvent {
         let application = self.application.as_deref();
         let keys = application
             .map(|application| operation_keys(operation, |bytes| ordered_keys(application, bytes)));
-        let signer = claim.signer.clone();
         let named = keys.as_deref().unwrap_or_default();
-        let mut event = DetailedEvent::new(event, header.timestamp_us, signer, named);
+        let mut event = event.described(header.timestamp_us, named);
         if keys.is_none() {
             event.subject.clone_from(&claim.subject);
         }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Outcome, Problem, Submitted, Wait};
+use consortium_api::{Outcome, Problem, ProblemCode, Submitted, Wait};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Genesis, SignedGroup, Transaction};
 use consortium_committee::Height;
@@ -31,12 +31,6 @@ use super::preparation::{Question, ask_once};
 use crate::error::malformed;
 use crate::read::prover::Prover;
 use crate::{AskError, Client, ClientError, Keystore, Shared, Shown, sequence_of};
-
-/// The codes with which members report a write whose result they no longer have.
-pub(crate) const ALREADY_EXECUTED: &str = "already_executed";
-pub(crate) const ALREADY_REJECTED: &str = "already_rejected";
-/// The code of a write whose id has an operation that can be neither matched nor told apart.
-pub(crate) const ID_IN_USE: &str = "id_in_use";
 
 /// The most versions of a key that are tried as the result of the first attempt.
 pub(crate) const GUESSES_MAX: usize = 8;
@@ -90,10 +84,13 @@ impl Execution {
                 height: *height,
                 is_done: result.as_ref().is_none_or(|result| result.code == 0),
             }),
-            Err(error) if error.has_code(ALREADY_EXECUTED) || error.has_code(ALREADY_REJECTED) => {
+            Err(error)
+                if error.has_code(ProblemCode::AlreadyExecuted)
+                    || error.has_code(ProblemCode::AlreadyRejected) =>
+            {
                 Some(Self {
                     height: Height(0),
-                    is_done: error.has_code(ALREADY_EXECUTED),
+                    is_done: error.has_code(ProblemCode::AlreadyExecuted),
                 })
             }
             Err(_) => None,
@@ -123,7 +120,7 @@ pub(crate) fn id_in_use() -> ClientError {
                    it was this one, so nothing more was written";
     let help = "Do not repeat the write with a new id, or it may take effect twice. Check the \
                 history of its keys, and write only what is missing.";
-    let problem = Problem::new(409, ID_IN_USE, message, help);
+    let problem = Problem::new(409, ProblemCode::IdInUse, message, help);
     ClientError::Refused { problem }
 }
 
@@ -174,7 +171,7 @@ impl Client {
         match shared.attempt_of_former_key(id, Instant::now()).await {
             Ok(Some(former)) => Ok(Some(former.into())),
             Ok(None) => Ok(saved.map(|operation| own(operation, None))),
-            Err(error) if error.has_code(ID_IN_USE) => self
+            Err(error) if error.has_code(ProblemCode::IdInUse) => self
                 .guessed_attempt_of_former_key(id, tried)
                 .await
                 .map(Some),

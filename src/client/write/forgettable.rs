@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, Submitted, Wait};
+use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_application::records::{Operation, digest_in, without_epoch};
 use consortium_committee::Height;
 use consortium_util::Backoff;
@@ -237,7 +237,7 @@ async fn upload_until_stored(
             if last.is_access_denied() {
                 return false;
             }
-            if last.has_code("absent") && is_closed_or_held(api, salted, limit).await {
+            if last.has_code(ProblemCode::Absent) && is_closed_or_held(api, salted, limit).await {
                 return true;
             }
 
@@ -265,6 +265,6 @@ async fn is_closed_or_held(api: &Api, salted: &Salted, limit: Duration) -> bool 
     let path = format!("{}&digest={digest}", path(&salted.key));
     match api.get(&path, limit).await {
         Ok(IgnoredAny) => true,
-        Err(error) => error.has_code(CLOSED_CODE) || error.has_code("forgotten"),
+        Err(error) => error.has_code(ProblemCode::Closed) || error.has_code(ProblemCode::Forgotten),
     }
 }

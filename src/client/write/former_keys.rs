@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{FormerKey, FormerKeys};
+use consortium_api::{FormerKey, FormerKeys, ProblemCode};
 use consortium_application::records::Code;
 use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
@@ -203,7 +203,7 @@ impl Shared {
         let ask = |member, limit| async move {
             match prover.attempt(member, former.key, id, limit).await {
                 Ok(attempt) => Ok(Lookup::Proved(Box::new(attempt))),
-                Err(error) if error.has_code("not_found") => Ok(Lookup::Absent),
+                Err(error) if error.has_code(ProblemCode::NotFound) => Ok(Lookup::Absent),
                 Err(error) if is_unproved(&error) => Ok(Lookup::Unproved),
                 Err(error) => Err(error),
             }
@@ -345,7 +345,9 @@ impl Shared {
 
 /// Returns whether a lookup has failed in a way that means that the transaction exists.
 fn is_unproved(error: &AskError) -> bool {
-    error.is_rejection() || error.has_code("forbidden") || matches!(error, AskError::Malformed(_))
+    error.is_rejection()
+        || error.has_code(ProblemCode::Forbidden)
+        || matches!(error, AskError::Malformed(_))
 }
 
 fn without_answer(last: AskError, start: Instant) -> ClientError {

@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Submitted, Wait};
+use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, sha256};
@@ -32,7 +32,7 @@ use futures_util::future::try_join;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use super::first_attempt::{ID_IN_USE, Recalled};
+use super::first_attempt::Recalled;
 use super::preparation::{height_needed_since, withdraw_announcement};
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
@@ -202,7 +202,7 @@ impl Shared {
             self.send_in_bundle(&kept, start, alone).await
         };
         let refusal = match sent {
-            Err(error) if error.has_code(ID_IN_USE) => error,
+            Err(error) if error.has_code(ProblemCode::IdInUse) => error,
             result => return result,
         };
 
@@ -234,7 +234,7 @@ impl Shared {
                 return Ok(Some(former.submitted));
             }
             Ok(Some(_)) => ClientError::Conflict,
-            Err(error) if error.has_code(ID_IN_USE) => error,
+            Err(error) if error.has_code(ProblemCode::IdInUse) => error,
             Err(error) => return Err(error),
         };
         let first = self.recalled_or(error, id, operation.clone()).await?;

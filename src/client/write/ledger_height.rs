@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_api::Status;
+use consortium_api::{ProblemCode, Status};
 use consortium_committee::{Height, Sizes, ViewId};
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +20,6 @@ use super::member_order::is_clearly_farther;
 use crate::connect::challenge::Attested;
 use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
-use crate::connect::member_api::RATE_LIMITED;
 use crate::connect::views;
 use crate::error::timed_out;
 use crate::read::prover::Request;
@@ -252,7 +251,8 @@ impl Shared {
                 return status;
             };
 
-            let is_busy = problem.code == RATE_LIMITED || problem.code == "too_many_connections";
+            let is_busy = problem.code == ProblemCode::RateLimited
+                || problem.code == ProblemCode::TooManyConnections;
             match problem.retry_after_ms.map(Duration::from_millis) {
                 Some(pause) if is_busy && pause < self.time_left(start) => {
                     sleep(pause).await;

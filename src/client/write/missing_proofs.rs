@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consortium_api::{ProvedAnswers, Settled, Transaction};
+use consortium_api::{Answers, Settled, Transaction};
 use consortium_blocks::proof::{Proof, TransactionProof};
 use consortium_crypto::PublicKey;
 use futures_util::future::ready;
@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// are indexed by the transaction's position in the submission.
 #[derive(Debug)]
 pub(crate) struct AnswersWithProofs {
-    pub(crate) answers: ProvedAnswers,
+    pub(crate) answers: Answers,
     pub(crate) singles: BTreeMap<usize, TransactionProof>,
 }
 
@@ -53,11 +53,7 @@ impl Lookup<'_> {
 
     /// Fetches the missing proofs for results that a member's response reports as certified. If the
     /// member gives no proof for a result, other members have to confirm that result.
-    pub(crate) async fn complete(
-        &self,
-        rules: &TrustRoot,
-        answers: ProvedAnswers,
-    ) -> AnswersWithProofs {
+    pub(crate) async fn complete(&self, rules: &TrustRoot, answers: Answers) -> AnswersWithProofs {
         let mut unproved = unproved(&answers);
         let can_agree = self.transport.members_count() > rules.faults();
         if !rules.is_checked() || can_agree && unproved.len() > RECALLED_MAX {
@@ -92,7 +88,7 @@ impl Lookup<'_> {
 
         let settled = found.iter().map(|found| found.submitted.clone());
         let settled = settled.map(|submitted| Settled::Done(Box::new(submitted)));
-        let answers = ProvedAnswers {
+        let answers = Answers {
             certificate: None,
             transactions: settled.collect(),
             proof: None,
@@ -116,7 +112,7 @@ fn proof_of(found: Transaction) -> Option<TransactionProof> {
 
 /// Finds the results that the response reports as certified but does not prove. Returns the
 /// position and sequence number of each.
-fn unproved(answers: &ProvedAnswers) -> Vec<(usize, u64)> {
+fn unproved(answers: &Answers) -> Vec<(usize, u64)> {
     let others = answers.proof.as_ref().map(|proof| &proof.others[..]);
     let is_proved =
         |at: usize| others.is_some_and(|all| all.iter().all(|other| *other as usize != at));

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use consortium_api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
+use consortium_api::{Answers, Problem, Settled, Submitted, Wait};
 use consortium_blocks::proof::TransactionProof;
 use consortium_blocks::{SignedGroup, receipts};
 use consortium_committee::{Certificate, Height};
@@ -256,7 +256,7 @@ impl<'a> ResultQuorum<'a> {
 
     /// Verifies the Merkle proof that the response's results share, if it has one. Returns the
     /// positions of the results that it proves, in ascending order.
-    fn proved_positions(&self, answers: &ProvedAnswers) -> Result<Vec<usize>, ClientError> {
+    fn proved_positions(&self, answers: &Answers) -> Result<Vec<usize>, ClientError> {
         let Some(proof) = &answers.proof else {
             return Ok(Vec::new());
         };

@@ -207,7 +207,7 @@ async fn ask(
     }
 
     let limit = deadline.saturating_duration_since(Instant::now());
-    let sent = transport.submit_proved(member, submission.bytes.clone(), request.wait, limit);
+    let sent = transport.submit(member, submission.bytes.clone(), request.wait, limit);
     let answers = sent.await?;
 
     if is_ahead(rules, &answers) {

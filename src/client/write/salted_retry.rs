@@ -6,14 +6,14 @@
 //! the id, the keys and everything else are.
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, Submitted, Wait};
+use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::{
     Condition, FieldSet, Operation, Transaction, digest_in, with_size_class,
 };
 use consortium_crypto::Digest;
 
-use super::first_attempt::{ALREADY_EXECUTED, FirstAttempt, GUESSES_MAX, id_in_use};
+use super::first_attempt::{FirstAttempt, GUESSES_MAX, id_in_use};
 use super::salting::{Salted, Salting, space_of, unmatched_key};
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
@@ -199,15 +199,18 @@ impl Client {
                 }));
             }
             Ok(None) => None,
-            Err(error) if error.has_code("absent") || error.has_code(CLOSED_CODE) => None,
+            Err(error)
+                if error.has_code(ProblemCode::Absent) || error.has_code(ProblemCode::Closed) =>
+            {
+                None
+            }
             Err(error) if error.is_rejection() || error.is_access_denied() => Some(error),
             Err(error) => return Err(self.failed(error)),
         };
 
         // This key would have derived the salt of the same value, or of the same false condition,
         // unless the write succeeded on a chain that the client does not know.
-        let has_no_proof =
-            matches!(&first.outcome, Some(Err(error)) if error.has_code(ALREADY_EXECUTED));
+        let has_no_proof = matches!(&first.outcome, Some(Err(error)) if error.has_code(ProblemCode::AlreadyExecuted));
         let is_derivable = first.signer == self.public() && !has_no_proof;
         if is_derivable && (!difference.is_condition || first.has_failed()) {
             return Err(ClientError::Conflict);

@@ -6,7 +6,7 @@
 
 use std::convert::Infallible;
 
-use consortium_api::{Chosen, DetailedEvent};
+use consortium_api::{self as api, Chosen, ProblemCode};
 use consortium_application::records::{Operation, Query, TABLES, Transaction};
 use consortium_blocks::time;
 use consortium_client::AskError;
@@ -58,11 +58,11 @@ pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) 
 }
 
 fn is_pruned(error: &AskError) -> bool {
-    matches!(error, AskError::Problem(problem) if problem.code == "pruned")
+    matches!(error, AskError::Problem(problem) if problem.code == ProblemCode::Pruned)
 }
 
 impl Rows<'_> {
-    async fn send_transaction(&mut self, event: &DetailedEvent) {
+    async fn send_transaction(&mut self, event: &api::Event) {
         match Part::operation_of(event) {
             Some(Operation::Transact(transaction)) => self.send_parts(event, &transaction).await,
             // The operation may have changed the readers of a space.
@@ -70,24 +70,20 @@ impl Rows<'_> {
             None => {}
         }
 
-        let next = event.event.sequence + 1;
+        let next = event.sequence + 1;
         self.outlet.send(Step::Passed(next.into())).await;
     }
 
-    async fn send_parts(&mut self, event: &DetailedEvent, transaction: &Transaction) {
+    async fn send_parts(&mut self, event: &api::Event, transaction: &Transaction) {
         let prefix = &self.plan.prefix;
         let is_wanted = |owner: &str| {
             let space = space_of(owner);
             space.as_bytes().starts_with(prefix) || prefix.starts_with(space.as_bytes())
         };
 
-        let plain = Part::of_transaction(transaction, &event.event.result.value, is_wanted);
+        let plain = Part::of_transaction(transaction, &event.result.value, is_wanted);
         let opened = loop {
-            match self
-                .audiences
-                .open(&event.event, transaction, is_wanted)
-                .await
-            {
+            match self.audiences.open(event, transaction, is_wanted).await {
                 Ok(opened) => break opened,
                 Err(error) => self.outlet.pause(&error).await,
             }
@@ -100,7 +96,7 @@ impl Rows<'_> {
         for (owner, OpenedPart { part, is_whole }) in &opened {
             self.send_part(event, owner, part).await;
             if !is_whole {
-                let sequence = event.event.sequence;
+                let sequence = event.sequence;
                 self.ranks_used += 1;
                 let order = EventOrder {
                     time_us: Stamp::of(event).time_us,
@@ -108,21 +104,21 @@ impl Rows<'_> {
                     rank: self.ranks_used,
                 };
 
-                let height = event.event.height;
+                let height = event.height;
                 let reload = self.reload(&space_of(owner), "unreadable", sequence, height, order);
                 self.outlet.send(Step::Event(reload, sequence.into())).await;
             }
         }
     }
 
-    async fn send_part(&mut self, event: &DetailedEvent, owner: &str, part: &Part) {
+    async fn send_part(&mut self, event: &api::Event, owner: &str, part: &Part) {
         let plan = self.plan;
         let audiences = &self.audiences;
-        let read = |query| audiences.version(query, event.event.height);
+        let read = |query| audiences.version(query, event.height);
         let ranks_used = self.ranks_used;
         let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.trust, ranks_used);
         self.ranks_used += part.changes.len() as u64;
-        let position = event.event.sequence.into();
+        let position = event.sequence.into();
 
         loop {
             match events.next(&read).await {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 
 use bytes::Bytes;
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_application::records::{Condition, Transaction, Update, Who};
 use consortium_client::ClientError;
 use consortium_client::unstable::derived_records;
@@ -516,7 +516,7 @@ fn digest_of(space: &Space, batches: &[Update], decisions: &[Decision]) -> Diges
 
 fn is_closed(error: &procedure::Error) -> bool {
     if let procedure::Error::Client(ClientError::Refused { problem }) = error {
-        return problem.code == CLOSED_CODE;
+        return problem.code == ProblemCode::Closed;
     }
     matches!(error, procedure::Error::Entries(error) if error.claims_closed())
 }

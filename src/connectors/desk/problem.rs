@@ -2,8 +2,9 @@
 
 use std::io;
 
+use consortium_api::ProblemCode;
 use consortium_client::entries::Error;
-use consortium_client::{ClientError, NEEDS_UPGRADE_CODE, confidential::ConfidentialError};
+use consortium_client::{ClientError, confidential::ConfidentialError};
 use consortium_procedures::RequestError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -120,7 +121,7 @@ impl From<io::Error> for Problem {
 impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
         if let ClientError::Refused { problem } = &error
-            && problem.code == NEEDS_UPGRADE_CODE
+            && problem.code == ProblemCode::NeedsUpgrade
         {
             return Code::NeedsUpgrade.because(format!("{}: {}", problem.message, problem.help));
         }

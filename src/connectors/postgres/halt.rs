@@ -9,8 +9,9 @@ use std::error::Error;
 use std::fmt::Display;
 use std::time::Duration;
 
+use consortium_api::ProblemCode;
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::{AskError, ClientError, OTHER_LEDGER_CODE, entries};
+use consortium_client::{AskError, ClientError, entries};
 use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -151,7 +152,9 @@ impl From<std::io::Error> for Halt {
 impl From<ClientError> for Halt {
     fn from(error: ClientError) -> Self {
         match &error {
-            ClientError::Refused { problem } if problem.code != "expired" && !problem.passes() => {
+            ClientError::Refused { problem }
+                if problem.code != ProblemCode::Expired && !problem.passes() =>
+            {
                 Self::stop(&error, &problem.help)
             }
             ClientError::OtherChain { .. } | ClientError::Unproved { .. } => Self::stop(
@@ -173,7 +176,7 @@ impl From<ClientError> for Halt {
 impl From<AskError> for Halt {
     fn from(error: AskError) -> Self {
         if let AskError::Problem(problem) = &error
-            && (problem.code == OTHER_LEDGER_CODE
+            && (problem.code == ProblemCode::OtherLedger
                 || error.is_access_denied()
                 || error.is_key_replaced()
                 || error.is_proof_withheld())

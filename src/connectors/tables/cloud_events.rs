@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::records::{Moment, Query, Version};
 use consortium_client::{AskError, Members, Page, TrustRoot};
 use consortium_committee::Height;
@@ -39,14 +39,14 @@ const CERTIFIED_WITHIN: Duration = Duration::from_secs(30);
 ///
 /// Fails if [`Members::query`] fails, or if the event's block is not certified in time.
 pub async fn row_events(
-    changes: (&DetailedEvent, &BTreeMap<String, Part>),
+    changes: (&Event, &BTreeMap<String, Part>),
     prefix: &[u8],
     ledger: (&Members, &TrustRoot),
 ) -> Result<Vec<Value>, AskError> {
     let (event, parts) = changes;
     let (members, rules) = ledger;
     let read = |query| async move {
-        let page = page_since(event.event.height, query, members, rules).await?;
+        let page = page_since(event.height, query, members, rules).await?;
         let entry = page.answer.entries.into_iter().next();
         Ok(entry.and_then(|entry| entry.version))
     };
@@ -92,7 +92,7 @@ pub struct RowEvent {
 
 /// Converts the rows of one part one at a time, because each can have many megabytes.
 pub struct RowEvents<'a> {
-    event: &'a DetailedEvent,
+    event: &'a Event,
     owner: &'a str,
     part: &'a Part,
     rules: &'a TrustRoot,
@@ -109,7 +109,7 @@ impl<'a> RowEvents<'a> {
     /// transaction have taken the [ranks](EventOrder::rank) up to `ranks_used`, and this one takes
     /// one for each of its changes.
     pub fn new(
-        event: &'a DetailedEvent,
+        event: &'a Event,
         owner: &'a str,
         part: &'a Part,
         prefix: &[u8],
@@ -155,7 +155,7 @@ impl<'a> RowEvents<'a> {
         let table = change.table.as_str();
         if !part.schemas.contains_key(table) && !self.schemas.contains_key(table) {
             let key = Place::Schema(table).key(owner).into();
-            let moment = Moment::Height(self.event.event.height.0);
+            let moment = Moment::Height(self.event.height.0);
             let version = read(Query::Get(key, Some(moment))).await?;
             let schema = version.and_then(|version| Schema::read(&version.value?).ok());
             self.schemas.insert(table, schema);
@@ -170,12 +170,12 @@ impl<'a> RowEvents<'a> {
         let mut written = envelope(self.event, owner, part, change);
         written["data"]["before"] = object(owner, schema, before, read).await?;
         written["data"]["after"] = object(owner, schema, after.map(str::as_bytes), read).await?;
-        written["id"] = format!("{}.{owner}.{index}", self.event.event.sequence).into();
+        written["id"] = format!("{}.{owner}.{index}", self.event.sequence).into();
         written["source"] = format!("urn:consortium:{}", self.rules.chain()).into();
 
         let order = EventOrder {
             time_us: Stamp::of(self.event).time_us,
-            transaction: self.event.event.sequence,
+            transaction: self.event.sequence,
             rank: self.ranks_used + index as u64 + 1,
         };
         written["sequence"] = format!("{:020}", order.transaction).into();
@@ -238,7 +238,7 @@ async fn object<F: Future<Output = Result<Option<Version>, AskError>>>(
     Ok(serde_json::from_slice(row).map_or(Value::Null, Value::Object))
 }
 
-fn envelope(event: &DetailedEvent, owner: &str, part: &Part, change: &Change) -> Value {
+fn envelope(event: &Event, owner: &str, part: &Part, change: &Change) -> Value {
     let stamp = Stamp::of(event);
     let op = match (change.existed, &change.row) {
         (false, _) => "c",
@@ -267,7 +267,7 @@ fn envelope(event: &DetailedEvent, owner: &str, part: &Part, change: &Change) ->
                 "table": change.table,
                 "key": super::split_key(&change.key),
                 "version": change.version,
-                "sequence": event.event.sequence,
+                "sequence": event.sequence,
                 "height": stamp.height,
                 "last_part": is_last,
             },

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::Application;
 use consortium_application::records::{Effect, Entry, Operation, Records, Transaction, Version};
 use consortium_blocks::time;
@@ -103,10 +103,10 @@ pub struct PartError {
 
 impl Stamp {
     /// Returns the height, time and signer of `event`.
-    pub fn of(event: &DetailedEvent) -> Self {
-        let key = || event.event.client.to_string();
+    pub fn of(event: &Event) -> Self {
+        let key = || event.client.to_string();
         Self {
-            height: event.event.height.0,
+            height: event.height.0,
             time_us: event.time.as_deref().and_then(time::read).unwrap_or(0),
             signer: event.signer.clone().unwrap_or_else(key),
         }
@@ -121,7 +121,7 @@ impl Part {
     ///
     /// Fails if a wanted owner wrote an invalid position, schema or row.
     pub fn of_event(
-        event: &DetailedEvent,
+        event: &Event,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, Self>, PartError> {
         let parts = Self::of_event_with_flaws(event, is_wanted);
@@ -133,18 +133,17 @@ impl Part {
 
     /// Like [`Part::of_event`], but lists invalid values in `flaws` instead of failing.
     pub fn of_event_with_flaws(
-        event: &DetailedEvent,
+        event: &Event,
         is_wanted: impl Fn(&str) -> bool,
     ) -> BTreeMap<String, Self> {
         let Some(Operation::Transact(transaction)) = Self::operation_of(event) else {
             return BTreeMap::new();
         };
-        Self::of_transaction(&transaction, &event.event.result.value, is_wanted)
+        Self::of_transaction(&transaction, &event.result.value, is_wanted)
     }
 
     /// Returns the operation of `event`, unless it was rejected or is one of `kv`.
-    pub fn operation_of(event: &DetailedEvent) -> Option<Operation> {
-        let event = &event.event;
+    pub fn operation_of(event: &Event) -> Option<Operation> {
         if event.result.code != 0 {
             return None;
         }

@@ -1,6 +1,6 @@
 //! Keys, rows and schemas there and back, and what another member must not get past them.
 
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ fn schema(columns: &[(&str, &str)], key: &[&str]) -> Result<Schema, String> {
     )
 }
 
-fn event(changes: Value, code: u16, effects: &str) -> DetailedEvent {
+fn event(changes: Value, code: u16, effects: &str) -> Event {
     let event = json!({
         "sequence": 7, "height": 3, "index": 0, "client": "11".repeat(32), "client_sequence": 1,
         "operation": {"transact": {"do": changes}},

@@ -86,7 +86,7 @@ pub(crate) async fn audit(
                 Err(_) => Err(events.trouble().cloned().unwrap_or(AskError::Silent)),
             };
             if let Chosen::Event(chosen) = step.map_err(BenchError::ReadBack)? {
-                let id = (chosen.event.client, chosen.event.client_sequence);
+                let id = (chosen.client, chosen.client_sequence);
                 counts.entry(id).and_modify(|count| *count += 1);
             }
         }

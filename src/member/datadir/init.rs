@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use consortium_blocks::{GENESIS_VERSION, Genesis, Parameters};
 use consortium_util::fs::create_file;
 
-use crate::config::{CONFIG_FILE, Config, Neighbours, Observer, Settings};
+use crate::config::{CONFIG_FILE, Config, Neighbours, Observer};
 use crate::error::NodeError;
 use crate::keys;
 
@@ -182,19 +182,18 @@ fn write_files(
     listen_p2p: SocketAddr,
     listen_api: SocketAddr,
 ) -> Result<(), NodeError> {
+    write(&dir.join(GENESIS_FILE), &genesis.to_json())?;
+
+    // Without credentials, a caller that chose another address wants the API open.
+    let is_open = !founding.requires_credentials && !listen_api.ip().is_loopback();
     let config = Config {
+        api_ledger_keys: founding.requires_credentials,
+        api_open: Some(is_open),
         listen_p2p,
         listen_api,
         ..config
     };
-    write(&dir.join(GENESIS_FILE), &genesis.to_json())?;
-
-    let mut settings = Settings::from(config);
-    settings.api_ledger_keys = founding.requires_credentials;
-    // Without credentials, a caller that chose another address wants the API open.
-    let is_open = !founding.requires_credentials && !listen_api.ip().is_loopback();
-    settings.api_open = Some(is_open);
-    write(&dir.join(CONFIG_FILE), &settings.to_toml())
+    write(&dir.join(CONFIG_FILE), &config.to_toml())
 }
 
 fn write(path: &Path, text: &str) -> Result<(), NodeError> {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use consortium_client::{ClientError, Credentials, Roots};
 use consortium_datadir::access::files::replace_private;
 use consortium_datadir::access::{OPERATOR_FILE, SERVED_FILE, random_secret};
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 
 /// How to reach the API of a member on this machine.
 #[derive(Clone, Debug)]
@@ -28,14 +28,13 @@ impl LocalAccess {
     /// Describes the member in `dir`, which listens at `address`. Any scheme in it is ignored.
     pub fn new(dir: &Path, address: &str) -> Self {
         // Settings that cannot be read are reported by the commands that depend on them.
-        let settings = Settings::load(dir).ok();
+        let settings = Config::load(dir).ok();
 
         // The address may come from a `cluster.json` that is stale or that another user wrote.
-        let is_own =
-            |settings: &Settings| without_scheme(address).parse() == Ok(settings.config.listen_api);
+        let is_own = |settings: &Config| without_scheme(address).parse() == Ok(settings.listen_api);
         let is_own = settings.as_ref().is_some_and(is_own);
 
-        let files = settings.as_ref().and_then(Settings::api_tls_files);
+        let files = settings.as_ref().and_then(Config::api_tls_files);
         let certificate = files.map(|[certificate, _]| dir.join(certificate));
         let scheme = if certificate.is_some() {
             "https"

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use consortium_client::Api;
 use consortium_committee::Sizes;
-use consortium_datadir::config::{default_cache_bytes, load_beside_config};
+use consortium_datadir::config::{Config, default_cache_bytes};
 use consortium_datadir::shell_quoting::word;
 
 use crate::local_access::{LocalAccess, without_scheme};
@@ -314,7 +314,7 @@ fn spawn(
     let cache_bytes = default_cache_bytes(processes);
     if program.is_none()
         && cache_bytes < default_cache_bytes(1)
-        && load_beside_config(&member.dir).is_ok_and(|settings| settings.state_cache_mib == 0)
+        && Config::load(&member.dir).is_ok_and(|settings| settings.state_cache_mib == 0)
     {
         command.env(
             "CONSORTIUM_STATE_CACHE_MIB",

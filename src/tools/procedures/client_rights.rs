@@ -109,9 +109,7 @@ pub async fn apply_limit(
     rights: &Rights,
 ) -> Result<(), LimitError> {
     match set_limit(ledger, identity, name, rights.limit()).await {
-        Err(LimitError::Format(StatusError::OldFormat { .. }))
-            if rights.writes == Writes::All =>
-        {
+        Err(LimitError::Format(StatusError::OldFormat { .. })) if rights.writes == Writes::All => {
             Ok(())
         }
         set => set,

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use consortium_blocks::{Founder, GENESIS_VERSION, Genesis, Parameters};
-use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::config::{CONFIG_FILE, Config};
 use consortium_datadir::keys::{self, KeyError};
 use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_util::fs::create_file;
@@ -23,7 +23,7 @@ pub enum Event {
     KeptIdentity,
     Created {
         founder: Box<Founder>,
-        settings: Box<Settings>,
+        settings: Box<Config>,
     },
 }
 
@@ -78,20 +78,19 @@ pub fn generate(
     api_port: Option<u16>,
     report: Reporter<'_, Event>,
 ) -> Result<Founder, Error> {
-    let mut settings = Settings::from(new_settings(dir, name, given)?);
+    let mut settings = new_settings(dir, name, given)?;
 
     if let Some(port) = api_port {
-        let p2p = settings.config.listen_p2p;
+        let p2p = settings.listen_p2p;
         if port == p2p.port() {
             return Err(Error::SamePort { port });
         }
-        settings.config.listen_api = SocketAddr::new(p2p.ip(), port);
+        settings.listen_api = SocketAddr::new(p2p.ip(), port);
         settings.api_ledger_keys = true;
     }
 
-    let config = &settings.config;
     let address = match given {
-        "" => config.listen_p2p.to_string(),
+        "" => settings.listen_p2p.to_string(),
         given => given.to_owned(),
     };
     let founder = if member_dir::is_from_backup(dir) {
@@ -110,7 +109,7 @@ pub fn generate(
         let created = as_owner(&path, || create_file(&path, settings.to_toml().as_bytes()))?;
         created.map_err(FileError::at(&path))?;
     }
-    if config.listen_p2p.ip().is_unspecified() {
+    if settings.listen_p2p.ip().is_unspecified() {
         member_dir::save_address(dir, &address)?;
     }
 

@@ -209,7 +209,6 @@ impl Findings {
             notes.push(format!("{others} more lines are skipped"));
         }
     }
-
 }
 
 /// Returns a note if the proposed decimal sign rests on little evidence.

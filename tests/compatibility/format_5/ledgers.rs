@@ -9,7 +9,9 @@ use std::fs;
 use serde_json::json;
 
 use crate::fixture::{founders, unpack};
-use crate::recorded::{fails, kind, needs_upgrade, replays_identically, resume, row_keys, run, stop, upgrade, words};
+use crate::recorded::{
+    fails, kind, needs_upgrade, replays_identically, resume, row_keys, run, stop, upgrade, words,
+};
 
 const FOUNDED: &str = "format-5.tar.xz";
 const UPGRADED: &str = "format-5-upgraded.tar.xz";
@@ -69,7 +71,10 @@ fn a_ledger_of_format_5_moves_on_with_its_rulebook_private_fields_and_closings()
     // The same rulebook in edition 2 takes the place of the stored one.
     fs::write(place.path("second.toml"), run(&place, "rulebook export")).expect("it is written");
     for member in founders(&place) {
-        run(&place, &format!("rulebook propose second.toml --as {member}"));
+        run(
+            &place,
+            &format!("rulebook propose second.toml --as {member}"),
+        );
     }
     fails(&place, "submit --as alice set orders/17 due=soon", "a date");
 

@@ -8,7 +8,9 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::fixture::{founders, unpack, verify};
-use crate::recorded::{fails, kind, replays_identically, resume, row_keys, run, stop, upgrade, words};
+use crate::recorded::{
+    fails, kind, replays_identically, resume, row_keys, run, stop, upgrade, words,
+};
 use crate::support::Place;
 
 const FOUNDED: &str = "format-6.tar.xz";

@@ -7,6 +7,8 @@ use super::{SHORT_EXPIRY, solo};
 use crate::postgres::run;
 use crate::{Rig, assert_says};
 
+use consortium::api::ProblemCode;
+
 impl Rig {
     fn outbox(&mut self, more: &[&str]) {
         self.apply(&[&["--outbox"], more].concat());
@@ -48,7 +50,7 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
     };
     rig.cli("space create people/ --writers bob --forgettable");
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/kept", 503, "not_ready");
+    member.withhold("t/kept", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('kept', 't/kept', '1')");
     let first = member.kept();
@@ -112,7 +114,7 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
         return;
     };
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/lie", 422, "invalid");
+    member.withhold("t/lie", 422, ProblemCode::Invalid);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('a', 't/a', '1'), ledger.put('lie', 't/lie', '1')");
     rig.local("SELECT ledger.put('z', 't/z', '1')");
@@ -127,7 +129,7 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
     // This attempt executes although the member has called it expired. The next one has other
     // bytes, because it is encrypted for a new epoch, and its conflict must not hold up the rest.
     rig.cli("space create _private/bob/s/ --writers bob --readers bob/erp");
-    member.withhold("_private/bob/s/1", 410, "expired");
+    member.withhold("_private/bob/s/1", 410, ProblemCode::Expired);
     rig.local("SELECT ledger.put('late', '_private/bob/s/1', '1')");
     let kept = member.kept();
     rig.kill("apply");
@@ -142,7 +144,7 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
     assert_eq!(rig.versions("_private/bob/s/1"), 1);
 
     // This attempt arrives after its epoch has ended, so the request is encrypted again.
-    member.withhold("_private/bob/s/2", 410, "expired");
+    member.withhold("_private/bob/s/2", 410, ProblemCode::Expired);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('stale', '_private/bob/s/2', '2')");
     let kept = member.kept();
@@ -161,7 +163,7 @@ fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
         return;
     };
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/kept", 503, "not_ready");
+    member.withhold("t/kept", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('kept', 't/kept', '1')");
     let kept = member.kept();
@@ -183,7 +185,7 @@ fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
         return;
     };
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/lost", 503, "not_ready");
+    member.withhold("t/lost", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     let request = "SELECT ledger.put('lost', 't/lost', '1')";
     rig.local(request);

@@ -46,7 +46,9 @@ impl Rig {
 
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(async {
-            let doors = Arc::new(HttpTransport(vec![Api::new(&self.bob_url()).expect("an address")]));
+            let doors = Arc::new(HttpTransport(vec![
+                Api::new(&self.bob_url()).expect("an address"),
+            ]));
             let client = Client::new(doors, rules, &genesis.parameters, key, Options::default());
             let submit = async |operation: Vec<u8>| {
                 let submitted = client.submit(operation.into(), Wait::Durable).await;

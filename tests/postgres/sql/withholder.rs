@@ -7,6 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use consortium::api::ProblemCode;
 use consortium_api::Problem;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -52,7 +53,7 @@ impl Withholder {
     }
 
     /// Keeps the submissions that contain `text`, and claims that they fail with `code`.
-    pub(super) fn withhold(&self, text: &'static str, status: u16, code: &'static str) {
+    pub(super) fn withhold(&self, text: &'static str, status: u16, code: ProblemCode) {
         let problem = Problem::new(status, code, "the member lies", "ignore it");
         *self.shared.lies() = Lies {
             rule: Some((text, problem)),

@@ -7,32 +7,30 @@ use crate::{assert_says, destination};
 
 #[test]
 fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
-        let Some(mut rig) = solo(&[], 100_000) else {
-            return;
-        };
-        // `apply` needs no more than this, and only a role that was allowed to can make requests.
-        rig.local(
-            "CREATE ROLE app; CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier",
-        );
-        let url = rig.bob.url("bob").replace("postgres@", "copier@");
-        let options = [
-            "--dir=bob",
-            "--key=erp",
-            "--outbox",
-            "--spaces=t/",
-            "--writes-under=_private/",
-        ];
-        rig.start("apply", &[&["apply", &url], &options[..]].concat());
-        rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
-        rig.local("GRANT USAGE ON SCHEMA ledger TO app");
-        let as_app = "SET ROLE app; SELECT ledger.put('a', 't/a', '1')";
-        let denied = rig.bob.try_sql("bob", as_app).expect_err("no grant");
-        assert_says(&denied, "permission denied for function put");
-        rig.local("GRANT EXECUTE ON FUNCTION ledger.put(text, text, text) TO app");
-        rig.local(as_app);
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    // `apply` needs no more than this, and only a role that was allowed to can make requests.
+    rig.local("CREATE ROLE app; CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier");
+    let url = rig.bob.url("bob").replace("postgres@", "copier@");
+    let options = [
+        "--dir=bob",
+        "--key=erp",
+        "--outbox",
+        "--spaces=t/",
+        "--writes-under=_private/",
+    ];
+    rig.start("apply", &[&["apply", &url], &options[..]].concat());
+    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    rig.local("GRANT USAGE ON SCHEMA ledger TO app");
+    let as_app = "SET ROLE app; SELECT ledger.put('a', 't/a', '1')";
+    let denied = rig.bob.try_sql("bob", as_app).expect_err("no grant");
+    assert_says(&denied, "permission denied for function put");
+    rig.local("GRANT EXECUTE ON FUNCTION ledger.put(text, text, text) TO app");
+    rig.local(as_app);
 
-        rig.local(
-            r#"BEGIN; SELECT ledger.put('never', 't/never', '1'); ROLLBACK;
+    rig.local(
+        r#"BEGIN; SELECT ledger.put('never', 't/never', '1'); ROLLBACK;
             BEGIN;
             SELECT ledger.put('a', 't/a', '1');
             SELECT ledger.cas('b', 't/a', '1', '2'), ledger.cas('c', 't/a', '1', '3');
@@ -44,27 +42,27 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
             SELECT ledger.propose('j', '{bob/shop}', 't/j', '\x00ff'::bytea);
             SELECT ledger.propose('k', '{bob/shop}', 't/k', '{"n": 1}', '1 hour');
             COMMIT"#,
-        );
-        let want = "a|executed|\nb|executed|\nc|rejected|mismatch\nd|rejected|absent\n\
+    );
+    let want = "a|executed|\nb|executed|\nc|rejected|mismatch\nd|rejected|absent\n\
             e|rejected|no_space\nf|executed|\ng|rejected|invalid\nh|rejected|agreement\n\
             i|rejected|invalid\nj|executed|\nk|executed|";
-        assert_eq!(rig.settled(), want);
-        assert_eq!(
-            rig.local("SELECT key, value FROM ledger.t"),
-            r#"t/f|{"n": 1.10}"#
-        );
-        let reused = rig.bob.try_sql("bob", "SELECT ledger.put('a', 't/a', '9')");
-        assert_says(&reused.expect_err("another request"), "is in use");
+    assert_eq!(rig.settled(), want);
+    assert_eq!(
+        rig.local("SELECT key, value FROM ledger.t"),
+        r#"t/f|{"n": 1.10}"#
+    );
+    let reused = rig.bob.try_sql("bob", "SELECT ledger.put('a', 't/a', '9')");
+    assert_says(&reused.expect_err("another request"), "is in use");
 
-        let id = rig.local("SELECT message FROM ledger.outbox WHERE id = 'j'");
-        rig.cli(&format!("agreement accept {id} --key shop"));
-        rig.local("SELECT ledger.reject('l', id) FROM ledger.agreements WHERE key = 't/k'");
-        let agreements = "SELECT key, state, proposer, parties FROM ledger.agreements ORDER BY 1";
-        let want = "t/j|executed|bob/erp|{bob/shop}\nt/k|rejected|bob/erp|{bob/shop}";
-        rig.shows(agreements, want);
-        let row = rig.local("SELECT raw, signers FROM ledger.t WHERE key = 't/j'");
-        assert_eq!(row, r"\x00ff|{bob/erp,bob/shop}");
-        rig.passes_check();
+    let id = rig.local("SELECT message FROM ledger.outbox WHERE id = 'j'");
+    rig.cli(&format!("agreement accept {id} --key shop"));
+    rig.local("SELECT ledger.reject('l', id) FROM ledger.agreements WHERE key = 't/k'");
+    let agreements = "SELECT key, state, proposer, parties FROM ledger.agreements ORDER BY 1";
+    let want = "t/j|executed|bob/erp|{bob/shop}\nt/k|rejected|bob/erp|{bob/shop}";
+    rig.shows(agreements, want);
+    let row = rig.local("SELECT raw, signers FROM ledger.t WHERE key = 't/j'");
+    assert_eq!(row, r"\x00ff|{bob/erp,bob/shop}");
+    rig.passes_check();
 }
 
 #[test]

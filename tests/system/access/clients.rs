@@ -85,7 +85,10 @@ fn two_options_set_both_the_scopes_and_the_limit() {
     };
 
     for prefix in ["a/", "b/"] {
-        run(place, &format!("space create {prefix} --writers everybody --as alice"));
+        run(
+            place,
+            &format!("space create {prefix} --writers everybody --as alice"),
+        );
     }
     let added = place.run(&words(&format!("client add shop --writes a/ --dir {DIR}")));
     assert_eq!(code(&added), 0, "{}", err(&added));

@@ -35,14 +35,13 @@ fn bad_input_is_rejected_with_its_cause() {
 
     // This port is taken, so a member that got past the check could not listen on it.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let exposed = format!("0.0.0.0:{}", taken.local_addr().expect("it is bound").port());
+    let exposed = format!(
+        "0.0.0.0:{}",
+        taken.local_addr().expect("it is bound").port()
+    );
     let settings = read(&place, "member.toml");
     let local = stranger(&place).address;
-    write(
-        &place,
-        "member.toml",
-        &settings.replace(&local, &exposed),
-    );
+    write(&place, "member.toml", &settings.replace(&local, &exposed));
     fails(
         &place,
         "start",

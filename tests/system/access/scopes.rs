@@ -236,7 +236,10 @@ fn spaces_are_filtered(place: &Place, billing: &mut Caller) {
         let prefixes: Vec<&Value> = spaces.map(|space| &space["prefix"]).collect();
         json!([prefixes, page["next"]])
     };
-    assert_eq!(page(billing, "limit=3"), json!([["a/1s/", "a/2s/", "a/r/"], "f/"]));
+    assert_eq!(
+        page(billing, "limit=3"),
+        json!([["a/1s/", "a/2s/", "a/r/"], "f/"])
+    );
     assert_eq!(page(billing, "prefix=a0hidden/1"), json!([[], null]));
     let reader = &mut holder(place, "reader", "read:a/2s/x");
     assert_eq!(page(reader, "limit=1"), json!([["a/2s/"], null]));

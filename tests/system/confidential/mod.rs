@@ -342,7 +342,8 @@ fn visible_names(shell: &Shell<'_>) {
 /// Changes the last digit of each field of a disclosure, and any digit in every 97th place.
 fn no_changed_digit_passes(shell: &Shell<'_>, file: &str) {
     let genesis = fs::read_to_string(shell.place.path("ledger/genesis.json")).expect("a ledger");
-    let trust = TrustRoot::of(&Genesis::from_json(&genesis).expect("JSON")).expect("a genesis file");
+    let trust =
+        TrustRoot::of(&Genesis::from_json(&genesis).expect("JSON")).expect("a genesis file");
     let check = |text: &str| DisclosureFile::from_json(text)?.verify(&trust);
     assert_eq!(check(file).expect("it is valid").value, "price 120");
     let digits = file.match_indices(|letter: char| letter.is_ascii_digit());

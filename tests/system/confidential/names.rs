@@ -28,7 +28,10 @@ pub(super) async fn a_key_that_only_looks_like_a_hidden_name_is_reported(four: &
     let entries = entries.fold(empty(), |all, key| all.put(key.clone(), "1"));
     bob.transact(entries).await.expect("a result");
     let put = Operation::Transact(empty().put(digits.clone(), "2")).to_bytes();
-    let sealed = bob.seal(&put.expect("short")).await.expect("bob is a reader");
+    let sealed = bob
+        .seal(&put.expect("short"))
+        .await
+        .expect("bob is a reader");
     let Ok(Operation::Transact(sealed)) = Operation::from_bytes(&sealed) else {
         panic!("sealing keeps the kind of operation");
     };

@@ -126,9 +126,15 @@ fn a_prefix_token_reads_a_document(place: &Place) {
 
 fn a_prefix_token_works_on_the_command_line(place: &Place) {
     let billing = |line: &str| format!("{VERIFIED} billing.json {line}");
-    done(place, &billing("submit --proof proof put bills/open/1 open"));
+    done(
+        place,
+        &billing("submit --proof proof put bills/open/1 open"),
+    );
     done(place, &billing("submit cas bills/open/1 open paid"));
-    assert_eq!(done(place, &billing("get bills/open/1 --certified")), "paid\n");
+    assert_eq!(
+        done(place, &billing("get bills/open/1 --certified")),
+        "paid\n"
+    );
     done(place, &billing("submit put bills/private/1 erasable"));
     assert_eq!(done(place, &billing("get bills/private/1")), "erasable\n");
     let events = done(place, &billing("tail --from 0 --prefix bills/ -o json"));
@@ -325,7 +331,10 @@ async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
 async fn a_prefix_token_works_in_rust(place: &Place) {
     let genesis = genesis(place);
     let all = apis(place, "billing.json");
-    for (key, apis) in [(b"bills/open/3", all.clone()), (b"bills/open/4", all[..1].to_vec())] {
+    for (key, apis) in [
+        (b"bills/open/3", all.clone()),
+        (b"bills/open/4", all[..1].to_vec()),
+    ] {
         let client = client(&genesis, apis.clone());
         assert_eq!(client.get_value(key).await, Ok(None));
         let withheld = client.get(key).await.expect_err("absence has no proof");
@@ -335,7 +344,7 @@ async fn a_prefix_token_works_in_rust(place: &Place) {
         else {
             panic!("{withheld}");
         };
-        assert_eq!(code, "proof_withheld");
+        assert_eq!(code.to_string(), "proof_withheld");
         let status = apis[0].status(FOREVER).await.expect("any token may ask");
         client
             .put(b"wages/other", b"v")

@@ -272,7 +272,8 @@ fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreement
     alice("space create _private/alice/s/ --writers alice --readers bob --hide-keys");
     alice("submit put _private/alice/s/price 300");
     alice("space create a/ --writers alice,bob");
-    let puts = ["a/1", "a/2", "a/poison", "a/4", "a/5"].map(|key| json!({"put": {"key": key, "value": "v"}}));
+    let puts = ["a/1", "a/2", "a/poison", "a/4", "a/5"]
+        .map(|key| json!({"put": {"key": key, "value": "v"}}));
     alice(&format!("submit {}", json!({"transact": {"do": puts}})));
     let id = alice("agreement propose --with bob put a/deal yes");
     bob(place, &format!("agreement accept {} --as bob", id.trim()));
@@ -294,7 +295,10 @@ fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreement
     let all = lines(place, "all.jsonl");
     let subjects = Vec::from_iter(all.iter().filter_map(|it| it["subject"].as_str()));
     let (price, id) = ("_private/alice/s/price", id.trim());
-    assert_eq!(subjects, [price, "a/1", "a/2", "a/4", "a/5", id, "a/deal", id]);
+    assert_eq!(
+        subjects,
+        [price, "a/1", "a/2", "a/4", "a/5", id, "a/deal", id]
+    );
     assert_eq!(all[0]["data"]["value"], "300");
     assert_eq!(all[6]["signer"], "alice,bob");
     assert_eq!(distinct(all.clone()), all);

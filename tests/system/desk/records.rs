@@ -375,7 +375,10 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     a_change_follows_only_the_erasures_that_its_caller_has_read(&world, &office).await;
 }
 
-async fn a_change_follows_only_the_erasures_that_its_caller_has_read(world: &World, office: &Caller) {
+async fn a_change_follows_only_the_erasures_that_its_caller_has_read(
+    world: &World,
+    office: &Caller,
+) {
     let path = "/v1/spaces/people/record?key=1";
     let mut rewrite = put("people", "1", 1, json!({"name": "Ada"}));
     rewrite["erasures"] = office.get(path).await.unwrap()["erasures"].take();

@@ -89,7 +89,11 @@ impl World {
 
     /// Starts a desk with the usual groups and these further `settings`.
     pub(super) fn desk(&self, company: &'static str, settings: &str) -> Desk<'_> {
-        if !self.place.path(&format!("{company}/home/desk.key")).exists() {
+        if !self
+            .place
+            .path(&format!("{company}/home/desk.key"))
+            .exists()
+        {
             self.run(company, &format!("desk setup --as {company}"));
         }
 

@@ -141,7 +141,8 @@ fn redirections_are_followed_on_one_host(place: &Place, port: u16) {
     );
     let away = ["--ca", CA, "--api", &format!("{site}/away"), "get", "a//b"];
     let refused = place.run(&away);
-    let told = format!("{site}/away redirects to https://127.0.0.1:{port}; use that address instead");
+    let told =
+        format!("{site}/away redirects to https://127.0.0.1:{port}; use that address instead");
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains(&told), "{}", err(&refused));
 }

@@ -125,7 +125,10 @@ async fn no_slip_publishes_a_private_field() {
     );
     for key in ["Invoices/2", "invoices", "notes/2"] {
         assert_refused(entries.write_json(key, &good).await, "undeclared");
-        assert_refused(entries.set(key, &json!({"total": "hush"})).await, "undeclared");
+        assert_refused(
+            entries.set(key, &json!({"total": "hush"})).await,
+            "undeclared",
+        );
     }
     assert_refused(
         entries.set("invoices/1", &json!({"trems": "hush"})).await,
@@ -448,7 +451,12 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
     let blind = propose(alice, &["bob"], contact(r#"{"buyer":"bob"}"#)).await;
     assert_refused(blind, "has been erased, so nothing was sent");
 
-    let refill = propose(&alice.rewriting_erased(), &["bob"], contact(r#"{"buyer":"bob"}"#)).await;
+    let refill = propose(
+        &alice.rewriting_erased(),
+        &["bob"],
+        contact(r#"{"buyer":"bob"}"#),
+    )
+    .await;
     let refill = refill.expect("a proposal");
     let checked = carol.entries.refuse_erased_terms(&refill).await;
     checked.expect("a count that needs no key");

@@ -63,7 +63,11 @@ impl Shell {
     pub(super) fn of(companies: &'static [&'static str]) -> Self {
         let place = Place::new();
         let _dev = Dev::start(&place, &["--names", &companies.join(",")]);
-        Self { place, companies, _dev }
+        Self {
+            place,
+            companies,
+            _dev,
+        }
     }
 
     pub(super) fn with_invoices() -> Self {

@@ -151,7 +151,10 @@ fn start_slowly(shell: &Shell, slow: &WrongClock, dir: &str) {
         command.output().expect("it runs")
     };
     shell.0.until("a first block", || {
-        run("client add early --as alice").status.success().then_some(())
+        run("client add early --as alice")
+            .status
+            .success()
+            .then_some(())
     });
     shell.0.until("a warning about the clock", || {
         let printed = String::from_utf8(run("status --check").stdout).expect("text");

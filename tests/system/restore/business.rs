@@ -173,9 +173,9 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
     let alice = |line: &str| shell.done(&format!("{line} --dir alice"));
     let is_served = |line: &[&str]| shell.0.run(line).status.success().then_some(());
     // Only reads are sent until one succeeds, because no write must be needed for that.
-    shell
-        .0
-        .until("a read", || is_served(&["get", "notes/today", "--dir", "alice"]));
+    shell.0.until("a read", || {
+        is_served(&["get", "notes/today", "--dir", "alice"])
+    });
     assert_eq!(alice(&format!("get {DEALS}17 --as alice")), "120");
 
     // The inherited proposal waits for nobody while its proposer has no name. It must survive the

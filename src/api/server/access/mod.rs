@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::audit::Audit;
-pub(super) use self::errors::{Rejection, UNAUTHENTICATED, is_rejection};
+pub(super) use self::errors::{Rejection, is_rejection};
 use self::grant::Grant;
 pub use self::grant::{Credential, Identity};
 use self::keys::KeyState;

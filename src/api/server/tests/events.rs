@@ -111,7 +111,7 @@ async fn a_stream_that_the_host_ends_says_why_and_gives_no_new_id() {
         let (_, tail) = text.split_once("id: 2\n").expect("all three came");
         let (_, error) = tail.split_once("event: error\ndata: ").expect("an error");
         let error: Problem = serde_json::from_str(error.trim()).expect("a problem");
-        assert_eq!(error.code, code);
+        assert_eq!(error.code.to_string(), code);
         assert!(!tail.contains("id:"));
     }
 }
@@ -309,7 +309,12 @@ async fn a_browser_meets_no_status_that_ends_it_but_where_asking_again_is_no_use
         let told = comes_again(&response.text().await.expect("it ends"), ms);
         let others = Problem::from(refusal);
         assert_eq!(told, others);
-        problem(server.get("/v1/events").await, others.status, &others.code).await;
+        problem(
+            server.get("/v1/events").await,
+            others.status,
+            &others.code.to_string(),
+        )
+        .await;
     }
     let pruned = Refusal::Pruned {
         what: "event 3".into(),

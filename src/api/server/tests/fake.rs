@@ -196,6 +196,7 @@ fn header(height: Height) -> Header {
 fn block(height: Height) -> Block {
     Block {
         header: header(height),
+        time: "1970-01-01T00:00:00.000001Z".into(),
         kind: BlockKind::Transactions,
         digest: Digest::ZERO,
         signers: vec![MemberId::default()],
@@ -206,6 +207,7 @@ fn block(height: Height) -> Block {
             digest: Digest::ZERO,
             operation: json!({"put": {"key": "a", "value": "b"}}),
             result: Some(Outcome::new(0, &[0xff])),
+            signer: None,
         }],
     }
 }
@@ -259,6 +261,9 @@ fn event(sequence: u64, bytes: usize) -> Event {
         client_sequence: sequence + 1_000,
         operation: json!("x".repeat(bytes)),
         result: Outcome::new(0, b"line\nline"),
+        time: None,
+        signer: None,
+        subject: None,
     }
 }
 
@@ -395,7 +400,7 @@ impl Host for Fake {
         let settle = |t: &Signed| self.settle(group.client, t.sequence, wait);
         let transactions = transactions.iter().map(settle).collect();
         self.asked().groups.push((group, wait));
-        self.answer(DeferredAnswers::from(ProvedAnswers {
+        self.answer(DeferredAnswers::from(Answers {
             certificate: None,
             transactions,
             proof: None,
@@ -405,6 +410,7 @@ impl Host for Fake {
     fn submit_operation(&self, operation: Operation, wait: Wait) -> Answer<'_, Answers> {
         self.asked().operations.push((operation, wait));
         self.answer(Answers {
+            proof: None,
             certificate: None,
             transactions: vec![self.settle(secret().public(), 1, wait)],
         })
@@ -426,9 +432,9 @@ impl Host for Fake {
         vec!["the clock is behind".into()]
     }
 
-    fn block(&self, height: Height, page: Page) -> Answer<'_, DetailedBlock> {
+    fn block(&self, height: Height, page: Page) -> Answer<'_, Block> {
         self.asked().pages.push((height, page));
-        self.answer(DetailedBlock::new(block(height), |_| None))
+        self.answer(block(height))
     }
 
     fn transaction(
@@ -466,7 +472,7 @@ impl Host for Fake {
         let choose = move |sequence| {
             let event = event(sequence, script.event_bytes);
             Ok(if filter.takes(&[], &event.client, None) {
-                Chosen::Event(Box::new(DetailedEvent::new(event, 0, None, &[])))
+                Chosen::Event(Box::new(event.described(0, &[])))
             } else {
                 Chosen::Passed { last: sequence }
             })

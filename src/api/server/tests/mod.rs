@@ -34,7 +34,11 @@ async fn problem(response: reqwest::Response, status: u16, code: &str) -> Proble
     let retry = response.headers().get("retry-after").cloned();
     let (got, body) = json(response).await;
     let problem: Problem = serde_json::from_value(body).expect("an error is a problem");
-    assert_eq!((got, problem.code.as_ref()), (status, code), "{problem:?}");
+    assert_eq!(
+        (got, &*problem.code.to_string()),
+        (status, code),
+        "{problem:?}"
+    );
     assert_eq!(problem.status, status);
     assert!(!problem.message.is_empty() && !problem.help.is_empty());
     assert_eq!(retry.is_some(), problem.retry_after_ms.is_some());

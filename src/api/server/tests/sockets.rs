@@ -155,7 +155,7 @@ async fn a_browser_without_a_place_comes_again() {
     let (head, body) = answer.split_once("\r\n\r\n").expect("a whole answer");
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     let told = events::comes_again(body, 1_000);
-    assert_eq!(told.code, "too_many_connections");
+    assert_eq!(told.code.to_string(), "too_many_connections");
 }
 
 #[tokio::test]

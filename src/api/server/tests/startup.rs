@@ -118,7 +118,10 @@ async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
     let response = ask().await;
     assert_eq!(response.status(), 200);
     let text = response.text().await.expect("it ends");
-    assert_eq!(events::comes_again(&text, 2_000).code, "bootstrapping");
+    assert_eq!(
+        events::comes_again(&text, 2_000).code.to_string(),
+        "bootstrapping"
+    );
     switch.open(Fake::new(Script::default()));
     let mut response = ask().await;
     let first = response.chunk().await.expect("it is open").expect("bytes");

@@ -200,4 +200,3 @@ fn only_the_payer_is_asked_to_certify_and_only_once() {
         );
     }
 }
-

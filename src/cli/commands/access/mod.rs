@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use consortium_datadir::access::AccessError;
 use consortium_datadir::access::files::{replace_private, replace_with_mode};
-use consortium_datadir::config::{CONFIG_FILE, Settings, is_host_name};
+use consortium_datadir::config::{CONFIG_FILE, Config, is_host_name};
 use consortium_datadir::member_dir;
 use consortium_datadir::shell_quoting::word;
 use consortium_node::access::self_signed;
@@ -146,7 +146,7 @@ fn own_dir<'a>(common: &'a Common, command: &str) -> Result<&'a Path, Failure> {
 }
 
 fn accepts_keys(dir: &Path) -> bool {
-    Settings::load(dir).is_ok_and(|settings| settings.api_ledger_keys)
+    Config::load(dir).is_ok_and(|settings| settings.api_ledger_keys)
 }
 
 /// A token as the commands print it.
@@ -269,7 +269,7 @@ fn add(dir: &Path, output: Output, args: &AddArgs) -> Result<(), Failure> {
                 next,
             ));
         }
-        if Settings::load(dir)?.api_client_ca.as_os_str().is_empty() {
+        if Config::load(dir)?.api_client_ca.as_os_str().is_empty() {
             say("note: client certificates are ignored until api_client_ca is set in member.toml");
         }
         token.client_certificate = Some(certified.clone());
@@ -359,7 +359,7 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
     let hosts = args.host.iter().map(|host| checked_host(host));
     let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
 
-    let settings = Settings::load(dir)?;
+    let settings = Config::load(dir)?;
     let is_set = !settings.api_certificate.as_os_str().is_empty();
     let (certificate, key) = if is_set {
         (
@@ -397,7 +397,7 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
 
     if !is_set {
         let files = [("api_certificate", CERTIFICATE_FILE), ("api_key", KEY_FILE)];
-        let text = Settings::text_with(dir, &files)?;
+        let text = Config::text_with(dir, &files)?;
         replace_with_mode(&dir.join(CONFIG_FILE), &text, 0o644)?;
     }
 

@@ -220,7 +220,10 @@ fn first_steps(cluster: &Cluster, dir: &Path) -> String {
 
     let name = genesis.parameters.application_name();
     let plugin = Registry::standard().and_then(|registry| registry.get(name));
-    match plugin.ok().and_then(|plugin| (plugin.make)().first_operation()) {
+    match plugin
+        .ok()
+        .and_then(|plugin| (plugin.make)().first_operation())
+    {
         Some(operation) => {
             let operation = operation.to_string();
             let operation = word(Path::new(&operation));

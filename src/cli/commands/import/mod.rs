@@ -10,9 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use consortium_procedures::import::{self, Import};
 use consortium_rulebook::Rulebook;
-use consortium_sheets::{
-    Encoding, Kind, Layout, Locale, Options, Preview, Reader, UtcOffset,
-};
+use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader, UtcOffset};
 use consortium_util::text_file;
 
 use self::report::{Report, temporary, unreadable};

@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_datadir::member_dir::selftest::{Samples, Verdict};
 use consortium_datadir::member_dir::{CheckedTiming, MemberInfo, folder_access};
 use consortium_node::access::Exposure;
@@ -25,7 +25,7 @@ pub(crate) fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     let output = Output::new(common);
     match args.action {
         ConfigAction::Print => {
-            let settings = common.dir.as_deref().map(Settings::load).transpose()?;
+            let settings = common.dir.as_deref().map(Config::load).transpose()?;
             let settings = settings.unwrap_or_default();
             let json = serde_json::to_value(&settings).expect("settings should serialize to JSON");
             output.document(&json, |_| settings.explained())
@@ -54,7 +54,7 @@ impl Checked {
         let info = consortium_node::check_member(&options)?;
         folder_access::check_keys(dir)?;
 
-        let exposure = Exposure::check(dir, &Settings::load(dir)?)?;
+        let exposure = Exposure::check(dir, &Config::load(dir)?)?;
         on_runtime(start::check_ports(&options))?;
         let exposure =
             ExposureReport::new(exposure, info.genesis.parameters.clients == Clients::Open);

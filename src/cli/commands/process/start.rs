@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use clap::Args;
 use consortium_admin::{Cluster, LocalAccess};
-use consortium_datadir::config::Settings;
 use consortium_datadir::{Config, NodeError, member_dir};
 use consortium_node::access::{self, Exposure};
 use consortium_node::{HttpServer, Launch, Node, Options};
@@ -160,7 +159,7 @@ impl Runner<'_> {
     /// Runs the member once, from opening its ports to its shutdown.
     fn run_once(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
         options.config.pin = self.pin.or(options.config.pin);
-        let settings = Settings::load(dir)?;
+        let settings = Config::load(dir)?;
         let (mut exposure, gate) = match self.api.take() {
             Some((exposure, gate)) => (exposure, Some(gate)),
             None => (Exposure::at_start(dir, &settings)?, None),

@@ -323,7 +323,9 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 let applied = readers.apply(common, prefix.clone(), &terms.signing, is_last);
                 if let Err(failure) = applied.await {
                     // Only the members can tell whether the same names would still read.
-                    if *failure.name == ErrorName::of_result(Code::Denied as u16) && readers.changes_names() {
+                    if *failure.name == ErrorName::of_result(Code::Denied as u16)
+                        && readers.changes_names()
+                    {
                         check_no_rulebook(common, &prefix).await?;
                     }
                     return Err(failure);

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use consortium_procedures::rulebook::{
-    Adopted, Governing, Proposed, Records, missing_in_words,
-};
+use consortium_procedures::rulebook::{Adopted, Governing, Proposed, Records, missing_in_words};
 use serde_json::{Value, json};
 
 use crate::blocks::time;
@@ -15,8 +13,8 @@ use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say, table};
-use crate::cli::shell::{packaged, terminal};
 use crate::cli::shell::values::key_of;
+use crate::cli::shell::{packaged, terminal};
 
 /// Lists the versions and the open proposals.
 pub(super) async fn overview(common: &Common, records: &Records<'_>) -> Result<(), Failure> {

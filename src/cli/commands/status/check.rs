@@ -68,7 +68,9 @@ async fn ask(common: &Common, targets: &Targets, target: &Target) -> Result<Heal
             return Ok(health);
         }
         (Ok(Standing::Starting(_)), _) => (HealthLevel::Warning, "is still starting".into()),
-        (Ok(Standing::Serving(_)), Err(error)) => (HealthLevel::Unknown, format!("{NO_REPORT}: {error}")),
+        (Ok(Standing::Serving(_)), Err(error)) => {
+            (HealthLevel::Unknown, format!("{NO_REPORT}: {error}"))
+        }
         (Err(error), _) if error.is_access_denied() => {
             (HealthLevel::Unknown, format!("denies access: {error}"))
         }

@@ -210,7 +210,7 @@ async fn show(common: &Common) -> Result<(), Failure> {
             STATUS_LIMIT
         };
 
-        let surroundings = member.api.status_details(limit);
+        let details = member.api.status_details(limit);
         let is_asked = number.is_multiple_of(health_step);
         let deadline = Instant::now() + limit;
         let health = async {
@@ -225,9 +225,9 @@ async fn show(common: &Common) -> Result<(), Failure> {
             };
             (Some(health), count)
         };
-        tokio::join!(targets.standing(member, limit), surroundings, health)
+        tokio::join!(targets.standing(member, limit), details, health)
     });
-    let (answers, surroundings, healths): (Vec<_>, Vec<_>, Vec<_>) =
+    let (answers, details, healths): (Vec<_>, Vec<_>, Vec<_>) =
         join_all(asks).await.into_iter().collect();
 
     let mut report = Report::of(&targets.members, &answers);
@@ -235,22 +235,22 @@ async fn show(common: &Common) -> Result<(), Failure> {
     report.add_health(healths);
     report.pending = counts.into_iter().flatten().collect();
 
-    let chances = surroundings
+    let chances = details
         .iter()
         .flatten()
-        .filter_map(|details| details.surroundings.chance);
+        .filter_map(|details| details.chance);
     let chance = chances.min_by_key(|chance| chance.error_bits);
 
     let rows = report.members.iter_mut().zip(&targets.members);
-    for ((row, member), surroundings) in rows.zip(surroundings) {
-        let details = match surroundings {
+    for ((row, member), details) in rows.zip(details) {
+        let details = match details {
             Ok(details) if row.reachable => details,
             _ => StatusDetails::default(),
         };
         if !row.reachable {
             row.part.findings = problems::in_directory(member.dir(common));
         }
-        row.part.add_surroundings(member.dir(common), details);
+        row.part.add_details(member.dir(common), details);
         row.part.databases = member.dir(common).map(standing::read).unwrap_or_default();
     }
 
@@ -353,12 +353,11 @@ impl Row {
 impl Participation {
     /// Adds the member's clock offsets and warnings to the row. In any command that a warning or
     /// note suggests, the placeholder for the member's directory is replaced with `dir`.
-    fn add_surroundings(&mut self, dir: Option<&Path>, details: StatusDetails) {
-        let surroundings = details.surroundings;
-        self.clocks = surroundings.clocks;
+    fn add_details(&mut self, dir: Option<&Path>, details: StatusDetails) {
+        self.clocks = details.clocks;
         self.first_block_time = details.first_block_time;
         let fill = |text: &String| fill_member_note(dir, text);
-        self.warnings = surroundings.warnings.iter().map(fill).collect();
+        self.warnings = details.warnings.iter().map(fill).collect();
         self.note = self.note.as_ref().map(fill);
         for finding in &mut self.findings {
             finding.next_step = fill(&finding.next_step);

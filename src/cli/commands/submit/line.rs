@@ -178,7 +178,10 @@ mod tests {
         let absent = operation_of_line("cas --absent order-17 paid in May", "kv").expect("a cas");
         let word = |word: &str| word.to_owned();
         let words = ["cas", "order-17", "paid in May"].map(word);
-        assert_eq!(absent, Some(operation_of(&words, None, true, false).expect("a cas")));
+        assert_eq!(
+            absent,
+            Some(operation_of(&words, None, true, false).expect("a cas"))
+        );
         let filled = operation_of_line("put a b\0\0", "kv").expect_err("from a column");
         assert!(filled.what.contains("zero byte"), "{}", filled.what);
         assert!(operation_of_line("paid a b", "kv").is_err());

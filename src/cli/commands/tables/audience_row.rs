@@ -35,7 +35,11 @@ pub(super) struct AudienceTable {
 
 /// Returns the prefixes of the spaces under `prefix`, or `None` if they cannot be read, for example
 /// because a token does not allow it.
-pub(super) async fn spaces(targets: &Targets, rules: &TrustRoot, prefix: &str) -> Option<Vec<Bytes>> {
+pub(super) async fn spaces(
+    targets: &Targets,
+    rules: &TrustRoot,
+    prefix: &str,
+) -> Option<Vec<Bytes>> {
     let mut found = Vec::new();
     let mut next = Some(Query::Spaces(Range::of(prefix.to_owned())));
     while let Some(query) = next {

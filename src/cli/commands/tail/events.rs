@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::api::{CloudEvent, DetailedEvent};
+use crate::api::{CloudEvent, Event};
 use crate::blocks::Chance;
 use crate::cli::shared::agreements::show;
 use crate::cli::shared::operation_words::Explainer;
@@ -41,7 +41,7 @@ pub(crate) enum EventPrinter {
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
-    event: &'a DetailedEvent,
+    event: &'a Event,
     /// What the event did to an agreement. Its operation is in hex, which a script cannot read.
     #[serde(skip_serializing_if = "Option::is_none")]
     agreement: Option<Value>,
@@ -59,11 +59,11 @@ impl EventPrinter {
         Ok(Self::Csv(sheet, explainer))
     }
 
-    pub(crate) fn print(&mut self, event: &DetailedEvent) -> Result<(), Failure> {
+    pub(crate) fn print(&mut self, event: &Event) -> Result<(), Failure> {
         match self {
             Self::Lines(output, explainer) => {
                 let agreement = if explainer.is_records() {
-                    show::step(&event.event)
+                    show::step(event)
                 } else {
                     None
                 };
@@ -78,9 +78,8 @@ impl EventPrinter {
     }
 }
 
-fn line(detailed: &DetailedEvent, explainer: &Explainer) -> String {
-    let event = &detailed.event;
-    let signer = detailed.signer.clone();
+fn line(event: &Event, explainer: &Explainer) -> String {
+    let signer = event.signer.clone();
     let operation = explainer.decoded(event.operation.clone());
     let [operation, result] = describe_ordered(&operation, Some(&event.result));
 
@@ -89,14 +88,13 @@ fn line(detailed: &DetailedEvent, explainer: &Explainer) -> String {
         event.sequence,
         event.height,
         event.index,
-        detailed.time.as_deref().unwrap_or("-"),
+        event.time.as_deref().unwrap_or("-"),
         signer.unwrap_or_else(|| short(event.client)),
     )
 }
 
 /// Returns one row for each key of the event's operation, or one row if it has no keys.
-fn csv_rows(detailed: &DetailedEvent, explainer: &Explainer) -> Vec<Vec<Vec<u8>>> {
-    let event = &detailed.event;
+fn csv_rows(event: &Event, explainer: &Explainer) -> Vec<Vec<Vec<u8>>> {
     let [_, result] = describe_ordered(&event.operation, Some(&event.result));
     let operation = explainer.decoded(event.operation.clone());
     let name = Explainer::name(&operation);
@@ -110,8 +108,8 @@ fn csv_rows(detailed: &DetailedEvent, explainer: &Explainer) -> Vec<Vec<Vec<u8>>
         vec![
             event.sequence.to_string().into(),
             event.height.to_string().into(),
-            detailed.time.clone().unwrap_or_default().into(),
-            detailed.signer.clone().unwrap_or_default().into(),
+            event.time.clone().unwrap_or_default().into(),
+            event.signer.clone().unwrap_or_default().into(),
             event.client.to_string().into(),
             action.into(),
             key,
@@ -123,7 +121,7 @@ fn csv_rows(detailed: &DetailedEvent, explainer: &Explainer) -> Vec<Vec<Vec<u8>>
     };
 
     if keys.is_empty() {
-        let subject = detailed.subject.clone().unwrap_or_default();
+        let subject = event.subject.clone().unwrap_or_default();
         return vec![row(name, subject.into(), Vec::new())];
     }
     let rows = keys.into_iter().map(|key_use| {

@@ -16,7 +16,7 @@ use clap::{Args, ValueEnum};
 use tokio::time::timeout;
 
 use self::events::EventPrinter;
-use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
+use crate::api::{Chosen, Event, EventFilter, Whose};
 use crate::application::records::{TABLES, Who};
 use crate::blocks::{Chance, Genesis};
 use crate::cli::shared::entry_reader::ReadAs;
@@ -216,7 +216,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     };
     let mut printer = args.printer(output, ledger)?;
 
-    let mut print = async |event: DetailedEvent| match &rules {
+    let mut print = async |event: Event| match &rules {
         None => match decrypt(event).await? {
             Some(event) => printer.print(&event),
             None => Ok(()),
@@ -225,7 +225,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
             let parts = Part::of_event(&event, |_| true).unwrap_or_else(|why| {
                 say(format!(
                     "note: skipping transaction {}: {why}",
-                    event.event.sequence
+                    event.sequence
                 ));
                 Default::default()
             });
@@ -311,7 +311,7 @@ async fn of_archive(
     args: &TailArgs,
     mut archive: Archive,
     filter: &EventFilter,
-    decrypt: impl AsyncFn(DetailedEvent) -> Result<Option<DetailedEvent>, Failure>,
+    decrypt: impl AsyncFn(Event) -> Result<Option<Event>, Failure>,
 ) -> Result<(), Failure> {
     let ledger = LedgerFacts {
         chain: archive.genesis.chain(),
@@ -390,13 +390,12 @@ async fn prove_first(
     filter: &EventFilter,
     sequences: Range<u64>,
     path: &Path,
-) -> Result<DetailedEvent, Failure> {
+) -> Result<Event, Failure> {
     let trust = targets.trust()?;
     let mut events = open(targets, filter, sequences.start)?;
-    let detailed = next_event(targets, &mut events, sequences.end).await?;
-    let detailed = detailed.ok_or_else(|| nothing_to_prove(sequences.start))?;
+    let event = next_event(targets, &mut events, sequences.end).await?;
+    let event = event.ok_or_else(|| nothing_to_prove(sequences.start))?;
 
-    let event = &detailed.event;
     let name = (event.client, event.client_sequence);
     let is_asked =
         |shown| matches!(shown, Shown::Transaction(receipt) if receipt.sequence == event.sequence);
@@ -412,7 +411,7 @@ async fn prove_first(
     })?;
 
     error_probability::write_proof(path, &proof, targets).await?;
-    Ok(detailed)
+    Ok(event)
 }
 
 fn nothing_to_prove(from: u64) -> Failure {
@@ -452,7 +451,7 @@ async fn last(
     targets: &Targets,
     filter: &EventFilter,
     kept: Range<u64>,
-) -> Result<VecDeque<DetailedEvent>, Failure> {
+) -> Result<VecDeque<Event>, Failure> {
     let mut found = VecDeque::new();
     let mut end = kept.end;
     let mut count = LAST as u64;
@@ -494,7 +493,7 @@ async fn read(
     targets: &Targets,
     mut events: Tail,
     end: u64,
-    mut take: impl AsyncFnMut(DetailedEvent) -> Result<(), Failure>,
+    mut take: impl AsyncFnMut(Event) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     while let Some(event) = next_event(targets, &mut events, end).await? {
         take(event).await?;
@@ -507,7 +506,7 @@ async fn next_event(
     targets: &Targets,
     events: &mut Tail,
     end: u64,
-) -> Result<Option<DetailedEvent>, Failure> {
+) -> Result<Option<Event>, Failure> {
     while events.position() < end {
         let step = match end {
             u64::MAX => events.step().await,

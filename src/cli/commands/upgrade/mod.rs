@@ -110,7 +110,7 @@ impl From<consent::Error> for Failure {
                 "name the directory of a current member with --dir. An observer needs no consent",
             ),
             Error::TimedOut => timed_out(error),
-            Error::Status(error) => error.into(),
+            Error::Request(error) => error.into(),
             Error::Identity(error) => error.into(),
             Error::Config(error) => error.into(),
         }
@@ -140,7 +140,7 @@ impl From<switch::Error> for Failure {
                 ],
             ),
             Error::TimedOut => timed_out(error),
-            Error::Status(error) => error.into(),
+            Error::Request(error) => error.into(),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::cli::shell::target::Targets;
-use crate::client::{AskError, Doors, walk_views};
+use crate::client::{AskError, HttpTransport, walk_views};
 use crate::committee::{Height, MemberId};
 
 /// Verifies the view chain of the selected members and prints the newest view.
@@ -41,7 +41,7 @@ pub(crate) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
 
     let mut errors = Vec::new();
     let mut shown_count = 0;
-    let apis = Doors(targets.apis());
+    let apis = HttpTransport(targets.apis());
 
     // Probe all members in parallel first, so that unreachable ones do not each cost a timeout.
     let first = chain.newest().view.id().next();

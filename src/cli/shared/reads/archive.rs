@@ -5,7 +5,7 @@ use std::sync::Arc;
 use consortium_offline::{ArchiveQueryError, ArchiveReader, ArchivedTransaction, ReadArchiveError};
 use tokio::task::block_in_place;
 
-use crate::api::{Ballots, DetailedEvent, Event, EventFilter, Membership, Outcome};
+use crate::api::{Ballots, Event, EventFilter, Membership, Outcome};
 use crate::application::records::{self, Query};
 use crate::application::{ordered_json, ordered_keys};
 use crate::blocks::proof::Proof;
@@ -219,7 +219,7 @@ impl Archive {
         &self,
         transaction: &ArchivedTransaction,
         filter: &EventFilter,
-    ) -> Option<DetailedEvent> {
+    ) -> Option<Event> {
         let application = self.reader().application();
         let header = self.reader().header();
         let keys = operation_keys(&transaction.operation, |bytes| {
@@ -242,13 +242,11 @@ impl Archive {
                 ordered_json(application, bytes)
             }),
             result: Outcome::new(transaction.outcome.code, &transaction.outcome.bytes),
+            time: None,
+            signer: transaction.signer.clone(),
+            subject: None,
         };
-        Some(DetailedEvent::new(
-            event,
-            header.timestamp_us,
-            transaction.signer.clone(),
-            &keys,
-        ))
+        Some(event.described(header.timestamp_us, &keys))
     }
 
     /// Returns the verified proof of a transaction of the last block.

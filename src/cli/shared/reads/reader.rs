@@ -11,7 +11,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
-use crate::client::{Page, Rules};
+use crate::client::{Page, TrustRoot};
 
 /// Prints the note about a withheld proof only once, however many pages a command reads.
 static NOTED: Once = Once::new();
@@ -19,7 +19,7 @@ static NOTED: Once = Once::new();
 /// The members to query, and the rules that their proofs are verified against.
 pub(crate) struct Reader {
     pub(crate) targets: Targets,
-    pub(crate) rules: Rules,
+    pub(crate) rules: TrustRoot,
 }
 
 impl Reader {

@@ -10,24 +10,20 @@ mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_api::Problem;
 use consortium_api::statements::{Greeting, KeyToken, Statement};
+use consortium_api::{Problem, ProblemCode};
 use consortium_blocks::Genesis;
 use consortium_crypto::{PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
 
-use self::session::{FALSE_GREETING, REQUEST_LIMIT, Session};
+use self::session::{REQUEST_LIMIT, Session};
 pub(crate) use self::slots::{Slot, successors};
 use self::survey::{Extent, Survey, Surveyor};
 use super::http::parse_address;
 use crate::connect::{DEFAULT_LIMIT, denial};
 use crate::error::{timed_out, unproved};
-use crate::{Api, AskError, ClientError, OTHER_LEDGER_CODE, Roots, TrustRoot, lock};
+use crate::{Api, AskError, ClientError, Roots, TrustRoot, lock};
 
-/// The error code if no listed address offers access with the ledger's keys.
-pub const KEYS_DISABLED_CODE: &str = "keys_disabled";
-/// The error code if too few members confirm the committee.
-const UNCONFIRMED_CODE: &str = "unconfirmed";
 /// How long to repeat a survey. Members that have just started need a moment to find each other.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long to repeat it with a rejected key, which may have been invited or named a moment ago.
@@ -227,7 +223,7 @@ fn failure(survey: &Survey) -> ClientError {
         !is_down(error)
             && (survey.greeted.contains_key(*url)
                 || (is_temporary(error) && !lacks_keys(survey))
-                || error.has_code(OTHER_LEDGER_CODE))
+                || error.has_code(ProblemCode::OtherLedger))
     };
 
     let problem = if survey.is_admitted {
@@ -240,13 +236,13 @@ fn failure(survey: &Survey) -> ClientError {
         let help = "check that the other members run with api_ledger_keys = true, and that this \
                     machine can reach them. To rely on the listed members alone, add \
                     --no-discovery";
-        Problem::new(503, UNCONFIRMED_CODE, causes.join("; "), help)
+        Problem::new(503, ProblemCode::Unconfirmed, causes.join("; "), help)
     } else if let Some((_, error)) = survey.errors.iter().find(is_decisive) {
         return error.clone().into_client_error(Duration::ZERO);
     } else if survey
         .errors
         .values()
-        .any(|error| error.has_code(FALSE_GREETING))
+        .any(|error| error.has_code(ProblemCode::FalseGreeting))
     {
         return unproved(causes.join("; "));
     } else if survey.errors.values().all(is_down) {
@@ -258,7 +254,7 @@ fn failure(survey: &Survey) -> ClientError {
             causes.join("; ")
         );
         let help = "ask the member's operator to set api_ledger_keys = true, or for a token";
-        Problem::new(404, KEYS_DISABLED_CODE, message, help)
+        Problem::new(404, ProblemCode::KeysDisabled, message, help)
     };
 
     ClientError::Refused { problem }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use consortium_api::Problem;
 use consortium_api::statements::{
     Greeting, KeyToken, SignedGreeting, Statement, StatementError, Unverified, host_of,
 };
+use consortium_api::{Problem, ProblemCode};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use consortium_keyfiles::trust::ServerCheck;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -24,8 +24,6 @@ use crate::connect::http::ConnectionPool;
 use crate::error::malformed;
 use crate::{Api, AskError, Credentials, Roots, other_ledger};
 
-/// The error code of a greeting that fails verification, as opposed to a server that has none.
-pub(super) const FALSE_GREETING: &str = "false_greeting";
 /// The lifetime of a token. An event stream has to be resumed when its token expires.
 const TOKEN_SECONDS: u64 = 900;
 /// How long a session is used. Its last request must be able to finish before the token expires.
@@ -119,7 +117,7 @@ fn false_greeting(flaw: impl std::fmt::Display) -> AskError {
     let help = "check that the address is a member's, and that no proxy caches its responses";
     AskError::Problem(Problem::new(
         421,
-        FALSE_GREETING,
+        ProblemCode::FalseGreeting,
         format!("the greeting {flaw}"),
         help,
     ))

@@ -10,7 +10,7 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_committee::Sizes;
 
 use super::denial::Denials;
@@ -90,7 +90,7 @@ impl Hedge {
                     // A faulty member can send any code with any status.
                     if error.is_rejection() {
                         rejections += 1;
-                        closed += usize::from(error.has_code(CLOSED_CODE));
+                        closed += usize::from(error.has_code(ProblemCode::Closed));
                     }
                     if best_error.as_ref().map(weight) < Some(weight(&error)) {
                         best_error = Some(error);

@@ -19,7 +19,12 @@ async fn act(member: usize, acts: Acts) -> Result<usize, AskError> {
     let (ms, told) = match acts {
         Answers(ms) => (ms, Ok(member)),
         Refuses(ms, status) => {
-            let problem = Problem::new(status, "code", format!("{status} of {member}"), "help");
+            let problem = Problem::new(
+                status,
+                ProblemCode::Failed,
+                format!("{status} of {member}"),
+                "help",
+            );
             (ms, Err(AskError::Problem(problem)))
         }
         Breaks(ms) => (ms, Err(AskError::Broken("refused".into()))),
@@ -179,7 +184,7 @@ async fn a_closed_key_with_a_temporary_status_is_an_ordinary_failure() {
         if member > 0 {
             return Ok(member);
         }
-        let problem = Problem::new(503, CLOSED_CODE, "the key is closed", "help");
+        let problem = Problem::new(503, ProblemCode::Closed, "the key is closed", "help");
         Err(AskError::Problem(problem))
     };
     assert_eq!(Hedge::new(4).first(LIMIT, question).await, Ok((1, 1)));

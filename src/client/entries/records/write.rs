@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use consortium_api::{DryRun, Outcome, Problem, Submitted, Wait};
+use consortium_api::{DryRun, Outcome, Problem, ProblemCode, Submitted, Wait};
 use consortium_application::records::Code;
 use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_membership::register::LimitRefusal;
@@ -387,7 +387,7 @@ fn refusal(key: &Bytes, result: &Outcome) -> Error {
         let message = "this key is read-only, or is limited to other prefixes";
         let help = "use a key that may write the record, or ask its member to change the limit \
                     with `consortium client allow`";
-        let problem = Problem::new(422, "limited", message, help);
+        let problem = Problem::new(422, ProblemCode::Limited, message, help);
         return ClientError::Refused { problem }.into();
     }
 

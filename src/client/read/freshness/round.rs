@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 
@@ -216,7 +216,7 @@ impl<'a, T: Proved> Round<'a, T> {
         }
 
         // Likewise, an unconfirmed proof may show a closed key before it got its last value.
-        let is_closed = |error: &AskError| error.has_code(CLOSED_CODE);
+        let is_closed = |error: &AskError| error.has_code(ProblemCode::Closed);
         if !is_confirmed && errors.iter().filter(|error| is_closed(error)).count() >= enough {
             return Err(errors.into_iter().filter(is_closed).collect());
         }

@@ -3,8 +3,8 @@
 use std::future::{pending, ready};
 use std::sync::Mutex;
 
-use consortium_api::Problem;
 use consortium_api::statements::{Attestation, Statement};
+use consortium_api::{Problem, ProblemCode};
 use consortium_blocks::testing::{Builder, fill, full_genesis, identity, state_proof};
 use consortium_committee::ViewId;
 use tokio::time::timeout;
@@ -82,7 +82,7 @@ fn proof_at(view: u64, height: u64) -> Proof {
     Proof::State(proof)
 }
 
-fn problem(status: u16, code: &'static str) -> AskError {
+fn problem(status: u16, code: ProblemCode) -> AskError {
     AskError::Problem(Problem::new(status, code, "no", ""))
 }
 
@@ -96,10 +96,10 @@ async fn respond(member: Member, request: Request) -> Result<Attested<Found>, As
         }
         Frozen => pending().await,
         Down => return Err(AskError::Broken("down".into())),
-        Denies => return Err(problem(401, "unauthenticated")),
-        Withholds => return Err(problem(403, "proof_withheld")),
+        Denies => return Err(problem(401, ProblemCode::Unauthenticated)),
+        Withholds => return Err(problem(403, ProblemCode::ProofWithheld)),
         Forges => return Err(malformed("forged")),
-        Refuses => return Err(problem(422, "invalid")),
+        Refuses => return Err(problem(422, ProblemCode::Invalid)),
     };
 
     let seat = u8::try_from(request.member).expect("a small list");

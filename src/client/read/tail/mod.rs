@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use consortium_api::{BOOTSTRAPPING, Chosen, Event, EventFilter, RECEIPTS_MAX};
+use consortium_api::{Chosen, Event, EventFilter, ProblemCode, RECEIPTS_MAX};
 use consortium_committee::Sizes;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_util::Backoff;
@@ -249,7 +249,7 @@ impl Tail {
     /// either.
     ///
     /// Two things have no proof, and are instead compared with what other members report. One is
-    /// [`signer`](consortium_api::DetailedEvent::signer). The other is the operation's JSON form,
+    /// [`signer`](consortium_api::Event::signer). The other is the operation's JSON form,
     /// if this program was built without the ledger's application. With [`TrustRoot::unchecked`],
     /// only the chain id is checked.
     pub fn verified(self, rules: &TrustRoot) -> Self {
@@ -290,8 +290,8 @@ impl Tail {
     /// Calling it again after an error tries all members again.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
-            if let Chosen::Event(detailed) = self.step().await? {
-                return Ok(detailed.event);
+            if let Chosen::Event(event) = self.step().await? {
+                return Ok(*event);
             }
         }
     }
@@ -302,9 +302,9 @@ impl Tail {
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
             if let Some(watch) = &mut self.key_watch
-                && let Some(Chosen::Event(detailed)) = self.ready.front()
+                && let Some(Chosen::Event(event)) = self.ready.front()
             {
-                watch.admit(&detailed.event).await?;
+                watch.admit(event).await?;
             }
 
             if let Some(step) = self.ready.pop_front() {
@@ -507,7 +507,7 @@ impl Tail {
         // member will serve events afterwards.
         let stuck_since = match (since, self.stuck_since) {
             (Some(restarted), _) => restarted,
-            (None, Some(earlier)) if !error.has_code(BOOTSTRAPPING) => earlier,
+            (None, Some(earlier)) if !error.has_code(ProblemCode::Bootstrapping) => earlier,
             (None, _) => Instant::now(),
         };
         self.stuck_since = Some(stuck_since);

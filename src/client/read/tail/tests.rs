@@ -56,13 +56,21 @@ fn event(sequence: u64) -> Bytes {
         client_sequence: sequence,
         operation: serde_json::Value::Null,
         result: Outcome::new(0, b""),
+        time: None,
+        signer: None,
+        subject: None,
     };
     let json = serde_json::to_string(&event).expect("it has a JSON form");
     format!("id: {sequence}\ndata: {json}\n\n").into()
 }
 
 fn problem(status: u16) -> Problem {
-    Problem::new(status, "code", format!("status {status}"), "help")
+    Problem::new(
+        status,
+        ProblemCode::Failed,
+        format!("status {status}"),
+        "help",
+    )
 }
 
 fn failure(status: u16) -> Bytes {
@@ -71,7 +79,7 @@ fn failure(status: u16) -> Bytes {
 }
 
 fn starting() -> AskError {
-    let code = consortium_api::BOOTSTRAPPING;
+    let code = consortium_api::ProblemCode::Bootstrapping;
     AskError::Problem(Problem::new(503, code, "it starts", "help"))
 }
 

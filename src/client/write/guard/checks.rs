@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, Problem};
+use consortium_api::{Problem, ProblemCode};
 use consortium_application::kv;
 use consortium_application::records::unstable::{Admission, Placement};
 use consortium_application::records::wanted::plain_keys;
@@ -19,11 +19,6 @@ use super::spaces::{Space, Spaces};
 use super::{Check, Inspected, quoted};
 use crate::private_prefix::is_private;
 use crate::{AskError, ForgettableSpace, Shared};
-
-/// The code of a refusal of a record that may have a private field, which members use too.
-pub(super) const PRIVATE_FIELD_CODE: &str = "private_field";
-/// The code of a refusal of a key that may show a name which a confidential space hides.
-pub(super) const HIDDEN_NAME_CODE: &str = "hidden_name";
 
 /// How long a client expects a space that it has asked for. Evicting the keys under a prefix can
 /// take many blocks, and no query shows that it is in progress.
@@ -317,7 +312,7 @@ impl Checker<'_> {
             if !space.as_ref().is_some_and(|space| space.is_forgettable) {
                 let what = format!("{} is not in a forgettable space", quoted(&key));
                 let help = "the values of this space cannot be erased, but you can delete the key";
-                return Err(refusal("no_space", &what, help));
+                return Err(refusal(ProblemCode::NoSpace, &what, help));
             }
             self.private_key(&key, space.as_ref()).await?;
         } else if space.as_ref().is_some_and(|space| space.prefix != key) {
@@ -342,9 +337,9 @@ impl Checker<'_> {
             Ok(false) => {
                 let what = format!("{} lies in no space, and has no entry", quoted(key));
                 let help = "correct the key, which would otherwise stay in a block";
-                Err(refusal(HIDDEN_NAME_CODE, &what, help))
+                Err(refusal(ProblemCode::HiddenName, &what, help))
             }
-            Err(error) if !error.has_code(CLOSED_CODE) => Err(error),
+            Err(error) if !error.has_code(ProblemCode::Closed) => Err(error),
             Ok(true) | Err(_) => Ok(()),
         }
     }
@@ -370,7 +365,7 @@ impl Checker<'_> {
 
         let what = format!("{} may contain a hidden name", quoted(key));
         let help = "name a space by its exact prefix. In a program, pass keys through a Keyring";
-        Err(refusal(HIDDEN_NAME_CODE, &what, help))
+        Err(refusal(ProblemCode::HiddenName, &what, help))
     }
 }
 
@@ -381,7 +376,7 @@ fn unknown_fields(space: &Space) -> AskError {
     );
     let help = "write whole records through Client::entries with the feature `confidential`, and \
                 with a token that may read the whole ledger";
-    refusal(PRIVATE_FIELD_CODE, &what, help)
+    refusal(ProblemCode::PrivateField, &what, help)
 }
 
 fn not_created(key: &[u8]) -> AskError {
@@ -390,10 +385,10 @@ fn not_created(key: &[u8]) -> AskError {
         quoted(key)
     );
     let help = "wait until the space is listed. If its creation failed, write with a new client";
-    refusal("no_space", &what, help)
+    refusal(ProblemCode::NoSpace, &what, help)
 }
 
-fn refusal(code: &'static str, what: &str, help: &'static str) -> AskError {
+fn refusal(code: ProblemCode, what: &str, help: &'static str) -> AskError {
     let message = format!("{what}, so nothing was sent");
     AskError::Problem(Problem::new(422, code, message, help))
 }

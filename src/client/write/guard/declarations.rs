@@ -6,7 +6,7 @@
 
 use std::time::SystemTime;
 
-use consortium_api::Problem;
+use consortium_api::{Problem, ProblemCode};
 use consortium_application::records::unstable::{Admission, DERIVED_MARK, Placement};
 use consortium_application::records::{PARTS_FIELD, Undeclared};
 use tokio::time::Instant;
@@ -14,9 +14,6 @@ use tokio::time::Instant;
 use super::source::MemberAnswers;
 use super::{Check, SPACES_AGE, quoted};
 use crate::{AskError, printable};
-
-/// The code of a refusal, which members use too.
-pub(super) const UNDECLARED_CODE: &str = "undeclared";
 
 /// The declarations as a client has last read them.
 #[derive(Default)]
@@ -83,7 +80,7 @@ pub(super) fn check(
                 "{} cannot be written because {reason}, so nothing was sent",
                 quoted(key)
             );
-            let mut problem = Problem::new(422, UNDECLARED_CODE, message, "");
+            let mut problem = Problem::new(422, ProblemCode::Undeclared, message, "");
             problem.help = printable(&help(admission, key, &reason)).into();
             Err(AskError::Problem(problem))
         }

@@ -31,6 +31,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::ProblemCode;
 use consortium_application::records::wanted::plain_keys;
 use consortium_application::{Service, offers};
 use consortium_blocks::Parameters;
@@ -39,14 +40,11 @@ use futures_util::future::{BoxFuture, join, try_join};
 use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
-use self::checks::{
-    Checker, Creations, HIDDEN_NAME_CODE, PRIVATE_FIELD_CODE, has_public_keys, is_known_to_pass,
-};
-use self::declarations::{Declared, UNDECLARED_CODE};
+use self::checks::{Checker, Creations, has_public_keys, is_known_to_pass};
+use self::declarations::Declared;
 use self::source::MemberAnswers;
 use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume, shared_bytes};
-pub use self::upgrade::NEEDS_UPGRADE_CODE;
 use self::upgrade::{Findings, Protection};
 use super::preparation::facts_needed_since;
 use super::session::Job;
@@ -62,7 +60,11 @@ const SPACES_AGE: Duration = Duration::from_secs(1);
 /// The number of remembered warnings at which a client may start to repeat them.
 const WARNINGS_MAX: usize = 1024;
 /// The refusals that a newer space or rulebook can lift.
-const REVISABLE_CODES: [&str; 3] = [UNDECLARED_CODE, PRIVATE_FIELD_CODE, HIDDEN_NAME_CODE];
+const REVISABLE_CODES: [ProblemCode; 3] = [
+    ProblemCode::Undeclared,
+    ProblemCode::PrivateField,
+    ProblemCode::HiddenName,
+];
 
 type WarningHandler = Arc<dyn Fn(&str) + Send + Sync>;
 
@@ -404,7 +406,7 @@ impl Shared {
             };
             match checker.operation(operation).await {
                 Err(error)
-                    if REVISABLE_CODES.iter().any(|code| error.has_code(code))
+                    if REVISABLE_CODES.into_iter().any(|code| error.has_code(code))
                         && (declared.predates(&check) || spaces.source.predates(&check)) =>
                 {
                     *spaces = Spaces::new(self.new_answers(Some(spaces)));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Encoding, Problem};
+use consortium_api::{Encoding, Problem, ProblemCode};
 use consortium_application::records::unstable::{Admission, DECLARATIONS};
 use consortium_application::records::{
     Answer, LIMIT_MAX, Mode, Moment, Next, PRIVATE_FIELDS_MARK, Query, RULEBOOK_PARTIES, Range,
@@ -164,7 +164,12 @@ impl MemberAnswers {
             return Ok(Answer::default());
         }
 
-        let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
+        let has_none = |problem: &Problem| {
+            matches!(
+                problem.code,
+                ProblemCode::Invalid | ProblemCode::UnknownPath
+            )
+        };
         match self.query(query).await {
             // Without a genesis file, only the members can say that the application has no spaces.
             Err(AskError::Problem(problem))

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_api::ProblemCode;
 use consortium_blocks::testing::full_genesis;
 use rand::rngs::ChaCha12Rng;
 use rand::{Rng, SeedableRng};
@@ -11,7 +12,6 @@ use super::source::can_vouch_for_empty;
 use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use crate::AskError;
 use crate::api::Problem;
-use crate::connect::denial::PROOF_WITHHELD;
 
 /// A list of spaces that records where each request starts.
 struct List {
@@ -23,7 +23,12 @@ struct List {
 impl SpaceSource for List {
     async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError> {
         if self.is_scoped {
-            return Err(AskError::Problem(Problem::new(403, PROOF_WITHHELD, "", "")));
+            return Err(AskError::Problem(Problem::new(
+                403,
+                ProblemCode::ProofWithheld,
+                "",
+                "",
+            )));
         }
         self.agreed(Bytes::new(), from).await
     }

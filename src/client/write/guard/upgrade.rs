@@ -12,7 +12,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use consortium_api::Problem;
+use consortium_api::{Problem, ProblemCode};
 use consortium_application::records::{Operation, digest_in, without_epoch};
 use consortium_blocks::Feature;
 use futures_util::future::try_join3;
@@ -21,9 +21,6 @@ use tokio::time::Instant;
 use super::SPACES_AGE;
 use super::checks::steps;
 use crate::{AskError, Client, ClientError, Shared, TrustRoot, lock};
-
-/// The [`Problem::code`] of a write that the ledger can protect only after an upgrade.
-pub const NEEDS_UPGRADE_CODE: &str = "needs_upgrade";
 
 const UPGRADE_FORMAT: &str = "have every member run `consortium upgrade consent`";
 const UPGRADE_RULEBOOK: &str = "save the rulebook with `consortium rulebook export`, and have the \
@@ -77,7 +74,7 @@ impl Protection {
         };
 
         let message = format!("{what}, so this write cannot be protected, and nothing was sent");
-        let problem = Problem::new(422, NEEDS_UPGRADE_CODE, message, help);
+        let problem = Problem::new(422, ProblemCode::NeedsUpgrade, message, help);
         Err(ClientError::Refused { problem })
     }
 }

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use consortium_api::{Submitted, Wait};
+use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_application::records::{Agreement, Operation, Proposal, Query, RULEBOOK, Update};
 use consortium_client::ClientError;
 use consortium_client::confidential::ConfidentialError;
@@ -51,7 +51,9 @@ impl Desk {
         self.await_quorum().await?;
         match Box::pin(require_no_effect(&self.entries, &id.to_string())).await {
             Ok(()) => Ok(false),
-            Err(Error::Client(ClientError::Refused { problem })) if problem.code == "id_in_use" => {
+            Err(Error::Client(ClientError::Refused { problem }))
+                if problem.code == ProblemCode::IdInUse =>
+            {
                 Ok(true)
             }
             Err(error) => Err(unavailable(error)),
@@ -222,7 +224,7 @@ fn failure_of(error: Error, terms: &Update, book: &Book) -> Failure {
             return Failure::Verdict(key_reused());
         }
         if let ClientError::Refused { problem } = error
-            && matches!(problem.code.as_ref(), "id_in_use" | "expired")
+            && matches!(problem.code, ProblemCode::IdInUse | ProblemCode::Expired)
         {
             return outcome_unknown().into();
         }

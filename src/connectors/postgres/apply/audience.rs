@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::records::{LIMIT_MAX, Query, Range, Transaction};
 use consortium_confidential::PRIVATE;
 use consortium_tables::{
@@ -174,27 +174,23 @@ impl Writer<'_> {
     }
 
     /// Handles the creation of the space `prefix`.
-    pub(super) async fn on_new_space(
-        &mut self,
-        prefix: &[u8],
-        event: &DetailedEvent,
-    ) -> Result<(), Halt> {
+    pub(super) async fn on_new_space(&mut self, prefix: &[u8], event: &Event) -> Result<(), Halt> {
         let Some(owner) = audience_of(prefix).filter(|owner| !self.plan.is_excepted(owner)) else {
             return Ok(());
         };
 
         if let Some(subscription) = self.subscription(&owner) {
-            if event.event.sequence >= subscription.loaded_below {
+            if event.sequence >= subscription.loaded_below {
                 subscription.expire();
             }
-        } else if is_reader(self.plan, &owner, State::Since(event.event.height.0)).await? {
+        } else if is_reader(self.plan, &owner, State::Since(event.height.0)).await? {
             self.subscribe(&owner, false);
         }
         Ok(())
     }
 
     /// Handles a change of the readers or grants of the space `prefix`.
-    pub(super) fn on_readers(&mut self, prefix: &[u8], event: &DetailedEvent) {
+    pub(super) fn on_readers(&mut self, prefix: &[u8], event: &Event) {
         let Some(owner) = audience_of(prefix) else {
             return;
         };
@@ -204,7 +200,7 @@ impl Writer<'_> {
             None => self.search.is_done = false,
         }
 
-        self.search.height = event.event.height.0;
+        self.search.height = event.height.0;
         self.plan.ledger.expire_spaces();
     }
 
@@ -222,24 +218,23 @@ impl Writer<'_> {
     /// Decrypts the changes that `transaction` makes to the audiences that are followed.
     pub(super) async fn open_parts(
         &mut self,
-        event: &DetailedEvent,
+        event: &Event,
         transaction: &Transaction,
     ) -> Result<BTreeMap<String, Part>, Halt> {
         let plan = self.plan;
         let mut parts = BTreeMap::new();
-        for sealed in SealedPart::all_of(&event.event, transaction) {
+        for sealed in SealedPart::all_of(event, transaction) {
             let owner = &sealed.owner;
             let subscription = self.subscription(owner);
-            let is_new = |subscription: &&mut Subscription| {
-                event.event.sequence >= subscription.loaded_below
-            };
+            let is_new =
+                |subscription: &&mut Subscription| event.sequence >= subscription.loaded_below;
             let Some(subscription) = subscription.filter(is_new) else {
                 continue;
             };
 
             // The reload that follows will read the rest anyway.
             let on_unopened = |why: &Unopened| {
-                let why = describe_unopened(why, &event.event.client, event.signer.as_deref());
+                let why = describe_unopened(why, &event.client, event.signer.as_deref());
                 plan.report
                     .note(&plain(&format!("in the tables of {owner}, {why}")));
                 ControlFlow::Break(())

@@ -46,7 +46,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use consortium_api::{Chosen, EventFilter};
+use consortium_api::{Chosen, EventFilter, ProblemCode};
 use consortium_client::{AskError, Tail};
 use consortium_health::{Reading, Task};
 use consortium_machine::business_mutants::Bug;
@@ -169,7 +169,7 @@ async fn keep_up(
         let mut events = events.only(all);
 
         let Err(error) = follow(&mut events, writer).await?;
-        if !matches!(&error, AskError::Problem(problem) if problem.code == "pruned") {
+        if !matches!(&error, AskError::Problem(problem) if problem.code == ProblemCode::Pruned) {
             return Err(error.into());
         }
 

@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::mem;
 use std::time::Duration;
 
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::records::Operation;
 use consortium_health::{Reading, Task};
 use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name, space_of};
@@ -208,21 +208,21 @@ impl<'a> Writer<'a> {
     }
 
     /// Applies `event`, and returns whether it changed a table. The caller advances `next`.
-    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+    pub(super) async fn take(&mut self, event: &Event) -> Result<bool, Halt> {
         if let Some(sql) = &mut self.sql {
             self.has_sql_changed |= sql.take(event).await?;
         }
 
-        let is_shared = event.event.sequence >= self.next && self.take_shared(event).await?;
+        let is_shared = event.sequence >= self.next && self.take_shared(event).await?;
         Ok(is_shared || self.has_sql_changed)
     }
 
-    async fn take_shared(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+    async fn take_shared(&mut self, event: &Event) -> Result<bool, Halt> {
         let mut parts = BTreeMap::new();
         match Part::operation_of(event) {
             Some(Operation::Transact(transaction)) => {
                 let is_wanted = |owner: &str| !self.plan.excepted.contains(owner);
-                parts = Part::of_transaction(&transaction, &event.event.result.value, is_wanted);
+                parts = Part::of_transaction(&transaction, &event.result.value, is_wanted);
                 parts.extend(self.open_parts(event, &transaction).await?);
             }
             Some(Operation::CreateSpaceWith(new)) => self.on_new_space(&new.prefix, event).await?,

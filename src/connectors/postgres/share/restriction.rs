@@ -348,7 +348,12 @@ fn added_columns(definition: &Definition, old: Option<&[i16]>, new: Option<&[i16
     };
 
     let added = published(definition, new).filter(|column| !old.contains(&column.number));
-    let describe = |name| format!("the column {} (it was shared with --columns before)", quoted(name));
+    let describe = |name| {
+        format!(
+            "the column {} (it was shared with --columns before)",
+            quoted(name)
+        )
+    };
     added.map(|column| describe(&column.name)).collect()
 }
 

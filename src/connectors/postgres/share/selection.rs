@@ -127,7 +127,9 @@ impl Selection {
         for _ in 0..LOOKUPS_MAX {
             let mut selection = Self::default();
             if let Some(found) = selection.find(source, choice).await? {
-                selection.add_tables(source, choice, found, earlier, consent).await?;
+                selection
+                    .add_tables(source, choice, found, earlier, consent)
+                    .await?;
                 return Ok(selection);
             }
         }
@@ -246,7 +248,8 @@ impl Selection {
             let columns = columns.map(|column| SourceColumn::new(column, &types, self.money_scale));
             let columns = columns.collect();
             let unbound = self.unbound.get(&definition.oid);
-            let mut table = Table::new(definition, columns, binding.cloned(), holds, source.version);
+            let mut table =
+                Table::new(definition, columns, binding.cloned(), holds, source.version);
             table.flaw = unbound.map(|unbound| unbound.flaw.clone()).or(table.flaw);
             self.complete(&mut table, choice);
             self.tables.push(table);

@@ -64,7 +64,10 @@ pub(super) async fn share(
         None => plan.ledger.list(schemas.clone(), State::Since(0)),
     };
     let shared = entries(listed, &identity).await?;
-    let selection = select(plan, &source, exchange, &shared, &identity, &position, descent).await?;
+    let selection = select(
+        plan, &source, exchange, &shared, &identity, &position, descent,
+    )
+    .await?;
 
     let is_new = recovery == Recovery::Compare;
     if is_failover {
@@ -209,7 +212,13 @@ async fn select(
     let is_first_run = shared.is_empty() && (position.source.is_empty() || position.copying);
     let proposed = RefCell::new(Consent::at_start(plan, shared, identity, is_first_run));
     let selection = if is_proposed {
-        Selection::read(source, &plan.choice, Earlier::Proposed(&bindings), &proposed).await?
+        Selection::read(
+            source,
+            &plan.choice,
+            Earlier::Proposed(&bindings),
+            &proposed,
+        )
+        .await?
     } else {
         Selection::read(source, &plan.choice, Earlier::Stored, &exchange.consent).await?
     };
@@ -238,12 +247,7 @@ async fn select(
         } else {
             &readers
         };
-        widening::confirm(
-            &additions,
-            readers,
-            position.run,
-            &plan.widening_codes,
-        )?;
+        widening::confirm(&additions, readers, position.run, &plan.widening_codes)?;
         exchange.is_widening.set(!additions.is_empty());
     }
 
@@ -251,7 +255,9 @@ async fn select(
         selection.store_bindings(source).await?;
     }
     if is_proposed {
-        exchange.consent.replace(proposed.into_inner().after_start());
+        exchange
+            .consent
+            .replace(proposed.into_inner().after_start());
     }
     if is_first {
         exchange.arrivals.on_start(&selection);

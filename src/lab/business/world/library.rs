@@ -125,7 +125,7 @@ fn is_uncertain(error: &Error) -> bool {
         return false;
     };
     if let ClientError::Refused { problem } = error {
-        return UNCERTAIN_CODES.contains(&problem.code.as_ref());
+        return UNCERTAIN_CODES.contains(&problem.code);
     }
     matches!(
         error,

@@ -41,8 +41,10 @@ use crate::model::{Model, Rulebook};
 use crate::plan::{Company, Flag, Kind, Plan, Step};
 use crate::{Result, exceptions};
 
+use consortium_client::api::ProblemCode;
+
 /// The errors after which `docs/use/clients.md` tells a writer to check the history.
-const UNCERTAIN_CODES: [&str; 2] = ["id_in_use", "expired"];
+const UNCERTAIN_CODES: [ProblemCode; 2] = [ProblemCode::IdInUse, ProblemCode::Expired];
 
 /// How a plan is executed and judged.
 #[derive(Clone, Default, clap::Args, Serialize, Deserialize)]
@@ -292,7 +294,10 @@ impl From<&Output> for Outcome {
         match output.code {
             0 => Self::Done,
             TIMED_OUT => Self::Uncertain(output.error()),
-            _ if UNCERTAIN_CODES.iter().any(|code| output.has_error(code)) => {
+            _ if UNCERTAIN_CODES
+                .iter()
+                .any(|code| output.has_error(&code.to_string())) =>
+            {
                 Self::Uncertain(output.error())
             }
             _ if output.has_error("value_undelivered") => Self::Undelivered(output.error()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consortium_client::api::{DetailedEvent, Event};
+use consortium_client::api::Event;
 use consortium_client::application::records::{Condition, Transaction};
 use consortium_client::confidential::PRIVATE;
 use consortium_client::entries::{self, Entries, Entry};
@@ -112,14 +112,14 @@ impl World {
     pub(super) async fn decrypt_blocks(&mut self) -> Result<()> {
         for event in std::mem::take(&mut self.observer.unopened) {
             for (&company, reader) in &self.observer.readers {
-                let mut opened = DetailedEvent::new(event.clone(), 0, None, &[]);
+                let mut opened = event.clone();
                 match reader.open_event(&mut opened, b"").await {
                     // No book has the value of a rejected write, so there is nothing to decrypt.
                     Err(error) if error.claims_closed() && event.result.code != 0 => continue,
                     result => result?,
                 };
 
-                let operation = opened.event.operation.to_string();
+                let operation = opened.operation.to_string();
                 self.model
                     .search(Place::Kept(company), "a decrypted block", operation);
             }

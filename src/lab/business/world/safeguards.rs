@@ -116,7 +116,10 @@ impl World {
     async fn submit(&self, company: Company, operation: Operation) -> Result<Outcome> {
         let client = self.ledger.signer(self.ledger.identity(company)?)?;
         let client = client.without_lookups();
-        let submitted = match client.submit(operation.to_bytes()?.into(), Wait::Durable).await {
+        let submitted = match client
+            .submit(operation.to_bytes()?.into(), Wait::Durable)
+            .await
+        {
             Ok(submitted) => submitted,
             Err(error @ ClientError::Refused { .. }) => {
                 return Ok(Outcome::Refused(error.to_string()));

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use consortium_api::statements::host_of;
 
-use super::Settings;
+use super::Config;
 
 /// The files of the certificate that a member creates for itself.
 const AUTOMATIC_FILES: [&str; 2] = ["api-auto.crt", "api-auto.key"];
 
-impl Settings {
+impl Config {
     /// Returns whether the member creates its own certificate.
     pub fn has_automatic_certificate(&self) -> bool {
         self.api_ledger_keys
@@ -35,7 +35,7 @@ impl Settings {
         }
 
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        format!("https://{host}:{}", self.config.listen_api.port())
+        format!("https://{host}:{}", self.listen_api.port())
     }
 
     /// Returns the reason why the settings for the ledger's keys are invalid, if they are.

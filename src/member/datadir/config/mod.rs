@@ -5,14 +5,15 @@
 
 mod api;
 mod engine_name;
+mod file;
 mod memory;
-mod settings;
 mod text;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use consortium_bootstrap::Pin;
 use consortium_committee::MemberId;
@@ -24,9 +25,8 @@ use consortium_util::text_file;
 use serde::{Deserialize, Serialize};
 
 pub use self::engine_name::is_engine_name;
+pub use self::file::is_host_name;
 pub use self::memory::{default_cache_bytes, memory_limit_bytes};
-pub use self::settings::{Settings, is_host_name, load_beside_config, state_cache_bytes};
-pub(crate) use self::text::explain;
 
 /// The name of the settings file in a member's directory.
 pub const CONFIG_FILE: &str = "member.toml";
@@ -37,6 +37,72 @@ pub const VARIABLE_PREFIX: &str = "CONSORTIUM_";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
+    /// Whether the API admits the keys of all members and of their named clients. The member then
+    /// requires credentials, and creates a certificate unless it has one or is behind a proxy.
+    pub api_ledger_keys: bool,
+    /// The URL at which holders of those keys reach the API. If it is empty, it consists of the
+    /// host of the member's address on the ledger and the port of `listen_api`.
+    pub api_url: String,
+    /// The file with the certificate of a proxy that terminates TLS at `api_url`, or `ca` if
+    /// clients should verify the proxy with their certificate authorities.
+    pub api_proxy_certificate: String,
+    /// The requests or transactions per second that all keys of one company may send together, or
+    /// 0 for no limit. Lower it if a partner's applications slow down your own.
+    pub api_company_rate: u32,
+    /// The PEM file with the API's certificate chain, relative to the member's directory. If it is
+    /// empty, the API uses plain HTTP or an automatic certificate.
+    pub api_certificate: PathBuf,
+    /// The PEM file with the certificate's private key.
+    pub api_key: PathBuf,
+    /// The PEM file with the CAs that issue client certificates, or empty if there are none.
+    pub api_client_ca: PathBuf,
+    /// Whether other machines may reach the API although it lacks TLS or credentials.
+    ///
+    /// New member directories get `false`. If the key is absent, the member starts anyway and
+    /// prints a warning.
+    pub api_open: Option<bool>,
+    /// The host names under which clients may reach the member.
+    ///
+    /// Omitting the key is not the same as giving an empty list. New member directories get
+    /// `api_hosts = []`. A member without the key may be behind a proxy whose host name is not in
+    /// any list. It therefore serves requests for unlisted host names, and only logs a warning.
+    pub api_hosts: Option<Vec<String>>,
+    /// The number of seconds after which an idle HTTP connection is closed.
+    pub api_idle_seconds: u64,
+    /// Whether a closing waits for a person even if the company has written nothing there.
+    /// Otherwise the member's `archive` job consents to it.
+    pub ask_before_closing: bool,
+    /// The archive from which the member serves the keys of closed prefixes. A directory is
+    /// relative to the member's own. If it is empty, the member only says where those keys are.
+    pub closed_books: String,
+    /// Whether the overlay may send small messages over UDP.
+    pub datagrams: bool,
+    /// The percentage of outgoing datagrams to drop deliberately, for testing.
+    pub datagram_loss_percent: u8,
+    /// The member warns if less than this many MiB are free on the disk of its data. Raise it if
+    /// other programs can fill that disk quickly, and lower it if the disk is meant to be small.
+    pub disk_free_min_mib: u32,
+    /// With the overlays `hyparview`, `brahms` and `basalt`, a member that has more peers than this
+    /// keeps links to only about half as many, and to the committee while it has a seat. Raise it
+    /// above the number of members and observers to keep links to all of them.
+    pub links_target: u16,
+    /// The interval between log lines with the overlay's statistics, or 0 for none.
+    pub statistics_seconds: u32,
+    /// How long to keep blocks and events that no checkpoint needs any more. Raise it if an archive
+    /// or a follower can be down for longer. If it is not set, but `keep_blocks` was raised or
+    /// `keep_checkpoints` lowered, it is 0, because the operator has already chosen what to keep.
+    pub keep_hours: u32,
+    /// The maximum size of the log that is kept only because of `keep_hours`, in MiB. The member
+    /// keeps less if its disk is short of space.
+    pub keep_log_mib: u32,
+    /// The age of a view at which this member requests a new one with fresh consensus keys, or 0 if
+    /// it never does. The shortest period on the committee applies to all members. A shorter period
+    /// makes stolen keys useless for more of the chain, but each view makes saved proofs larger.
+    pub key_rotation_hours: u32,
+    /// The memory in which `records` keeps recently written values, in MiB. With 0, it is an eighth
+    /// of the memory that the process may use, up to 4 GiB. A larger cache reads and writes the
+    /// disk less often if the state does not fit into it.
+    pub state_cache_mib: u32,
     /// The name to display. If it is empty, the name in the genesis file is used.
     pub name: String,
     /// The path of the genesis file, relative to the member's directory.
@@ -300,6 +366,27 @@ impl Default for Config {
     fn default() -> Self {
         let loopback = |port| SocketAddr::from(([127, 0, 0, 1], port));
         Self {
+            api_ledger_keys: false,
+            api_url: String::new(),
+            api_proxy_certificate: String::new(),
+            api_company_rate: 10_000,
+            api_certificate: PathBuf::new(),
+            api_key: PathBuf::new(),
+            api_client_ca: PathBuf::new(),
+            api_open: Some(false),
+            api_hosts: Some(Vec::new()),
+            api_idle_seconds: consortium_api::Limits::default().idle.as_secs(),
+            ask_before_closing: false,
+            closed_books: String::new(),
+            datagrams: true,
+            datagram_loss_percent: 0,
+            disk_free_min_mib: 1 << 10,
+            links_target: 25,
+            statistics_seconds: 60,
+            keep_hours: 7 * 24,
+            keep_log_mib: 32 << 10,
+            key_rotation_hours: 30 * 24,
+            state_cache_mib: 0,
             name: String::new(),
             genesis: "genesis.json".into(),
             data: "data".into(),
@@ -339,28 +426,18 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Loads the settings of the member in `dir` from its file, if there is one, and from the
-    /// environment.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file cannot be read or a setting is invalid.
-    pub fn load(dir: &Path) -> Result<Self, ConfigError> {
-        Ok(Settings::load(dir)?.config)
+    /// Returns [`Config::api_idle_seconds`] as a duration.
+    pub fn api_idle(&self) -> Duration {
+        Duration::from_secs(self.api_idle_seconds)
     }
 
-    /// Parses settings from `text`, looking up environment variables with `variable`. `place` names
-    /// the source of the text in errors.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ConfigError::Refused`] if a setting is invalid.
-    pub fn parse(
-        place: &str,
-        text: &str,
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, ConfigError> {
-        Ok(Settings::parse(place, text, variable)?.config)
+    /// Returns the effective size of [`Config::state_cache_mib`] in bytes.
+    pub fn state_cache_bytes(&self) -> usize {
+        let bytes = match self.state_cache_mib {
+            0 => default_cache_bytes(1),
+            mib => u64::from(mib) << 20,
+        };
+        usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
     /// Returns a warning if other machines can write to the ledger in this member's name.
@@ -393,16 +470,6 @@ impl Config {
 
         let (_, text) = text_in(dir)?;
         replace_file(&path, text::with_pin(&text, pin).as_bytes()).map_err(failed)
-    }
-
-    /// Returns the settings as TOML, with comments that explain some of them.
-    pub fn explained(&self) -> String {
-        explain(&self.to_toml(), |_| true)
-    }
-
-    /// Returns the settings as TOML.
-    pub fn to_toml(&self) -> String {
-        toml::to_string_pretty(self).expect("the settings must be serializable as TOML")
     }
 
     /// Returns the effective number of threads that verify signatures.

@@ -9,7 +9,7 @@ use consortium_bootstrap::Pin;
 use toml::{Table, Value};
 
 use super::engine_name::is_engine_name;
-use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
+use super::{Config, ConfigError, VARIABLE_PREFIX};
 
 /// Explanations for the keys whose names are not self-explanatory.
 const MEANINGS: [(&str, &str); 22] = [
@@ -106,14 +106,6 @@ const MEANINGS: [(&str, &str); 22] = [
     ),
 ];
 
-/// Which settings to read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
-    All,
-    /// Only those outside [`Config`].
-    BesideConfig,
-}
-
 /// Returns all settings. Each comes from the environment, or else from the TOML `text`, or else
 /// from the defaults. `variable` looks up an environment variable, and `place` names the text in
 /// errors.
@@ -121,8 +113,7 @@ pub(super) fn merged(
     place: &str,
     text: &str,
     variable: impl Fn(&str) -> Option<String>,
-    scope: Scope,
-) -> Result<Settings, ConfigError> {
+) -> Result<Config, ConfigError> {
     let given: Table = toml::from_str(text).map_err(|error| refused(place, at(text, &error)))?;
 
     // The defaults are about to fill in every key, so first note which ones the operator has set.
@@ -188,11 +179,7 @@ pub(super) fn merged(
         table.insert("keep_hours".into(), 0.into());
     }
 
-    if scope == Scope::BesideConfig {
-        table.extend(Table::try_from(Config::default()).expect("the defaults must be valid TOML"));
-    }
-
-    let read: Result<Settings, toml::de::Error> = table.clone().try_into();
+    let read: Result<Config, toml::de::Error> = table.clone().try_into();
     let mut settings = read.map_err(|error| match blamed(&table) {
         Some((key, reason)) => refused(variable_of.get(key).map_or(place, String::as_str), reason),
         None => refused(place, error.message().to_owned()),
@@ -209,7 +196,7 @@ pub(super) fn merged(
 }
 
 /// Adds a comment above each TOML key that has an explanation and passes the filter `is_wanted`.
-pub(crate) fn explain(text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+pub(super) fn explain(text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
     let mut explained = String::new();
     for line in text.lines() {
         let key = line.split_once(" = ").map_or("", |(key, _)| key);
@@ -233,7 +220,7 @@ pub(super) fn refused(place: &str, reason: String) -> ConfigError {
 }
 
 fn defaults() -> Table {
-    Table::try_from(Settings::default()).expect("the settings must be serializable as TOML")
+    Table::try_from(Config::default()).expect("the settings must be serializable as TOML")
 }
 
 /// Parses `text` as the same TOML type as the value `known`, or returns `None` if that fails.
@@ -267,7 +254,7 @@ fn blamed(table: &Table) -> Option<(&String, String)> {
     table.iter().find_map(|(key, value)| {
         let mut others = defaults();
         let usual = others.insert(key.clone(), value.clone())?;
-        let read: Result<Settings, toml::de::Error> = others.try_into();
+        let read: Result<Config, toml::de::Error> = others.try_into();
         let error = read.err()?;
 
         let message = error.message();

@@ -25,7 +25,7 @@ pub use self::data::LockedData;
 pub use self::error::{DirError, FileError};
 use self::folder_access::Purpose;
 pub use self::timing::CheckedTiming;
-use crate::config::{CONFIG_FILE, Config, Settings};
+use crate::config::{CONFIG_FILE, Config};
 use crate::contacts::has_joined;
 use crate::predecessor_state::{PredecessorState, write_durably};
 use crate::{init, keys, read_genesis as read_own_genesis};
@@ -200,7 +200,7 @@ pub fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
 pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
     install_genesis(dir, genesis)?;
 
-    let mut settings = Settings::load(dir)?;
+    let mut settings = Config::load(dir)?;
     if !has_settings(dir) {
         settings.api_hosts.get_or_insert_default();
         settings.api_open.get_or_insert(false);
@@ -209,7 +209,7 @@ pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirErro
     }
 
     if keys::held(dir)?.iter().all(Option::is_none) {
-        let store = Store::read_id(&dir.join(&settings.config.data)).ok();
+        let store = Store::read_id(&dir.join(&settings.data)).ok();
         keys::rotate(dir, store)?;
     }
 
@@ -268,7 +268,7 @@ pub fn member_name(dir: &Path) -> Result<String, DirError> {
 
 /// Writes the settings file of a new member.
 pub fn write_settings(dir: &Path, config: &Config) -> Result<(), DirError> {
-    let text = Settings::from(config.clone()).to_toml();
+    let text = config.to_toml();
     write_file(&dir.join(CONFIG_FILE), text.as_bytes())
 }
 
@@ -286,12 +286,11 @@ pub fn is_from_backup(dir: &Path) -> bool {
 /// Installs the `genesis` file of a new ledger in the directory of one of its founders. Settings
 /// from a backup may describe the member's place in an earlier ledger, so those are reset.
 pub fn prepare_to_found(dir: &Path, genesis: &Path) -> Result<(), DirError> {
-    let mut settings = Settings::load(dir)?;
-    let config = &mut settings.config;
+    let mut config = Config::load(dir)?;
     if config.observer || config.pin.is_some() {
         config.observer = false;
         config.pin = None;
-        write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
+        write_file(&dir.join(CONFIG_FILE), config.to_toml().as_bytes())?;
     }
 
     prepare_to_join(dir, Some(genesis))
@@ -342,14 +341,13 @@ pub struct MemberInfo {
 
 /// Identifies the member in `dir` from its files.
 pub fn identify(dir: &Path) -> Result<MemberInfo, DirError> {
-    identify_with(dir, Settings::load(dir)?)
+    identify_with(dir, Config::load(dir)?)
 }
 
 /// Like [`identify`], with settings that are already loaded.
-pub fn identify_with(dir: &Path, settings: Settings) -> Result<MemberInfo, DirError> {
-    let is_plain = settings.api_tls_files().is_none();
+pub fn identify_with(dir: &Path, config: Config) -> Result<MemberInfo, DirError> {
+    let is_plain = config.api_tls_files().is_none();
     let scheme = if is_plain { "http" } else { "https" };
-    let config = settings.config;
     let member = keys::member(dir)?;
     let genesis = read_own_genesis(dir, &config)?;
 

@@ -18,7 +18,7 @@ use consortium_api::access::{CertificateInfo, Tls, TlsError, show_time};
 use consortium_api::statements::host_of;
 use consortium_committee::MemberId;
 use consortium_datadir::access::{AccessError, OPERATOR_FILE, access_error, unreadable_file};
-use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::config::{CONFIG_FILE, Config};
 use consortium_datadir::shell_quoting::word;
 use consortium_keyfiles::pem;
 
@@ -39,7 +39,7 @@ struct TlsFiles {
 
 impl TlsFiles {
     /// Returns `None` if the member serves plain HTTP.
-    fn of(dir: &Path, settings: &Settings) -> Option<Self> {
+    fn of(dir: &Path, settings: &Config) -> Option<Self> {
         let given = |path: &PathBuf| (!path.as_os_str().is_empty()).then(|| dir.join(path));
         let [certificate, key] = settings.api_tls_files()?.map(|path| dir.join(path));
 
@@ -111,8 +111,8 @@ impl TlsFiles {
 }
 
 /// Returns the API's host as far as it is known before the member has read the ledger.
-fn first_host(dir: &Path, settings: &Settings) -> Option<String> {
-    let genesis = consortium_datadir::read_genesis(dir, &settings.config).ok()?;
+fn first_host(dir: &Path, settings: &Config) -> Option<String> {
+    let genesis = consortium_datadir::read_genesis(dir, &settings).ok()?;
     let me = consortium_datadir::keys::member(dir).ok()?;
 
     let founder = genesis
@@ -166,7 +166,7 @@ impl Exposure {
     /// # Errors
     ///
     /// Fails like [`Exposure::at_start`], and also if clients would reject the certificate.
-    pub fn check(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
+    pub fn check(dir: &Path, settings: &Config) -> Result<Self, AccessError> {
         let exposure = Self::at_start(dir, settings)?;
         if let (Some(files), Some(info)) = (TlsFiles::of(dir, settings), &exposure.certificate) {
             files.check_usable(info)?;
@@ -182,7 +182,7 @@ impl Exposure {
     ///
     /// Fails if a file cannot be used, or if `api_open = false` and the API would be reachable from
     /// other machines without both TLS and credentials.
-    pub fn at_start(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
+    pub fn at_start(dir: &Path, settings: &Config) -> Result<Self, AccessError> {
         let files = TlsFiles::of(dir, settings);
         let describe = |files: &TlsFiles| {
             if files.is_automatic {
@@ -194,7 +194,7 @@ impl Exposure {
 
         let accepts_ledger_keys = Vouched::of(dir, settings)?.is_some();
         let mut exposure = Self {
-            address: settings.config.listen_api,
+            address: settings.listen_api,
             certificate: files.as_ref().map(describe).transpose()?,
             accepts_ledger_keys,
             accepts_client_certificates: files
@@ -207,7 +207,7 @@ impl Exposure {
 
         let mut warnings = Vec::from_iter(exposure.check_protection(dir, settings.api_open)?);
         if !exposure.requires_credentials {
-            warnings.extend(settings.config.exposure());
+            warnings.extend(settings.exposure());
         }
         if let Some((files, info)) = files.zip(exposure.certificate.as_ref()) {
             warnings.extend(files.warning(info));
@@ -282,9 +282,9 @@ mod tests {
             ("0.0.0.0:7200", Some(true), Some(0)),
             ("0.0.0.0:7200", None, Some(1)),
         ] {
-            let mut settings = Settings::default();
+            let mut settings = Config::default();
             settings.api_open = api_open;
-            settings.config.listen_api = address.parse().expect("an address");
+            settings.listen_api = address.parse().expect("an address");
             let checked = Exposure::check(dir.path(), &settings);
             let found = checked.ok().map(|exposure| exposure.warnings.len());
             assert_eq!(found, warnings, "{address} with {api_open:?}");

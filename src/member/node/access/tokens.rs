@@ -23,7 +23,7 @@ use consortium_datadir::access::files::{create_new, give_to_member, replace_priv
 use consortium_datadir::access::{
     AccessError, OPERATOR_FILE, SECRET_PREFIX, access_error, random_secret, unreadable_file,
 };
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_datadir::keys::{self, CLIENTS_DIR};
 use consortium_storage::Store;
 use consortium_util::text_file;
@@ -392,7 +392,7 @@ fn wait_for_member(dir: &Path, old: &File, new: &File, limit: Duration) -> Appli
     };
 
     // A mistake in the settings must not prevent a revocation.
-    let data = dir.join(Settings::load(dir).unwrap_or_default().config.data);
+    let data = dir.join(Config::load(dir).unwrap_or_default().data);
     let deadline = Instant::now() + limit;
 
     // A starting member has locked only its tokens, and one that ignores tokens only its data.
@@ -549,7 +549,7 @@ mod tests {
         let open = |name| File::create(dir.path().join(name)).expect("created");
         let applied = || wait_for_member(dir.path(), &open("old"), &open("new"), Duration::ZERO);
         assert_eq!(applied(), Applied::Yes, "no member is running");
-        let data = dir.path().join(Settings::default().config.data);
+        let data = dir.path().join(Config::default().data);
         let _running = Store::open(&data, consortium_storage::StoreId([1; 16])).expect("a store");
         assert_eq!(applied(), Applied::NotYet, "the member ignores tokens");
         let loaded = open("new");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use consortium_api::access::Gate;
 use consortium_datadir::access::{AccessError, access_error, unreadable_file};
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_keyfiles::pem;
 
 /// The value of `api_proxy_certificate` that leaves the proxy's certificate to the clients' CAs.
@@ -27,7 +27,7 @@ pub(super) enum Vouched {
 
 impl Vouched {
     /// Returns `None` if the member does not admit the ledger's keys.
-    pub(super) fn of(dir: &Path, settings: &Settings) -> Result<Option<Self>, AccessError> {
+    pub(super) fn of(dir: &Path, settings: &Config) -> Result<Option<Self>, AccessError> {
         if !settings.api_ledger_keys {
             return Ok(None);
         }

@@ -22,7 +22,7 @@ use consortium_api::statements::host_of;
 use consortium_crypto::Digest;
 use consortium_datadir::access::files::replace_with_mode;
 use consortium_datadir::access::{AccessError, OPERATOR_FILE, SERVED_FILE};
-use consortium_datadir::config::{ConfigError, Settings};
+use consortium_datadir::config::{Config, ConfigError};
 use consortium_datadir::error::NodeError;
 use consortium_keyfiles::renewed::{Stamp, stamp};
 use tracing::{info, warn};
@@ -45,7 +45,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
     clippy::disallowed_methods,
     reason = "the thread polls files, and shutdown does not wait for it"
 )]
-pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
+pub fn start(dir: &Path, settings: &Config) -> Result<Arc<Gate>, NodeError> {
     Exposure::at_start(dir, settings).map_err(ConfigError::from)?;
 
     let gate = Arc::<Gate>::default();

@@ -15,7 +15,7 @@ use consortium_api::statements::{
 use consortium_committee::{MemberId, ViewId};
 use consortium_crypto::{Digest, SecretKey, sha256};
 pub use consortium_datadir::access::STATEMENTS_FILE;
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_membership::register::Register;
 use consortium_net::PeerId;
 
@@ -32,7 +32,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct Admission {
     pub(crate) gate: Arc<Gate>,
-    pub(crate) settings: Settings,
+    pub(crate) settings: Config,
 }
 
 pub(super) struct State {

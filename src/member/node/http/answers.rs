@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use consortium_api::{self as api, Answer, Answers, DeferredAnswers, ProvedAnswers, Refusal, Wait};
+use consortium_api::{self as api, Answer, Answers, DeferredAnswers, Refusal, Wait};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::receipts::GroupProof;
 use consortium_committee::{Certificate, Height};
@@ -48,10 +48,7 @@ pub(crate) fn proved(
         }
     }
 
-    let answers = ProvedAnswers {
-        proof,
-        ..answers.into()
-    };
+    let answers = Answers { proof, ..answers };
     DeferredAnswers { answers, results }
 }
 
@@ -180,6 +177,7 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
 
     let transactions = settled.collect();
     Answers {
+        proof: None,
         certificate,
         transactions,
     }

@@ -9,7 +9,7 @@
 //! allowed to list the spaces.
 
 use bytes::Bytes;
-use consortium_api::{self as api, CLOSED_CODE, Problem, RecordsQuery, Refusal, first_key};
+use consortium_api::{self as api, Problem, ProblemCode, RecordsQuery, Refusal, first_key};
 use consortium_application::Reader;
 use consortium_application::records::closed::{ClosedError, Fetch, Source};
 use consortium_application::records::{
@@ -188,7 +188,7 @@ pub(super) fn problem(parts: &Parts, key: &[u8]) -> Option<Problem> {
                 that archive. Its operator makes one with `consortium archive URL --dir \
                 MEMBER_DIR`. Until then, ask another member with --api, or read one of the \
                 archives above with --archive URL.";
-    Some(Problem::new(410, CLOSED_CODE, message, help))
+    Some(Problem::new(410, ProblemCode::Closed, message, help))
 }
 
 /// Responds to `GET /v1/book` with a batch of a closing's pages, or with its anchor.

@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_api::{Chosen, DetailedEvent, Event, EventFilter, Events, Refusal};
+use consortium_api::{Chosen, Event, EventFilter, Events, Refusal};
 use consortium_application::{ordered_json, ordered_keys};
 use consortium_datadir::store::index::{StoredResult, client_and_sequence};
 use consortium_datadir::store::proofs::{self, LookupError};
@@ -163,8 +163,11 @@ impl Cursor {
                     operation_json(operation, |bytes| ordered_json(&*parts.application, bytes))
                 },
                 result: outcome(&result),
+                time: None,
+                signer,
+                subject: None,
             };
-            let event = DetailedEvent::new(event, pending.timestamp_us, signer, &keys);
+            let event = event.described(pending.timestamp_us, &keys);
             self.ready.push_back(Chosen::Event(Box::new(event)));
         }
 

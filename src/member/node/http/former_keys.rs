@@ -5,7 +5,9 @@
 //! from `GET /v1/former-keys/{client}`. A key is listed only while it may have ids, because those
 //! lookups slow down the client's writes.
 
-use consortium_api::{self as api, Answers, FormerKey, FormerKeys, Problem, Refusal, Wait};
+use consortium_api::{
+    self as api, Answers, FormerKey, FormerKeys, Problem, ProblemCode, Refusal, Wait,
+};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{PublicKey, SecretKey};
@@ -21,8 +23,6 @@ use crate::threads::messages::ToReplica;
 
 /// How long a key is listed at least, in block time. It may have used ids after it lost its name.
 const LISTED_US: u64 = 25 * 3_600 * 1_000_000;
-
-const ID_IN_USE: &str = "id_in_use";
 
 /// Returns the keys that have recently had the name that `key` has now.
 pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Refusal> {
@@ -71,7 +71,7 @@ pub(super) fn possible_retry() -> Problem {
                    with this id, so nothing more was written";
     let help = "If this is a retry, the write has succeeded. If it is a second write, submit it \
                 with the same id from a client that holds the key, or else without an id.";
-    Problem::new(410, ID_IN_USE, message, help)
+    Problem::new(410, ProblemCode::IdInUse, message, help)
 }
 
 /// Submits what this member has signed for a caller, unless a former key has executed `id`. With
@@ -94,7 +94,7 @@ pub(super) async fn submit(
     let answers = submit_without_proof(handle, group.clone(), wait).await?;
     let is_possible_retry = matches!(
         &answers.transactions[..],
-        [api::Settled::Refused(refused)] if refused.error.code == ID_IN_USE
+        [api::Settled::Refused(refused)] if refused.error.code == ProblemCode::IdInUse
     );
     if !is_possible_retry {
         return Ok(answers);
@@ -185,6 +185,7 @@ async fn earlier_answer(
 
         let read = move |parts: &Parts| {
             Ok(Some(Answers {
+                proof: None,
                 certificate: None,
                 transactions: vec![first_answer(parts, former.key, sequence, first)?],
             }))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Proving, Refusal, Wait};
+use consortium_api::{self as api, Answer, Answers, Proving, Refusal, Wait};
 use consortium_application::records::Query;
 use consortium_application::{Application, Reader};
 use consortium_blocks::proof::Proof;
@@ -51,7 +51,7 @@ impl api::Host for Handle {
             refuse_if_removed(&self.parts)?;
             let refused = private_fields::refuse(self, &group).await;
             if let Some(answers) = refused.map_err(refusal)? {
-                return Ok(ProvedAnswers::from(answers).into());
+                return Ok(answers.into());
             }
 
             let response = self.submit_group(group, promise(wait)).await;
@@ -145,10 +145,8 @@ impl api::Host for Handle {
         super::problems::warnings(&self.parts)
     }
 
-    fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::DetailedBlock> {
-        self.read_in_turn(&PAGES, move |parts| {
-            responses::detailed_block(parts, height, page)
-        })
+    fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
+        self.read_in_turn(&PAGES, move |parts| responses::block(parts, height, page))
     }
 
     fn transaction(

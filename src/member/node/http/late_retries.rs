@@ -3,7 +3,7 @@
 //! The record of an id has the height at which the transaction executed. While this member retains
 //! that block, it finds the first result there, and the retry is answered like any other duplicate.
 
-use consortium_api::Problem;
+use consortium_api::{Problem, ProblemCode};
 use consortium_committee::Height;
 use consortium_datadir::store::index::client_and_sequence;
 use consortium_datadir::store::proofs::{self, LookupError};
@@ -57,10 +57,10 @@ pub(super) fn without_result(Completed { height, code, .. }: Completed) -> Probl
     if code == 0 {
         let message = format!("the write with this id has already succeeded {place}");
         let help = "Do not repeat the write. An archive has its result and proof.";
-        Problem::new(410, "already_executed", message, help)
+        Problem::new(410, ProblemCode::AlreadyExecuted, message, help)
     } else {
         let message = format!("the write with this id has already failed with code {code} {place}");
         let help = "Use a new id to try the write again. An archive has the first result.";
-        Problem::new(410, "already_rejected", message, help)
+        Problem::new(410, ProblemCode::AlreadyRejected, message, help)
     }
 }

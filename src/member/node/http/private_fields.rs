@@ -93,6 +93,7 @@ pub(super) async fn refuse(
         })
     };
     Ok(Some(Answers {
+        proof: None,
         certificate: None,
         transactions: transactions(handle, group).iter().map(refused).collect(),
     }))

@@ -9,7 +9,7 @@ use consortium_api::{
 };
 use consortium_application::kv::Operation;
 use consortium_application::{Application, Reader, ordered_json};
-use consortium_blocks::{Body, Step};
+use consortium_blocks::{Body, Step, time};
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::Digest;
 use consortium_datadir::store::index::{StoredResult, client_and_sequence};
@@ -69,7 +69,7 @@ pub(crate) fn value(key: &[u8], value: Option<&[u8]>, height: Height) -> Value {
 }
 
 /// Returns the block at `height` with one page of its transactions.
-fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, Refusal> {
+pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, Refusal> {
     let genesis = Block {
         header: parts.who.genesis.header(),
         body: Body::Genesis(parts.who.genesis.chain()),
@@ -101,6 +101,7 @@ fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, R
     let signers = signers.filter_map(|seat| committee.get(seat.index()).copied());
 
     Ok(api::Block {
+        time: time::write(block.header.timestamp_us),
         digest: block.header.digest(),
         kind: kind(&block.body),
         signers: signers.collect(),
@@ -108,31 +109,6 @@ fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, R
         transactions,
         header: block.header,
     })
-}
-
-/// Returns the same as [`block`], with the block's time and the names of the transactions' signers.
-pub(crate) fn detailed_block(
-    parts: &Parts,
-    height: Height,
-    page: api::Page,
-) -> Result<api::DetailedBlock, Refusal> {
-    let block = block(parts, height, page)?;
-    let results = parts.index.results(height);
-    let results = results.map_err(|error| retention::missing_block(parts, height, error.into()))?;
-    let place = |kept: &StoredResult| (client_and_sequence(kept), kept.executed.index);
-    let places: HashMap<_, _> = results.iter().map(place).collect();
-
-    let (_, register) = parts.shared_status.register();
-    Ok(api::DetailedBlock::new(block, |transaction| {
-        // A block can assign a name to a signing key or remove the name, so look up the name as of
-        // this transaction's index in the block. A transaction that did not execute has no index,
-        // so use 0 for it.
-        let index = places.get(&(transaction.client, transaction.sequence));
-        let index = index.copied().unwrap_or_default();
-        register
-            .signer_at(&transaction.client, height, index)
-            .name()
-    }))
 }
 
 /// Returns the members of a view's committee, ordered by their index in it.
@@ -196,6 +172,12 @@ fn page_of(
         .filter_map(|one| Some(((client_and_sequence(one).0, one.place?), one)))
         .collect();
 
+    let places: HashMap<_, _> = kept
+        .iter()
+        .map(|one| (client_and_sequence(one), one.executed.index))
+        .collect();
+    let (_, register) = parts.shared_status.register();
+
     let last = page.first.saturating_add(page.limit);
     let mut count = 0;
     let mut shown = Vec::new();
@@ -211,7 +193,14 @@ fn page_of(
                 let result = result.transpose()?;
                 bytes += transaction.operation.len();
                 bytes += result.as_ref().map_or(0, |result| result.bytes.len());
+
+                // A block can assign a name to a signing key or remove the name, so look up the
+                // name as of this transaction's index. One that did not execute has none.
+                let place = places.get(&(group.client, transaction.sequence));
+                let place = place.copied().unwrap_or_default();
+                let signer = register.signer_at(&group.client, block.header.height, place);
                 shown.push(BlockTransaction {
+                    signer: signer.name(),
                     client: group.client,
                     sequence: transaction.sequence,
                     digest: transaction.digest(),

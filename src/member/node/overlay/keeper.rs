@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_datadir::error::NodeError;
 use consortium_datadir::keys::keyring_file;
 use consortium_net::keyring::Keyring;
@@ -38,7 +38,7 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     /// Creates the state for the member in `dir`, which starts with `keyring` and `tags`.
-    pub(super) fn new(dir: &Path, settings: &Settings, keyring: Keyring, tags: Tags) -> Self {
+    pub(super) fn new(dir: &Path, settings: &Config, keyring: Keyring, tags: Tags) -> Self {
         Self {
             dir: dir.into(),
             keyring,

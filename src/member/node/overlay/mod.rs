@@ -9,7 +9,7 @@ pub(crate) mod keeper;
 use std::path::Path;
 
 use consortium_committee::MemberId;
-use consortium_datadir::config::{Config, load_beside_config};
+use consortium_datadir::config::Config;
 use consortium_datadir::error::NodeError;
 use consortium_datadir::keys::keyring_file;
 use consortium_host::links::SPARSE_OVERLAYS;
@@ -37,12 +37,11 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
         return Ok(Prepared::default());
     }
 
-    let settings = load_beside_config(dir)?;
     let keyring = keyring_file::read(dir)?;
     let tags = files::read_tags(dir)?;
 
-    let has_datagrams = settings.datagrams && overlay.offers().datagrams;
-    let percent = settings.datagram_loss_percent;
+    let has_datagrams = config.datagrams && overlay.offers().datagrams;
+    let percent = config.datagram_loss_percent;
     if has_datagrams && percent > 0 {
         tracing::warn!(
             percent,
@@ -65,7 +64,7 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
             is_on_demand: false,
         },
         notices,
-        links_target: is_sparse.then_some(settings.links_target.into()),
-        keeper: Some(Keeper::new(dir, &settings, keyring, tags)),
+        links_target: is_sparse.then_some(config.links_target.into()),
+        keeper: Some(Keeper::new(dir, config, keyring, tags)),
     })
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use consortium_committee::Height;
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 use consortium_datadir::store::index::Index;
 
 /// Recent blocks leave this much free, besides room for one more snapshot.
@@ -54,7 +54,7 @@ fn last_expired(
 }
 
 impl RecentBlocks {
-    pub(crate) fn new(settings: &Settings, data: PathBuf) -> Self {
+    pub(crate) fn new(settings: &Config, data: PathBuf) -> Self {
         Self {
             age_max: Duration::from_hours(settings.keep_hours.into()),
             bytes_max: u64::from(settings.keep_log_mib) << 20,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use consortium_api::access::Gate;
 use consortium_api::{self as api, HostSwitch};
 use consortium_committee::MemberId;
-use consortium_datadir::config::{ConfigError, Settings, load_beside_config};
+use consortium_datadir::config::ConfigError;
 use consortium_datadir::error::NodeError;
 use consortium_datadir::{keys, read_genesis};
 use tokio::sync::oneshot;
@@ -53,10 +53,7 @@ impl Launch {
     /// Fails if the genesis file or the identity key cannot be read, if the API's certificate or
     /// tokens cannot be used, or if the setting `api_open` forbids the API's address.
     pub fn new(options: &Options) -> Result<Self, NodeError> {
-        Self::with_gate(
-            options,
-            access::start(&options.dir, &settings_of(options)?)?,
-        )
+        Self::with_gate(options, access::start(&options.dir, &options.config)?)
     }
 
     /// Like [`Launch::new`], but with a certificate and tokens that are already loaded.
@@ -74,12 +71,12 @@ impl Launch {
             progress: Arc::clone(&progress),
         };
 
-        let settings = settings_of(options)?;
+        let settings = &options.config;
         let hosts = api::AllowedHosts::new(settings.api_hosts.clone());
         Ok(Self {
             admission: settings.api_ledger_keys.then(|| Admission {
                 gate: Arc::clone(&gate),
-                settings,
+                settings: settings.clone(),
             }),
             gate: Arc::clone(&gate),
             host_switch: Arc::new(HostSwitch::new(Arc::new(starting_member), hosts, gate)),
@@ -177,7 +174,7 @@ pub async fn run(
         .map_err(named)?;
     let api_address = listener.local_addr().map_err(named)?;
 
-    let settings = settings_of(&options)?;
+    let settings = options.config.clone();
     let idle = settings.api_idle();
     let exposure = Exposure::at_start(&options.dir, &settings).map_err(ConfigError::from)?;
     let launch = Launch::new(&options)?;
@@ -207,13 +204,6 @@ pub async fn run(
         return Err(NodeError::Failed { reason });
     }
     Ok(())
-}
-
-/// Returns the settings in the member's directory, with the caller's own `Config`.
-fn settings_of(options: &Options) -> Result<Settings, ConfigError> {
-    let mut settings = load_beside_config(&options.dir)?;
-    settings.config = options.config.clone();
-    Ok(settings)
 }
 
 /// Shuts a member down without blocking the runtime's threads.

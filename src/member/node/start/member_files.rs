@@ -12,7 +12,7 @@ use consortium_application::{Plugin, Registry, newest_rules};
 use consortium_blocks::Genesis;
 use consortium_committee::{MemberId, View};
 use consortium_crypto::{SecretKey, Verifier};
-use consortium_datadir::config::{Config, load_beside_config, state_cache_bytes};
+use consortium_datadir::config::Config;
 use consortium_datadir::contacts::has_joined;
 use consortium_datadir::error::{NodeError, Unusable};
 use consortium_datadir::keys::seat_keys::SeatKeys;
@@ -296,8 +296,7 @@ impl MemberFiles {
         progress: &Progress,
     ) -> Result<Recovered, NodeError> {
         let config = &options.config;
-        let settings = load_beside_config(&options.dir)?;
-        let cache_bytes = state_cache_bytes(&settings);
+        let cache_bytes = config.state_cache_bytes();
         tracing::info!(state_cache_mib = cache_bytes >> 20, "opening the state");
 
         let opening = Opening {

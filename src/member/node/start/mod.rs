@@ -30,7 +30,6 @@ use std::time::Duration;
 use consortium_bootstrap::Pin;
 use consortium_committee::Height;
 use consortium_crypto::threshold;
-use consortium_datadir::config::load_beside_config;
 use consortium_datadir::contacts::Contacts;
 use consortium_datadir::error::{NodeError, RootError, UNFIT, no_entropy};
 use consortium_datadir::member_dir::{DirError, MemberInfo, identify_with, selftest};
@@ -174,9 +173,7 @@ impl Node {
 /// Fails if the member could not start with its settings, keys, genesis file and data directory.
 pub fn check_member(options: &Options) -> Result<MemberInfo, DirError> {
     Validated::read(options)?;
-    let mut settings = load_beside_config(&options.dir)?;
-    settings.config = options.config.clone();
-    identify_with(&options.dir, settings)
+    identify_with(&options.dir, options.config.clone())
 }
 
 /// Fails if the ledger chooses its committees at random and this build lacks the threshold

@@ -7,7 +7,6 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
 use consortium_crypto::Digest;
-use consortium_datadir::config::load_beside_config;
 use consortium_datadir::contacts::ContactBook;
 use consortium_datadir::error::{NodeError, no_entropy};
 use consortium_datadir::keys;
@@ -56,8 +55,8 @@ pub(super) fn start(
     let index = recovered.index;
     let clock = Clock::start();
     let data = files.store.dir();
-    let settings = load_beside_config(&options.dir)?;
-    let recent_blocks = RecentBlocks::new(&settings, data.into());
+    let config = options.config.clone();
+    let recent_blocks = RecentBlocks::new(&config, data.into());
     let anchor = notifier::awaited(data, &index)?;
 
     let (replica, status) = resume(&files, &options, &index, recovered.restored, clock)?;
@@ -126,7 +125,7 @@ pub(super) fn start(
         clock.now(),
     );
 
-    let (keys, is_woken) = workers.keys(files.keys, next_identity, settings.key_rotation_hours)?;
+    let (keys, is_woken) = workers.keys(files.keys, next_identity, config.key_rotation_hours)?;
     let prefetched = prefetched.filter(|blocks| !blocks.is_empty());
     let prefetched = prefetched.map(|blocks| workers.prefetched(blocks, inbox));
     let ports = OutputPorts {
@@ -170,8 +169,8 @@ pub(super) fn start(
         handle: shared.into_handle(
             &senders,
             counts,
-            &settings.closed_books,
-            settings.disk_free_min_mib,
+            &config.closed_books,
+            config.disk_free_min_mib,
         ),
         net: senders.net,
         to_replica: senders.to_replica,

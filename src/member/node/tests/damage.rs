@@ -41,7 +41,9 @@ async fn put_all(node: &Node) {
 
 /// Every event that `node` gives.
 async fn events(node: &Node) -> Vec<u64> {
-    let stream = super::all_events(&node.handle(), 0).await.expect("a stream");
+    let stream = super::all_events(&node.handle(), 0)
+        .await
+        .expect("a stream");
     let events = stream
         .take(COUNT)
         .map(|event| event.expect("an event").sequence);

@@ -40,7 +40,7 @@ async fn retry(node: &Node) -> Vec<String> {
         names.push(
             match answers.as_mut().expect("answered").transactions.remove(0) {
                 api::Settled::Done(done) => format!("height {}", done.height),
-                api::Settled::Refused(refused) => refused.error.code.into_owned(),
+                api::Settled::Refused(refused) => refused.error.code.to_string(),
             },
         );
     }

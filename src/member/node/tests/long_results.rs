@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use consortium_api::{self as api, Host, Page, ProvedAnswers, Proving};
+use consortium_api::{self as api, Answers, Host, Page, Proving};
 use consortium_application::kv::Operation;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Parameters, SignedGroup, Transaction, codec};
@@ -75,7 +75,7 @@ async fn read_on_every_route(handle: Handle) {
         (response.status() != 429).then_some(response)
     })
     .await;
-    let answers: ProvedAnswers = response.json().await.expect("answers");
+    let answers: Answers = response.json().await.expect("answers");
     drop(stop);
     server.await.expect("the server stops");
 

@@ -39,7 +39,7 @@ async fn all_events(
 ) -> Result<BoxStream<'static, Result<Event, Refusal>>, Refusal> {
     let steps = host.events(from, EventFilter::default()).await?;
     let events = steps.try_filter_map(async |step| match step {
-        Chosen::Event(detailed) => Ok(Some(detailed.event)),
+        Chosen::Event(event) => Ok(Some(*event)),
         Chosen::Passed { .. } => Ok(None),
     });
     Ok(events.boxed())

@@ -2,7 +2,7 @@
 
 use consortium_blocks::Parameters;
 use consortium_committee::Height;
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 
 use super::cluster::{put_bytes, start_alone};
 use crate::Promise;
@@ -16,7 +16,7 @@ async fn a_block_expires_after_exactly_a_week_and_is_warned_about_after_half() {
         put_bytes(&node, sequence, b"value", Promise::Durable).await;
     }
     let parts = &node.handle.parts;
-    let recent = RecentBlocks::new(&Settings::default(), parts.data.clone());
+    let recent = RecentBlocks::new(&Config::default(), parts.data.clone());
     let third_us = parts.index.time_us(Height(3)).expect("a block");
     for (age_us, percent, want) in [
         (WEEK_US / 2, 100, None),

@@ -54,7 +54,8 @@ impl Scene {
     /// Makes blocks until the only closing has `phase`, or with `None` until there is none.
     async fn until_phase(&self, phase: Option<Phase>) -> Option<Closing> {
         until_async("a phase of the closing", async || {
-            self.execute(Operation::Transact(Transaction::default().delete("tick"))).await;
+            self.execute(Operation::Transact(Transaction::default().delete("tick")))
+                .await;
             let scan = Scan::start(&self.ledger).await.unwrap();
             let page = scan.first(Query::Closings(Range::of(""))).await.unwrap();
             let closing = page.unwrap().answer.closings.pop();
@@ -65,8 +66,11 @@ impl Scene {
 
     async fn until_warned(&self, text: &str, is_warned: bool) {
         until_async("a change of the warnings", async || {
-            let warnings = self.ledger.apis()[0].warnings(QUICK).await.ok()?;
-            let is_found = warnings.iter().any(|warning| warning.contains(text));
+            let details = self.ledger.apis()[0].status_details(QUICK).await.ok()?;
+            let is_found = details
+                .warnings
+                .iter()
+                .any(|warning| warning.contains(text));
             (is_found == is_warned).then_some(())
         })
         .await;
@@ -215,7 +219,7 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
     let kept = stand_ins.iter().find(|it| it.key == "p/kept").unwrap();
     let refusal = members.salted(&kept.key, kept.digest).await.unwrap_err();
     assert!(
-        matches!(&refusal, AskError::Problem(problem) if problem.code == "forgotten"),
+        matches!(&refusal, AskError::Problem(problem) if problem.code == consortium_api::ProblemCode::Forgotten),
         "{refusal}"
     );
 

@@ -35,9 +35,7 @@ impl<S: Signers> Close<'_, S> {
         }
 
         let book = reader::rulebook(self.ledger).await?;
-        Ok(book.is_some_and(|book| {
-            book.space_of(&self.state.options.prefix).is_some()
-        }))
+        Ok(book.is_some_and(|book| book.space_of(&self.state.options.prefix).is_some()))
     }
 
     /// Returns the operation that an owner signs, or on which the members vote.

@@ -35,7 +35,7 @@ use std::time::Duration;
 use std::{io, mem};
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, Wait as Until};
+use consortium_api::{ProblemCode, Wait as Until};
 use consortium_application::kv;
 use consortium_application::records::{Closing, Phase, Space, Stamp};
 use consortium_client::{AskError, StaleReason};
@@ -327,7 +327,7 @@ impl<'a, S: Signers> Close<'a, S> {
         let archives = self.other_copies()?;
         match self.copier().await?.complete_pages(&archives, report).await {
             Err(AccessError::Unproved(AskError::Problem(problem)))
-                if problem.code == CLOSED_CODE =>
+                if problem.code == ProblemCode::Closed =>
             {
                 Err(Error::NotServed {
                     keepers: self.other_keepers(&self.voters().await?),

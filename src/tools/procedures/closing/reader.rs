@@ -7,8 +7,8 @@ use bytes::Bytes;
 use consortium_application::records::{
     Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range, Space,
 };
-use consortium_client::confidential::{Names, is_private};
 use consortium_client::Page;
+use consortium_client::confidential::{Names, is_private};
 use consortium_committee::Height;
 use consortium_rulebook::Rulebook;
 

@@ -341,9 +341,7 @@ async fn lacks_reading_key(ledger: &Ledger, client: PublicKey) -> Result<bool, R
 async fn submit(ledger: &Ledger, group: &SignedGroup) -> Result<Option<Outcome>, RequestError> {
     let body = Bytes::from(codec::encode(group));
     let send = async |api: Api, limit| {
-        let mut answers = api
-            .submit_proved(body.clone(), Wait::Durable, limit)
-            .await?;
+        let mut answers = api.submit(body.clone(), Wait::Durable, limit).await?;
         match answers.transactions.pop() {
             Some(Settled::Done(submitted)) => Ok(submitted.result),
             Some(Settled::Refused(refused)) => Err(AskError::Problem(refused.error)),

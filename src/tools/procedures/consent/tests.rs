@@ -68,38 +68,38 @@ fn every_height_up_to_the_last_has_an_expiry_that_the_ledger_accepts() {
 #[tokio::test]
 async fn a_member_announces_the_holders_reading_key_and_no_other() {
     let members = TestLedger::start(1).await;
-        let ledger = members.connect();
-        let genesis = ledger.genesis.as_ref();
-        let chain = ledger.chain().await.expect("a genesis file");
-        let member = &ledger.signers().await.expect("a list").signers[0].name;
-        let identity = consortium_datadir::keys::identity(&members.dir(0)).expect("its key");
+    let ledger = members.connect();
+    let genesis = ledger.genesis.as_ref();
+    let chain = ledger.chain().await.expect("a genesis file");
+    let member = &ledger.signers().await.expect("a list").signers[0].name;
+    let identity = consortium_datadir::keys::identity(&members.dir(0)).expect("its key");
 
-        let consent = Consent::make(&chain, member, "shop", &key(1));
-        let act = Act::ListClient("shop".into(), consent);
-        let named = ledger.submit(identity, act.to_bytes().into()).await;
-        assert_eq!(named.expect("a result").result.expect("durable").code, 0);
+    let consent = Consent::make(&chain, member, "shop", &key(1));
+    let act = Act::ListClient("shop".into(), consent);
+    let named = ledger.submit(identity, act.to_bytes().into()).await;
+    assert_eq!(named.expect("a result").result.expect("durable").code, 0);
 
-        let line = |holder: u8, height: u64| {
-            ClientConsent::with_reading_key(consent, &key(holder), &chain, genesis, Height(height))
-        };
-        let mut substituted = line(1, 0);
-        first_offer(&mut substituted).operation = first_offer(&mut line(2, 0)).operation.clone();
-        for (wrong, want) in [
-            (ClientConsent::alone(consent), "NotCarried"),
-            (line(1, 9_000_000), "OtherHeight"),
-            (line(2, 0), "NotSigned"),
-            (substituted, "NotSigned"),
-        ] {
-            let error = wrong.announce_reading_key(&ledger).await.expect_err(want);
-            assert!(format!("{error:?}").starts_with(want), "{error:?}");
-        }
+    let line = |holder: u8, height: u64| {
+        ClientConsent::with_reading_key(consent, &key(holder), &chain, genesis, Height(height))
+    };
+    let mut substituted = line(1, 0);
+    first_offer(&mut substituted).operation = first_offer(&mut line(2, 0)).operation.clone();
+    for (wrong, want) in [
+        (ClientConsent::alone(consent), "NotCarried"),
+        (line(1, 9_000_000), "OtherHeight"),
+        (line(2, 0), "NotSigned"),
+        (substituted, "NotSigned"),
+    ] {
+        let error = wrong.announce_reading_key(&ledger).await.expect_err(want);
+        assert!(format!("{error:?}").starts_with(want), "{error:?}");
+    }
 
-        for attempt in ["first", "repeated"] {
-            let announced = line(1, 0).announce_reading_key(&ledger).await;
-            announced.expect(attempt);
-        }
-        let client = ledger.client(key(1)).await.expect("a client");
-        let page = client.reading_keys(vec![consent.key]).await;
-        let shown = page.expect("a page").answer.reading_keys[0].key;
-        assert_eq!(shown, first_announcement(&key(1)).0);
+    for attempt in ["first", "repeated"] {
+        let announced = line(1, 0).announce_reading_key(&ledger).await;
+        announced.expect(attempt);
+    }
+    let client = ledger.client(key(1)).await.expect("a client");
+    let page = client.reading_keys(vec![consent.key]).await;
+    let shown = page.expect("a page").answer.reading_keys[0].key;
+    assert_eq!(shown, first_announcement(&key(1)).0);
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use consortium_api::{MemberEntry, Membership};
 use consortium_committee::{Height, KeyProof, MemberId, ViewId};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
-use consortium_datadir::config::{CONFIG_FILE, ConfigError, Settings};
+use consortium_datadir::config::{CONFIG_FILE, Config, ConfigError};
 use consortium_datadir::keys::{self, KeyError, succession};
 use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_membership::register::{Deed, Operation};
@@ -380,7 +380,7 @@ impl<'a> ReplaceIdentity<'a> {
 
     fn save_name(&self, name: &str) -> Result<(), Error> {
         let path = self.dir.join(CONFIG_FILE);
-        let text = Settings::text_with(self.dir, &[("name", name)])?;
+        let text = Config::text_with(self.dir, &[("name", name)])?;
         Ok(replace_file(&path, text.as_bytes()).map_err(FileError::at(&path))?)
     }
 

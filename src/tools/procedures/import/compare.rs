@@ -259,7 +259,9 @@ impl Judge {
         now: &Version,
     ) -> Result<(Found, Content), Error> {
         let is_dry_run = self.options.is_dry_run;
-        let opening = self.entries.open_resuming(stored_key, now, &entry.value, is_dry_run);
+        let opening = self
+            .entries
+            .open_resuming(stored_key, now, &entry.value, is_dry_run);
         let content = opening.await?;
 
         let mut values = [&entry.value].into_iter().chain(&entry.untyped_value);

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use consortium_application::records::{Closing, Operation, Phase, Stamp};
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 
 use super::decision::is_bystander;
 use super::report::{Kind, Problem};
@@ -141,7 +141,7 @@ impl<C: Connect> Keeper<C> {
         }
 
         if !has_consented {
-            let settings = Settings::load(&self.dir);
+            let settings = Config::load(&self.dir);
             let settings = settings.map_err(|error| Problem::new(Kind::Files, error))?;
             if settings.ask_before_closing {
                 return Ok(false);

@@ -14,7 +14,6 @@ use consortium_application::records::{
 };
 use consortium_application::words;
 use consortium_blocks::LedgerRules;
-use consortium_client::AskError;
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
 use futures_util::future::join_all;

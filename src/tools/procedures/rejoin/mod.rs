@@ -22,7 +22,7 @@ use consortium_bootstrap::Pin;
 use consortium_committee::{KeyProof, MemberId};
 use consortium_crypto::Digest;
 use consortium_datadir::Config;
-use consortium_datadir::config::{CONFIG_FILE, ConfigError, Settings};
+use consortium_datadir::config::{CONFIG_FILE, ConfigError};
 use consortium_datadir::keys::{self, KeyError, succession};
 use consortium_datadir::member_dir::{self, DirError, FileError, LockedData};
 use consortium_membership::register::Operation;
@@ -293,17 +293,17 @@ impl<'a> Rejoin<'a> {
     async fn restore_settings(&self) -> Result<Event, Error> {
         let own = self.own();
         let config = setup::new_settings(self.dir, &own.name, address_of(own))?;
-        let mut settings = Settings::from(config);
+        let mut settings = config;
         if let Some(port) = self.published_port().await {
-            settings.config.listen_api = (settings.config.listen_p2p.ip(), port).into();
+            settings.listen_api = (settings.listen_p2p.ip(), port).into();
             settings.api_ledger_keys = true;
         }
 
         let path = self.dir.join(CONFIG_FILE);
         create_file(&path, settings.to_toml().as_bytes()).map_err(FileError::at(&path))?;
         Ok(Event::SettingsCreated {
-            listen_p2p: settings.config.listen_p2p,
-            listen_api: settings.config.listen_api,
+            listen_p2p: settings.listen_p2p,
+            listen_api: settings.listen_api,
             serves_ledger_keys: settings.api_ledger_keys,
         })
     }

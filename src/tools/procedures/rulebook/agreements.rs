@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{
     Agreement, AgreementState, Mode, Query, Range, SpaceTransition, Who, record_of_part,
@@ -96,7 +96,7 @@ impl<'a> Trials<'a> {
                         Err(Untried::Request(RequestError::Unserved {
                             source: AskError::Problem(problem),
                             ..
-                        })) if problem.code == CLOSED_CODE => {
+                        })) if problem.code == ProblemCode::Closed => {
                             "was not tried, because it uses a closed key".to_owned()
                         }
                         Err(why @ Untried::Undecided) => format!("was not tried, because {why}"),

@@ -11,8 +11,8 @@ use consortium_client::{PagesFile, ProvedAnswer};
 use consortium_rulebook::Rulebook;
 use consortium_rules::RuleSet;
 
-use super::state::{Adopted, Records};
 use super::Error;
+use super::state::{Adopted, Records};
 use crate::ledger::RequestError;
 use crate::survey;
 

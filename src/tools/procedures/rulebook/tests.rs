@@ -343,8 +343,9 @@ async fn adopt_with_interruptions(company: &Company, text: &str) -> Vec<Step> {
 async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader_its_past() {
     let company = Company::start().await;
     let member = company.member().await.name;
-    let book =
-        |readers: &str| format!("edition = 2\n[spaces.deals]\nowner = '{member}'\nreaders = [{readers}]\n");
+    let book = |readers: &str| {
+        format!("edition = 2\n[spaces.deals]\nowner = '{member}'\nreaders = [{readers}]\n")
+    };
     let prefix = format!("_private/{member}/deals/");
 
     let steps = adopt_with_interruptions(&company, &book(&format!("'{member}'"))).await;
@@ -371,7 +372,9 @@ async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader
 async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined() {
     let company = Company::start().await;
     let member = company.member().await.name;
-    let honest = format!("edition = 2\n[spaces.a]\nowner = '{member}'\nrules = {{ never = 'key == \"\"' }}\n");
+    let honest = format!(
+        "edition = 2\n[spaces.a]\nowner = '{member}'\nrules = {{ never = 'key == \"\"' }}\n"
+    );
     let without_rule = Rulebook::parse(&format!("[spaces.a]\nowner = '{member}'\n")).unwrap();
 
     let spaces = vec![without_rule.spaces()[0].terms()];

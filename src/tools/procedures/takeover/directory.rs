@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use consortium_admin::ports;
 use consortium_committee::Height;
 use consortium_datadir::Config;
-use consortium_datadir::config::{CONFIG_FILE, ConfigError, Settings};
+use consortium_datadir::config::{CONFIG_FILE, ConfigError};
 use consortium_datadir::keys::{self, KeyError, succession};
 use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_util::fs::replace_file;
@@ -125,7 +125,7 @@ fn inherit_settings(
     name: &str,
     listen_p2p: SocketAddr,
 ) -> Result<(), PrepareError> {
-    let mut settings = Settings::load(from)?;
+    let mut settings = Config::load(from)?;
     for (path, name) in [
         (&mut settings.api_certificate, "api.crt"),
         (&mut settings.api_key, "api.key"),
@@ -142,7 +142,6 @@ fn inherit_settings(
 
     settings.api_url.clear();
     settings.api_proxy_certificate.clear();
-    let config = &mut settings.config;
     let defaults = Config::default();
 
     let pairs = ports::free_pairs(1, &ports::of_siblings(dir));
@@ -152,12 +151,12 @@ fn inherit_settings(
     } else {
         second
     };
-    config.listen_api.set_port(free.port());
-    config.name = name.into();
-    config.listen_p2p = listen_p2p;
-    config.observer = false;
-    config.data = defaults.data;
-    config.genesis = defaults.genesis;
+    settings.listen_api.set_port(free.port());
+    settings.name = name.into();
+    settings.listen_p2p = listen_p2p;
+    settings.observer = false;
+    settings.data = defaults.data;
+    settings.genesis = defaults.genesis;
 
     let path = dir.join(CONFIG_FILE);
     replace_file(&path, settings.to_toml().as_bytes()).map_err(FileError::at(&path))?;

@@ -11,7 +11,6 @@ use consortium_application::records::{self, Operation};
 use consortium_blocks::{GENESIS_VERSION, Genesis, LedgerRules, SignedGroup, Transaction, codec};
 use consortium_client::Api;
 use consortium_committee::Height;
-use consortium_datadir::config::Settings;
 use consortium_datadir::{Config, init, keys};
 use consortium_node::{HttpServer, Launch, Node, Options};
 use consortium_testing::{LIMIT, until_async};
@@ -121,7 +120,7 @@ impl TestLedger {
 
         let secret = keys::identity(&self.dir(number)).unwrap();
         let group = SignedGroup::sign(&self.genesis.chain(), &secret, &[transaction]);
-        let answers = api.submit_proved(codec::encode(&group).into(), Wait::Durable, LIMIT);
+        let answers = api.submit(codec::encode(&group).into(), Wait::Durable, LIMIT);
         let Some(Settled::Done(done)) = answers.await.unwrap().transactions.pop() else {
             panic!("{operation:?} was refused");
         };
@@ -134,7 +133,9 @@ impl TestLedger {
         let dirs = Vec::from_iter(self.running.keys().cloned());
         let rules = LedgerRules::new(GENESIS_VERSION, self.genesis.rules().revision());
         let consent = Consent::new(&ledger, &dirs, rules).await.unwrap();
-        crate::run(consent, &mut drop::<crate::upgrade::Event>).await.unwrap();
+        crate::run(consent, &mut drop::<crate::upgrade::Event>)
+            .await
+            .unwrap();
     }
 
     /// Waits until the membership list of every running member satisfies `is_reached`.
@@ -183,7 +184,7 @@ fn supervise(dir: &Path, mut stopped: watch::Receiver<bool>) {
 /// Runs the member once, and returns it when it must shut down, unless it never started.
 async fn serve(dir: &Path, stopped: &mut watch::Receiver<bool>) -> Option<Node> {
     let options = Options::load(dir).expect("its settings");
-    let idle = Settings::load(dir).expect("its settings").api_idle();
+    let idle = Config::load(dir).expect("its settings").api_idle();
     let listener = TcpListener::bind(options.config.listen_api).await;
     let launch = Launch::new(&options).expect("its files");
     let server = HttpServer::spawn(listener.expect("a free port"), launch.entrance(), idle);

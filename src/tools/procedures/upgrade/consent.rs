@@ -15,8 +15,8 @@ use consortium_committee::MemberId;
 use consortium_datadir::config::ConfigError;
 use consortium_datadir::member_dir::upgrade_files::{read_consent, write_consent};
 
-use super::{Event, Report, Responses, StatusError, predict_shortages};
-use crate::ledger::Ledger;
+use super::{Event, Report, Responses, predict_shortages};
+use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::votes::{self, VoteError};
 
@@ -57,9 +57,9 @@ pub enum Wait {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("none of the members is running, or their programs are too old")]
+    #[error("none of the members is running")]
     NoneRunning,
-    #[error("the member in {dir} is not running, or its program is too old")]
+    #[error("the member in {dir} is not running")]
     NotRunning { dir: PathBuf },
     #[error("the member in {dir} runs a program that supports only {supported}, not {wanted}")]
     Unsupported {
@@ -77,7 +77,7 @@ pub enum Error {
     #[error("the request is recorded, but the ledger has not completed it yet")]
     TimedOut,
     #[error(transparent)]
-    Status(#[from] StatusError),
+    Request(#[from] RequestError),
     #[error(transparent)]
     Identity(#[from] VoteError),
     #[error(transparent)]

@@ -53,7 +53,9 @@ impl Responses {
         let answers = ledger.every(async |api, limit| api.upgrade(limit).await);
         let answers = answers.await;
 
-        let is_any_slow = answers.iter().any(|answer| matches!(answer, Err(AskError::Silent)));
+        let is_any_slow = answers
+            .iter()
+            .any(|answer| matches!(answer, Err(AskError::Silent)));
         Ok(Self {
             statuses: ledger.responses(answers)?,
             is_any_slow,

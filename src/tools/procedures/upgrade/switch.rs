@@ -11,8 +11,8 @@ use consortium_committee::MemberId;
 use consortium_membership::register::upgrade::{Payload, Signatures, Upgrade};
 use consortium_membership::register::{Done, Refusal};
 
-use super::{Report, Responses, StatusError};
-use crate::ledger::Ledger;
+use super::{Report, Responses};
+use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::votes;
 
@@ -53,7 +53,7 @@ pub enum Error {
     #[error("the request is recorded, but the ledger has not completed it yet")]
     TimedOut,
     #[error(transparent)]
-    Status(#[from] StatusError),
+    Request(#[from] RequestError),
 }
 
 pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error> {

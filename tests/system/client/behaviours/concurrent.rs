@@ -14,13 +14,15 @@ const PUTS: usize = 64;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--members", "1"]).quick_with(&["python"]).check(rows![
-        concurrent_puts_share_requests,
-        a_rejected_put_does_not_fail_its_neighbours,
-        the_proof_of_a_put_does_not_show_its_neighbours,
-        puts_that_an_overloaded_member_refuses_are_sent_again_and_execute_once,
-        only_the_puts_that_a_member_had_no_room_for_are_sent_again,
-    ]);
+    Topic::new(&["--members", "1"])
+        .quick_with(&["python"])
+        .check(rows![
+            concurrent_puts_share_requests,
+            a_rejected_put_does_not_fail_its_neighbours,
+            the_proof_of_a_put_does_not_show_its_neighbours,
+            puts_that_an_overloaded_member_refuses_are_sent_again_and_execute_once,
+            only_the_puts_that_a_member_had_no_room_for_are_sent_again,
+        ]);
 }
 
 fn keys(scene: &Scene<'_>, directory: &str, count: usize) -> Vec<String> {

@@ -44,10 +44,13 @@ fields.text = { type = 'text', optional = true }
 
 #[test]
 fn all_clients_behave_alike() {
-    let proposed = Topic::new(&["--names", "alice,bob"]).quick_with(&["javascript"]).prepare(|scene| {
-        fs::write(scene.place.path("first.toml"), [RULEBOOK, RETIRED].concat()).expect("written");
-        scene.run("rulebook propose first.toml --as alice");
-    });
+    let proposed = Topic::new(&["--names", "alice,bob"])
+        .quick_with(&["javascript"])
+        .prepare(|scene| {
+            fs::write(scene.place.path("first.toml"), [RULEBOOK, RETIRED].concat())
+                .expect("written");
+            scene.run("rulebook propose first.toml --as alice");
+        });
     let proposed = proposed.then(rows![a_proposed_space_takes_no_value]);
 
     let first = proposed.prepare(|scene| {

@@ -18,19 +18,22 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_four(&[]).quick_with(&["javascript"]).prepare(change_view).check(rows![
-        a_follower_gets_every_kind_of_operation,
-        a_follower_gets_identical_transactions_of_several_clients,
-        a_follower_waits_for_an_event_that_arrives_slowly,
-        a_follower_waits_for_a_proof_that_is_late,
-        a_follower_reports_events_that_are_never_proved,
-        a_follower_takes_no_altered_event,
-        a_follower_takes_no_write_inside_an_operation_of_the_ledger,
-        a_follower_takes_no_false_signer_name,
-        a_follower_is_not_moved_into_the_future,
-        one_of_two_members_does_not_end_a_stream,
-        a_follower_takes_nothing_from_another_ledger,
-    ]);
+    Topic::of_four(&[])
+        .quick_with(&["javascript"])
+        .prepare(change_view)
+        .check(rows![
+            a_follower_gets_every_kind_of_operation,
+            a_follower_gets_identical_transactions_of_several_clients,
+            a_follower_waits_for_an_event_that_arrives_slowly,
+            a_follower_waits_for_a_proof_that_is_late,
+            a_follower_reports_events_that_are_never_proved,
+            a_follower_takes_no_altered_event,
+            a_follower_takes_no_write_inside_an_operation_of_the_ledger,
+            a_follower_takes_no_false_signer_name,
+            a_follower_is_not_moved_into_the_future,
+            one_of_two_members_does_not_end_a_stream,
+            a_follower_takes_nothing_from_another_ledger,
+        ]);
 }
 
 fn a_follower_gets_every_kind_of_operation(scene: &mut Scene<'_>) {

@@ -51,7 +51,8 @@ fn all_clients_behave_alike_with_four_members() {
 #[test]
 fn ledgers_of_earlier_formats_remember_a_retry_too() {
     for format in tiered(&["1"][..], &["1", "2"]) {
-        Topic::of_four(&["--format", format, "--application", "kv"]).quick_with(&[])
+        Topic::of_four(&["--format", format, "--application", "kv"])
+            .quick_with(&[])
             .check(rows![a_retry_that_a_member_keeps_cannot_execute_later]);
     }
 }
@@ -67,7 +68,9 @@ fn an_id_outlives_its_transaction_with_every_client() {
         fs::write(place.path(file), genesis.to_string()).expect("written");
     }
     let member = place.start("ledger/alice");
-    Topic::of(place, vec![member]).quick_with(&["javascript"]).check(rows![a_late_retry_gets_the_first_result]);
+    Topic::of(place, vec![member])
+        .quick_with(&["javascript"])
+        .check(rows![a_late_retry_gets_the_first_result]);
 }
 
 fn a_late_retry_gets_the_first_result(scene: &mut Scene<'_>) {

@@ -57,7 +57,9 @@ fn all_clients_behave_alike_with_a_key_for_a_prefix() {
     let members = start_all(&place, "alice");
     fs::write(place.path("rulebook.toml"), RULEBOOK).expect("written");
     command(&place, "rulebook propose rulebook.toml", "alice");
-    Topic::of(place, members).quick_with(&["python"]).check(rows![a_narrow_scope_does_not_hide_the_private_fields]);
+    Topic::of(place, members)
+        .quick_with(&["python"])
+        .check(rows![a_narrow_scope_does_not_hide_the_private_fields]);
 }
 
 fn invoice(scene: &Scene<'_>, name: &str) -> String {

@@ -12,7 +12,8 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_two_or_more().quick_with(&["javascript"])
+    Topic::of_two_or_more()
+        .quick_with(&["javascript"])
         .prepare(change_view)
         .check(rows![an_altered_proof_is_rejected,]);
 }

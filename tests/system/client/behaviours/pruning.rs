@@ -9,8 +9,9 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic =
-        Topic::of_four(&["--application", "kv", "--checkpoint-blocks", "16"]).quick_with(&["javascript"]).prepare(prune);
+    let topic = Topic::of_four(&["--application", "kv", "--checkpoint-blocks", "16"])
+        .quick_with(&["javascript"])
+        .prepare(prune);
     topic.check(rows![
         a_feed_reloads_after_pruned_events,
         one_member_cannot_make_a_feed_skip_changes,

@@ -9,15 +9,18 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::of_four(&[]).quick_with(&["python"]).prepare(change_view).then(rows![
-        a_read_takes_no_invented_value,
-        a_read_takes_the_newest_response,
-        a_client_with_one_address_reads_without_a_mark,
-        a_repeated_answer_is_marked,
-        answers_without_a_quorum_are_marked,
-        an_absence_counts_only_if_the_ordered_tree_confirms_it,
-        a_closed_key_is_never_taken_for_an_absent_one,
-    ]);
+    let scratch_pad = Topic::of_four(&[])
+        .quick_with(&["python"])
+        .prepare(change_view)
+        .then(rows![
+            a_read_takes_no_invented_value,
+            a_read_takes_the_newest_response,
+            a_client_with_one_address_reads_without_a_mark,
+            a_repeated_answer_is_marked,
+            answers_without_a_quorum_are_marked,
+            an_absence_counts_only_if_the_ordered_tree_confirms_it,
+            a_closed_key_is_never_taken_for_an_absent_one,
+        ]);
     scratch_pad.check(rows![
         an_outdated_answer_about_a_space_lets_no_plain_value_out,
     ]);

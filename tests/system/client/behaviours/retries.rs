@@ -16,16 +16,20 @@ const IN_USE: &str = "cannot tell whether";
 
 #[test]
 fn a_retry_survives_a_new_key_and_a_closing() {
-    Topic::new(&[]).quick_with(&["javascript"]).prepare(set_up_member).check(rows![
-        a_retry_with_a_new_key_gets_the_first_result,
-        a_write_that_was_denied_for_its_revoked_key_executes_with_the_new_one,
-        a_forgettable_retry_succeeds_after_its_prefix_is_closed,
-    ]);
+    Topic::new(&[])
+        .quick_with(&["javascript"])
+        .prepare(set_up_member)
+        .check(rows![
+            a_retry_with_a_new_key_gets_the_first_result,
+            a_write_that_was_denied_for_its_revoked_key_executes_with_the_new_one,
+            a_forgettable_retry_succeeds_after_its_prefix_is_closed,
+        ]);
 }
 
 #[test]
 fn a_retry_survives_restores_and_a_new_key() {
-    Topic::new(&["--members", "1"]).quick_with(&[])
+    Topic::new(&["--members", "1"])
+        .quick_with(&[])
         .prepare(set_up_member)
         .then(rows![each_kind_of_write_executes])
         .restore("first")

@@ -32,7 +32,9 @@ fields = { name = 'text' }
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::of_four(&[]).quick_with(&["javascript"]).prepare(|scene| scene.run("submit put present value"));
+    let topic = Topic::of_four(&[])
+        .quick_with(&["javascript"])
+        .prepare(|scene| scene.run("submit put present value"));
     let scratch_pad = topic.then(rows![
         a_write_goes_to_the_nearest_member_after_one_round,
         a_value_or_an_absence_is_read_in_one_round,

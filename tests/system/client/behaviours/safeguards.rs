@@ -22,10 +22,12 @@ const BIDS: &str = "_private/alice/Bids/";
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::new(&["--names", "alice,mallory"]).quick_with(&["python", "javascript"]).then(rows![
-        an_agreement_fails_after_its_space_has_changed,
-        a_key_outside_every_space_is_written_on_a_scratch_pad,
-    ]);
+    let scratch_pad = Topic::new(&["--names", "alice,mallory"])
+        .quick_with(&["python", "javascript"])
+        .then(rows![
+            an_agreement_fails_after_its_space_has_changed,
+            a_key_outside_every_space_is_written_on_a_scratch_pad,
+        ]);
 
     let protected = scratch_pad.prepare(create_spaces);
     protected.prepare(stream_to_new_spaces).check(rows![
@@ -41,7 +43,9 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn only_a_ledger_that_admits_any_key_is_a_scratch_pad() {
-    Topic::new(&["--names", "alice", "--clients", "members"]).quick_with(&["cli"]).check(rows![a_value_needs_a_space]);
+    Topic::new(&["--names", "alice", "--clients", "members"])
+        .quick_with(&["cli"])
+        .check(rows![a_value_needs_a_space]);
 }
 
 fn creation(prefix: &str, settings: &Value) -> String {
@@ -301,7 +305,10 @@ fn an_acceptance_does_not_restore_an_erased_value(scene: &mut Scene<'_>) {
     let reply = scene.call(&accept(&ids[1]));
     let message = reply["message"].as_str().unwrap_or_default();
     assert!(message.contains("erased"), "{reply}");
-    assert_eq!(scene.ok(&read("entries.read", &erased))["content"], "forgotten");
+    assert_eq!(
+        scene.ok(&read("entries.read", &erased))["content"],
+        "forgotten"
+    );
 }
 
 fn a_write_does_not_read_the_spaces_of_other_members(scene: &mut Scene<'_>) {

@@ -79,4 +79,3 @@ fn two_readers_agree_on_a_confidential_value(scene: &mut Scene<'_>) {
     scene.settle();
     assert_eq!(scene.ok(&read("get", &key)), "120");
 }
-

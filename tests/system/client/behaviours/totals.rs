@@ -30,14 +30,16 @@ fields.status.one_of = ['due', 'paid']
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice"]).quick_with(&["python"]).prepare(|scene| {
-        fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
-        scene.run("rulebook propose rulebook.toml --as alice");
-        scene.run(r#"submit --as alice put orders/1 {"limit":10}"#);
-        for _ in 0..2 {
-            scene.run(r#"submit --as alice put bills/ {"order":"1","net":6,"status":"paid"}"#);
-        }
-    });
+    let topic = Topic::new(&["--names", "alice"])
+        .quick_with(&["python"])
+        .prepare(|scene| {
+            fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
+            scene.run("rulebook propose rulebook.toml --as alice");
+            scene.run(r#"submit --as alice put orders/1 {"limit":10}"#);
+            for _ in 0..2 {
+                scene.run(r#"submit --as alice put bills/ {"order":"1","net":6,"status":"paid"}"#);
+            }
+        });
     topic.check(rows![
         a_listing_has_totals_only_if_it_asks_for_them,
         a_public_field_cannot_pass_a_private_limit,

@@ -20,12 +20,14 @@ const TITLE: &str = "Pallet 7 <b>é</b>";
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::new(&["--names", "alice"]).quick_with(&["javascript"]).then(rows![
-        a_feed_has_the_whole_new_value_of_each_record,
-        an_agreement_on_an_update_is_read_and_accepted_as_such,
-        a_title_reaches_the_parties,
-        a_step_of_the_rulebook_reloads_only_its_own_keys,
-    ]);
+    let scratch_pad = Topic::new(&["--names", "alice"])
+        .quick_with(&["javascript"])
+        .then(rows![
+            a_feed_has_the_whole_new_value_of_each_record,
+            an_agreement_on_an_update_is_read_and_accepted_as_such,
+            a_title_reaches_the_parties,
+            a_step_of_the_rulebook_reloads_only_its_own_keys,
+        ]);
     scratch_pad.check(rows![an_encoded_update_of_a_secret_record_is_not_sent,]);
 }
 

@@ -18,7 +18,7 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium::api::{DetailedEvent, Outcome};
+use consortium::api::{Event, Outcome};
 use consortium::application::records::{Condition, Transaction};
 use serde_json::{Value, json};
 
@@ -158,14 +158,13 @@ fn show_dry_run(result: &Outcome, key: Option<Value>) -> Value {
     json!({ "code": result.code, "message": result.value, "key": key })
 }
 
-fn show_event(detailed: &DetailedEvent) -> Value {
-    let event = &detailed.event;
+fn show_event(event: &Event) -> Value {
     json!({
         "sequence": event.sequence,
         "height": event.height,
-        "time": detailed.time,
+        "time": event.time,
         "client": event.client,
-        "signer": detailed.signer,
+        "signer": event.signer,
         "operation": event.operation,
         "code": event.result.code,
     })

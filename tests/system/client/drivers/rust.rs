@@ -437,7 +437,7 @@ fn result_of(submitted: Submitted) -> Result<String, Failure> {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         if let ClientError::Refused { problem } = &error {
-            return Self::new("failed", &error).with_code(&problem.code);
+            return Self::new("failed", &error).with_code(&problem.code.to_string());
         }
         let is_unproved = matches!(error, ClientError::Unproved { .. });
         Self::new(if is_unproved { "unproved" } else { "failed" }, error)

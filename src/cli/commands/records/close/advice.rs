@@ -83,9 +83,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             ],
         ),
         Error::ApprovalsOpen {
-            space,
-            owner,
-            asked_by,
+            space, asked_by, ..
         } => {
             let space = terminal::bytes(&space);
             let asked_by = terminal::line(&asked_by.join(", "));

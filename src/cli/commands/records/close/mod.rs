@@ -241,9 +241,7 @@ async fn run<'a>(
 
 fn note_next_steps(args: &CloseArgs, outcome: &Outcome) {
     match outcome {
-        Outcome::WaitingForApproval { owners } if !args.cancel => {
-            note_missing_approval(owners)
-        }
+        Outcome::WaitingForApproval { owners } if !args.cancel => note_missing_approval(owners),
         Outcome::WaitingForWriters(request) => note_missing_writers(request),
         Outcome::WaitingForMembers(closing) => note_missing_members(closing),
         Outcome::Cancelled => say(

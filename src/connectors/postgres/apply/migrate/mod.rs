@@ -81,9 +81,15 @@ async fn run(client: &Client, steps: &[(Mark, &str)]) -> Result<bool, Halt> {
 pub(super) async fn shared_tables(client: &Client) -> Result<(), Halt> {
     let steps = [
         (Mark::Table("copies"), include_str!("copies.sql")),
-        (Mark::Column("sources", "heard_at"), include_str!("heard-at.sql")),
+        (
+            Mark::Column("sources", "heard_at"),
+            include_str!("heard-at.sql"),
+        ),
         (Mark::Table("lost_history"), include_str!("restores.sql")),
-        (Mark::Function("consortium.restore_guards"), include_str!("../guards.sql")),
+        (
+            Mark::Function("consortium.restore_guards"),
+            include_str!("../guards.sql"),
+        ),
     ];
     run(client, &steps).await.map(drop)
 }
@@ -93,7 +99,10 @@ pub(super) async fn spaces(client: &Client) -> Result<(), Halt> {
     let steps = [
         (Mark::Table("history_gaps"), include_str!("history.sql")),
         (Mark::Table("history_counter"), include_str!("numbers.sql")),
-        (Mark::Function("consortium.fill_columns"), include_str!("../sql/columns.sql")),
+        (
+            Mark::Function("consortium.fill_columns"),
+            include_str!("../sql/columns.sql"),
+        ),
         (
             Mark::Column("displaced", "breach"),
             "ALTER TABLE consortium.displaced ADD hidden_fields jsonb, ADD breach text",
@@ -103,8 +112,14 @@ pub(super) async fn spaces(client: &Client) -> Result<(), Halt> {
 }
 
 const AGREEMENT_STEPS: [(Mark, &str); 2] = [
-    (Mark::Table("agreement_changes"), include_str!("agreement-changes.sql")),
-    (Mark::Column("agreements", "title"), include_str!("titles.sql")),
+    (
+        Mark::Table("agreement_changes"),
+        include_str!("agreement-changes.sql"),
+    ),
+    (
+        Mark::Column("agreements", "title"),
+        include_str!("titles.sql"),
+    ),
 ];
 
 /// Completes the objects for agreements, and returns whether their rows must be reloaded.
@@ -127,9 +142,15 @@ pub(super) async fn outbox(client: &Client) -> Result<(), Halt> {
     let has_set = "to_regprocedure('ledger.set(text, text, jsonb, jsonb)') IS NOT NULL";
     let has_view = "pg_get_viewdef('ledger.outbox'::regclass) LIKE '%executed IS NOT NULL%'";
     let steps = [
-        (Mark::Table("known_writers"), include_str!("outbox-prefixes.sql")),
+        (
+            Mark::Table("known_writers"),
+            include_str!("outbox-prefixes.sql"),
+        ),
         (Mark::Condition(has_set), &OUTBOX_FUNCTIONS.concat()),
-        (Mark::Table("requests_in_order"), include_str!("outbox-order.sql")),
+        (
+            Mark::Table("requests_in_order"),
+            include_str!("outbox-order.sql"),
+        ),
         (Mark::Condition(has_view), include_str!("outbox-view.sql")),
     ];
     run(client, &steps).await.map(drop)

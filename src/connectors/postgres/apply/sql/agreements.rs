@@ -11,7 +11,7 @@
 use std::mem;
 
 use bytes::Bytes;
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::records::{Agreement, LIMIT_MAX, Query, Transaction, Update, Who};
 use consortium_client::entries::Entries;
 use consortium_client::feed::Change;
@@ -66,13 +66,13 @@ impl Step {
     pub(super) async fn of(
         entries: &Entries,
         member: Option<&str>,
-        event: &DetailedEvent,
+        event: &Event,
         change: &Change,
     ) -> Result<Option<Self>, Halt> {
         let Some(member) = member else {
             return Ok(None);
         };
-        let Some(found) = AgreementEvent::of(&event.event) else {
+        let Some(found) = AgreementEvent::of(event) else {
             return Ok(None);
         };
 
@@ -90,7 +90,7 @@ impl Step {
 
                 let lifetime_us = u64::from(proposal.seconds) * 1_000_000;
                 let title = title_of(&proposal.transaction);
-                let signer = &event.event.client;
+                let signer = &event.client;
                 let (terms, hidden) =
                     open(entries, proposal.transaction, proposal.update, signer).await?;
                 return Ok(Some(Self::Proposed(Box::new(Proposed {
@@ -301,7 +301,9 @@ impl Proposed {
 
 /// Returns a page with the agreement `id` and its whole terms, from the height `floor` on.
 pub(super) async fn look_up(ledger: &LedgerReader, id: Digest, floor: u64) -> Result<Page, Halt> {
-    ledger.page(&Query::AgreementTerms(id), State::Since(floor)).await
+    ledger
+        .page(&Query::AgreementTerms(id), State::Since(floor))
+        .await
 }
 
 /// Returns the title of `terms` as PostgreSQL can store it.

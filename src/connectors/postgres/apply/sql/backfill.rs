@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_application::records::{
     Closing, Difference, Entry, LIMIT_MAX, Moment, Next, Query, Range, Version,
 };
@@ -301,7 +301,8 @@ impl<'a> Step<'a> {
             Err(error) => error,
         };
 
-        let is_closed = matches!(&error, AskError::Problem(problem) if problem.code == CLOSED_CODE);
+        let is_closed =
+            matches!(&error, AskError::Problem(problem) if problem.code == ProblemCode::Closed);
         if is_closed && let Some(closing) = dropped(ledger, query).await {
             let gap = Gap {
                 reason: Reason::Closed,

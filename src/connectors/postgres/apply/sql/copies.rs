@@ -15,7 +15,7 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::records::{Operation, Query, Range};
 use consortium_client::Page;
 use consortium_client::feed::{Change, Kind};
@@ -228,8 +228,8 @@ impl<'a> Copies<'a> {
     }
 
     /// Takes an event, and returns whether it has changed anything.
-    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
-        if event.event.sequence < self.saved.next {
+    pub(super) async fn take(&mut self, event: &Event) -> Result<bool, Halt> {
+        if event.sequence < self.saved.next {
             return Ok(false);
         }
 
@@ -275,11 +275,11 @@ impl<'a> Copies<'a> {
         }
 
         let saved = &mut self.saved;
-        if event.event.height.0 != saved.height {
-            saved.height = event.event.height.0;
+        if event.height.0 != saved.height {
+            saved.height = event.height.0;
             saved.time_us = Stamp::of(event).time_us;
         }
-        saved.next = event.event.sequence + 1;
+        saved.next = event.sequence + 1;
 
         // The commit shows that a table is no longer ahead.
         Ok(has_changed || saved.tables.values().any(|space| space.from == saved.next))
@@ -454,7 +454,7 @@ impl<'a> Copies<'a> {
     }
 
     /// Notices that one of the spaces is created or removed without a vote.
-    fn on_space_operation(&mut self, event: &DetailedEvent) -> bool {
+    fn on_space_operation(&mut self, event: &Event) -> bool {
         let (prefix, is_creation) = match Part::operation_of(event) {
             Some(Operation::CreateSpaceWith(new)) => (new.prefix, true),
             Some(Operation::CreateSpace(prefix, _) | Operation::ClaimSpace(prefix, _)) => {
@@ -464,7 +464,7 @@ impl<'a> Copies<'a> {
             _ => return false,
         };
 
-        let sequence = event.event.sequence;
+        let sequence = event.sequence;
         let mut has_changed = false;
         let tables = self.saved.tables.iter_mut();
         for (name, space) in tables.filter(|(_, space)| space.prefix.as_bytes() == prefix) {
@@ -476,7 +476,7 @@ impl<'a> Copies<'a> {
                 space.is_stale = true;
                 let actions = self.actions.entry(name.clone()).or_default();
                 actions.push(Action::DeleteSince {
-                    height: event.event.height.0,
+                    height: event.height.0,
                     time_us: Stamp::of(event).time_us,
                 });
             } else if sequence >= space.from {

@@ -12,8 +12,8 @@ use bytes::Bytes;
 
 use super::row::Row;
 use super::table::{ROWS, Table, query};
-use crate::apply::fault::Trouble;
 use crate::apply::alter::is_referenced;
+use crate::apply::fault::Trouble;
 use crate::apply::rows::BATCH_BYTES_MAX;
 
 /// The maximum number of rows that are taken back at once.

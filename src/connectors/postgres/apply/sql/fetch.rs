@@ -13,7 +13,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_client::AskError;
 use consortium_client::confidential::Fetched;
 use consortium_client::entries::Breach;
@@ -144,7 +144,9 @@ async fn fetch(
         }
         Ok(Fetched::Forgotten) => Some(FORGOTTEN),
         Ok(Fetched::Absent) if is_late => Some(GONE),
-        Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE && is_late => Some(GONE),
+        Err(AskError::Problem(problem)) if problem.code == ProblemCode::Closed && is_late => {
+            Some(GONE)
+        }
         Ok(_) | Err(_) => return Ok(false),
     };
 

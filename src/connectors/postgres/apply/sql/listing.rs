@@ -7,7 +7,7 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_application::records::{Closing, Entry, LIMIT_MAX, Moment, Query, Range};
 use consortium_client::{AskError, Page, closing_query, dropped_at};
 use tokio::time::{Instant, sleep};
@@ -124,7 +124,8 @@ impl<'a> Listing<'a> {
 
     /// Notes the closing because of which `query` has failed with `error`, or else fails.
     async fn skip(&mut self, query: &Query, error: AskError) -> Result<Closing, Halt> {
-        let is_closed = matches!(&error, AskError::Problem(problem) if problem.code == CLOSED_CODE);
+        let is_closed =
+            matches!(&error, AskError::Problem(problem) if problem.code == ProblemCode::Closed);
         let closing = if is_closed {
             dropped(self.ledger, query).await
         } else {

@@ -37,7 +37,7 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consortium_api::{DetailedEvent, SignerEntry};
+use consortium_api::{Event, SignerEntry};
 use consortium_application::records::{Query, Range, TABLES};
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::{AskError, ClientError, Page};
@@ -174,12 +174,12 @@ impl<'a> Sql<'a> {
     }
 
     /// Takes the next event, and returns whether it should be committed soon.
-    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+    pub(super) async fn take(&mut self, event: &Event) -> Result<bool, Halt> {
         let settles = self
             .outbox
             .as_mut()
             .is_some_and(|outbox| outbox.take(event));
-        self.plan.ledger.include(event.event.height);
+        self.plan.ledger.include(event.height);
         Ok(self.copies.take(event).await? || settles)
     }
 

@@ -393,7 +393,12 @@ impl Entry {
     /// The message has no numbers, and describes the table at some moment between this entry and
     /// `now`, whose streamed columns are `published`. Columns keep their order and new ones come
     /// last, so their count usually settles the question.
-    pub(super) fn align(&self, count: usize, now: &Definition, published: &[i16]) -> Option<Vec<i16>> {
+    pub(super) fn align(
+        &self,
+        count: usize,
+        now: &Definition,
+        published: &[i16],
+    ) -> Option<Vec<i16>> {
         let known = self.streamed();
         let is_dropped = |number: &i16| now.columns.iter().all(|column| column.number != *number);
         let added = self.origin.last_number + 1..=now.last_number;

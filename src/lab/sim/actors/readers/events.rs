@@ -1,6 +1,6 @@
 //! The client that follows the unfiltered event stream, and the oracle `events`.
 
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_blocks::Step;
 use consortium_client::ClientError;
 use consortium_committee::Certificate;
@@ -16,7 +16,7 @@ const BATCH_MAX: usize = 8;
 
 /// The events that a member streams, and the evidence that it offers for them.
 pub(super) struct Batch {
-    pub(super) claims: Vec<DetailedEvent>,
+    pub(super) claims: Vec<Event>,
     pub(super) evidence: Evidence,
 }
 
@@ -95,7 +95,7 @@ impl Readers {
     }
 
     /// Hands an event to the follower's application, and checks that it is the ledger's next one.
-    pub(super) fn deliver(&mut self, world: &mut World, event: &DetailedEvent) {
+    pub(super) fn deliver(&mut self, world: &mut World, event: &Event) {
         let expected = self.history.events.get(self.delivered);
         if expected.is_none_or(|(_, expected)| expected != event) {
             let what = format!(

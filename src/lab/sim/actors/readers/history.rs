@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_api::{self as api, DetailedEvent, EventProof};
+use consortium_api::{self as api, Event, EventProof};
 use consortium_application::kv::Operation;
 use consortium_application::{Application, Registry};
 use consortium_blocks::receipts::{MemoryNodes, Receipt, ReceiptTree};
@@ -24,7 +24,7 @@ pub(crate) struct History {
     /// The header of each height, starting with genesis.
     headers: Vec<Header>,
     /// The event of each sequence number.
-    pub(super) events: Vec<(Receipt, DetailedEvent)>,
+    pub(super) events: Vec<(Receipt, Event)>,
     tree: ReceiptTree<MemoryNodes>,
     groups: BTreeMap<Digest, (SignedGroup, Group)>,
     /// The value of each key after each height at which it changed.
@@ -72,7 +72,7 @@ impl History {
             let operation = group.transactions[receipt.index as usize].operation.clone();
             let outcome = &executed.outcome;
 
-            let event = api::Event {
+            let event = Event {
                 sequence: receipt.sequence,
                 height: header.height,
                 index: executed.index,
@@ -82,9 +82,12 @@ impl History {
                     self.application.operation_to_json(bytes)
                 }),
                 result: api::Outcome::new(outcome.code, &outcome.bytes),
+                time: None,
+                signer: None,
+                subject: None,
             };
             let keys = operation_keys(&operation, |bytes| self.application.keys(bytes));
-            let event = DetailedEvent::new(event, header.timestamp_us, None, &keys);
+            let event = event.described(header.timestamp_us, &keys);
 
             self.tree.append(receipt.leaf());
             self.events.push((receipt.clone(), event));

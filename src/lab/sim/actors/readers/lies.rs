@@ -170,13 +170,13 @@ impl Readers {
 
         match lie {
             EventLie::Invented | EventLie::Operation => {
-                claim.event.operation = operation_json(&operation, |bytes| {
+                claim.operation = operation_json(&operation, |bytes| {
                     self.history.application.operation_to_json(bytes)
                 });
                 if matches!(lie, EventLie::Invented) {
                     let group = codec::encode(&vec![Transaction {
                         sequence: receipt.client_sequence,
-                        expiry: claim.event.height,
+                        expiry: claim.height,
                         operation: operation.into(),
                     }]);
                     receipt.group = Digest::of(Domain::Group, &group);
@@ -185,7 +185,7 @@ impl Readers {
                 }
             }
             EventLie::Result => {
-                claim.event.result = Outcome::new(0, INVENTED);
+                claim.result = Outcome::new(0, INVENTED);
                 if is_consistent {
                     receipt.outcome = outcome_digest(0, INVENTED);
                 }
@@ -194,7 +194,7 @@ impl Readers {
                 claim.time = Some(time::write(1));
                 let mut headers = evidence.headers.iter_mut();
                 if is_consistent
-                    && let Some(header) = headers.find(|header| header.height == claim.event.height)
+                    && let Some(header) = headers.find(|header| header.height == claim.height)
                 {
                     header.timestamp_us = 1;
                 }
@@ -206,7 +206,7 @@ impl Readers {
                 }
                 batch = self.batch(rest, certificate);
                 for claim in &mut batch.claims {
-                    claim.event.sequence -= u64::from(is_consistent);
+                    claim.sequence -= u64::from(is_consistent);
                 }
             }
             EventLie::Stale => batch = self.batch(&[sequences[0].checked_sub(1)?], certificate),

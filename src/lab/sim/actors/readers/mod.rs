@@ -58,7 +58,8 @@ pub(crate) struct Readers {
 impl Readers {
     /// Creates the clients of a ledger in which the member with the index `liar` lies.
     pub(crate) fn new(genesis: &Genesis, liar: usize, rng: Rng) -> Self {
-        let rules = TrustRoot::of(genesis).expect("the founding members must form a valid first view");
+        let rules =
+            TrustRoot::of(genesis).expect("the founding members must form a valid first view");
         Self {
             history: History::new(genesis),
             liar: Liar::new(liar),

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use consortium_datadir::config::{Settings, memory_limit_bytes};
+use consortium_datadir::config::{Config, memory_limit_bytes};
 use consortium_datadir::store::snapshot_store;
 use rustix::process::{Resource, getrlimit};
 
@@ -63,12 +63,12 @@ impl Resources {
 
     /// Measures the disk of the member in `dir`, which runs in another process or not at all.
     pub(super) fn of_directory(dir: &Path) -> Self {
-        let Ok(settings) = Settings::load(dir) else {
+        let Ok(settings) = Config::load(dir) else {
             return Self::default();
         };
 
         Self {
-            disk: Disk::measure(&dir.join(&settings.config.data)).ok(),
+            disk: Disk::measure(&dir.join(&settings.data)).ok(),
             disk_free_min_mib: settings.disk_free_min_mib,
             ..Self::default()
         }

@@ -123,27 +123,27 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
     };
     let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
     let owner = Who::Member(names.join(","));
-        let proposed = |state: &mut State| {
-            declined(state);
-            state.closing_ballot = Some(ballot.clone());
-        };
-        assert_decides(
-            cancelling(&proposed, &cancelled),
-            Err(Error::BallotOpen(ballot.clone())),
-        );
+    let proposed = |state: &mut State| {
+        declined(state);
+        state.closing_ballot = Some(ballot.clone());
+    };
+    assert_decides(
+        cancelling(&proposed, &cancelled),
+        Err(Error::BallotOpen(ballot.clone())),
+    );
 
-        let approved = |state: &mut State| {
-            by_vote(state);
-            state.request = None;
-            state.owner = Some(owner.clone());
-            state.approvals = Some(("packs/".into(), names[..1].to_vec()));
-        };
-        let open = Error::ApprovalsOpen {
-            space: "packs/".into(),
-            owner: owner.clone(),
-            asked_by: names[..1].to_vec(),
-        };
-        assert_decides(cancelling(&approved, &[]), Err(open));
+    let approved = |state: &mut State| {
+        by_vote(state);
+        state.request = None;
+        state.owner = Some(owner.clone());
+        state.approvals = Some(("packs/".into(), names[..1].to_vec()));
+    };
+    let open = Error::ApprovalsOpen {
+        space: "packs/".into(),
+        owner: owner.clone(),
+        asked_by: names[..1].to_vec(),
+    };
+    assert_decides(cancelling(&approved, &[]), Err(open));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -371,7 +371,10 @@ async fn each_state_of_a_closing_has_one_next_step() {
         closed(state);
         state.is_writable = false;
     };
-    assert_decides(decide(&dropped_on_old_format, &copying[..1]), step(Step::CopyPages));
+    assert_decides(
+        decide(&dropped_on_old_format, &copying[..1]),
+        step(Step::CopyPages),
+    );
     assert_decides(decide(&dropping, &copying), step(Step::Drop));
     assert_decides(
         decide(&closed, &copying),
@@ -483,7 +486,10 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     assert_eq!(runs.result.unwrap(), Outcome::WaitingForApproval { owners });
 
     let runs = scene.close(scene.options(1, "joint/b/")).await;
-    assert_eq!(runs.steps, [vec![scene.freeze()], scene.copying(1)].concat());
+    assert_eq!(
+        runs.steps,
+        [vec![scene.freeze()], scene.copying(1)].concat()
+    );
     runs.closed();
 
     let mut borrowing = scene.options(0, "joint/b/");

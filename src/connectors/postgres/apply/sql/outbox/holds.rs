@@ -13,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::ProblemCode;
+use consortium_client::ClientError;
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::{ClientError, NEEDS_UPGRADE_CODE};
 use tokio::time::Instant;
 
 use crate::apply::SqlOptions;
@@ -99,7 +100,7 @@ impl Holds {
 /// Returns whether a person can remove the cause of `error`.
 pub(super) fn has_remedy(error: &ConfidentialError) -> bool {
     if let ConfidentialError::Client(ClientError::Refused { problem }) = error {
-        return problem.code == NEEDS_UPGRADE_CODE;
+        return problem.code == ProblemCode::NeedsUpgrade;
     }
 
     matches!(

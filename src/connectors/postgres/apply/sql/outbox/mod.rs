@@ -31,7 +31,7 @@ mod window;
 use std::collections::BTreeMap;
 use std::mem;
 
-use consortium_api::{DetailedEvent, Encoding, Event, Wait};
+use consortium_api::{Encoding, Event, Wait};
 use consortium_application::records::unstable::{Cause, is_total_key};
 use consortium_application::records::{Code, Operation, Records, Update};
 use consortium_application::{Application, kv};
@@ -266,8 +266,7 @@ impl Outbox {
     }
 
     /// Takes an event, and returns whether the sender or an application waits for its commit.
-    pub(super) fn take(&mut self, detailed: &DetailedEvent) -> bool {
-        let event = &detailed.event;
+    pub(super) fn take(&mut self, event: &Event) -> bool {
         if event.sequence < self.next {
             return false;
         }
@@ -286,7 +285,7 @@ impl Outbox {
         let signer = &event.client.as_bytes()[..];
         let is_former =
             height <= self.former_until && self.former_keys.iter().any(|key| key == signer);
-        let member = detailed
+        let member = event
             .signer
             .as_deref()
             .and_then(|name| name.split('/').next());
@@ -577,7 +576,11 @@ mod tests {
     #[test]
     fn no_function_depends_on_standard_conforming_strings() {
         let others = [include_str!("setup.sql"), include_str!("../columns.sql")];
-        for line in migrate::OUTBOX_FUNCTIONS.into_iter().chain(others).flat_map(str::lines) {
+        for line in migrate::OUTBOX_FUNCTIONS
+            .into_iter()
+            .chain(others)
+            .flat_map(str::lines)
+        {
             let has_escape_string = line.contains("E'");
             assert!(has_escape_string || !line.contains('\\'), "{line}");
         }

@@ -91,7 +91,9 @@ impl From<ConfidentialError> for Unsent {
         }
 
         let code = match &error {
-            ConfidentialError::Client(ClientError::Refused { problem }) => plain(&problem.code),
+            ConfidentialError::Client(ClientError::Refused { problem }) => {
+                plain(&problem.code.to_string())
+            }
             ConfidentialError::Client(_) | ConfidentialError::Invalid { .. } => "invalid".into(),
             ConfidentialError::NoSpace { .. } => "no_space".into(),
             ConfidentialError::Unreadable { .. } | _ => "confidential".into(),

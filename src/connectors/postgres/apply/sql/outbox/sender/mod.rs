@@ -20,12 +20,13 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::ProblemCode;
 use consortium_application::records::Code;
+use consortium_client::ClientError;
 use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
 use consortium_client::confidential::{Keyring, private_keys};
 use consortium_client::entries::Entries;
-use consortium_client::{ClientError, NEEDS_UPGRADE_CODE};
 use consortium_health::{Reading, Task};
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
@@ -379,15 +380,15 @@ impl<'a> Sender<'a> {
 
             next = Some(Next::Events);
             match problem {
-                Some(problem) if problem.code == "expired" => is_expired = true,
+                Some(problem) if problem.code == ProblemCode::Expired => is_expired = true,
                 // This is no verdict on the request, which can execute after the upgrade.
-                Some(problem) if problem.code == NEEDS_UPGRADE_CODE => {
+                Some(problem) if problem.code == ProblemCode::NeedsUpgrade => {
                     return Err(ClientError::Refused { problem }.into());
                 }
                 Some(problem) if matches!(problem.status, 400 | 403 | 413 | 422) => {
                     is_refused = true;
                     let is_alone = names.len() == 1 && self.suspects.contains_key(name);
-                    let code = plain(&problem.code);
+                    let code = plain(&problem.code.to_string());
                     let message = plain(&problem.message);
                     let refusal = is_alone.then_some(UnsentReason { code, message });
                     self.suspects.insert(*name, refusal);

@@ -1,4 +1,4 @@
-//! Events and blocks with their time and their signers' names, and filters for event streams.
+//! Executed transactions as events, and filters for event streams.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,25 +6,37 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::{Operation, Who};
-use consortium_blocks::{Header, time};
-use consortium_committee::MemberId;
-use consortium_crypto::{Digest, PublicKey};
+use consortium_blocks::time;
+use consortium_committee::Height;
+use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 
-use super::data::{BlockKind, BlockTransaction, Event};
+use super::data::Outcome;
 use super::scopes::Scopes;
 
 /// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
 
-/// An executed transaction with its block time, its signer's name, and the key that it reads or
-/// writes in the application's state.
+/// An executed transaction, as it appears in the event stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct DetailedEvent {
-    /// The transaction, its position and its result.
-    #[serde(flatten)]
-    pub event: Event,
+pub struct Event {
+    /// Its position among all executed transactions. Sequences start at 0 and have no gaps.
+    #[serde(flatten, with = "super::exact_numbers::sequence")]
+    pub sequence: u64,
+    /// The height of the block that contains the transaction.
+    pub height: Height,
+    /// Its position among the block's executed transactions.
+    pub index: u32,
+    /// The key that signed the transaction.
+    pub client: PublicKey,
+    /// The number that the client chose to identify the transaction.
+    #[serde(flatten, with = "super::exact_numbers::client_sequence")]
+    pub client_sequence: u64,
+    /// The operation in the application's JSON form.
+    pub operation: Json,
+    /// The result of the operation.
+    pub result: Outcome,
     /// The time of its block in ISO 8601 format (UTC).
     pub time: Option<String>,
     /// The name under which the signing key was registered when the transaction executed, such as
@@ -35,20 +47,20 @@ pub struct DetailedEvent {
     pub subject: Option<String>,
 }
 
-impl DetailedEvent {
-    /// Adds details to `event`. `timestamp_us` is the time of its block, and `keys` are the keys
-    /// that its operation concerns.
-    pub fn new(event: Event, timestamp_us: u64, signer: Option<String>, keys: &[Bytes]) -> Self {
+impl Event {
+    /// Sets the time and the subject. `timestamp_us` is the time of the event's block, and `keys`
+    /// are the keys that its operation concerns.
+    #[must_use]
+    pub fn described(self, timestamp_us: u64, keys: &[Bytes]) -> Self {
         let subject = match keys {
             [key] => str::from_utf8(key).ok().filter(|text| is_line(text)),
             [] | [_, _, ..] => None,
         };
 
         Self {
-            event,
             time: Some(time::write(timestamp_us)),
-            signer,
             subject: subject.map(str::to_owned),
+            ..self
         }
     }
 }
@@ -189,7 +201,7 @@ impl fmt::Display for Whose {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Chosen {
     /// The next event, which matches the filter.
-    Event(Box<DetailedEvent>),
+    Event(Box<Event>),
     /// A run of events that were skipped because they do not match the filter.
     Passed {
         /// The sequence of the last skipped event.
@@ -201,7 +213,7 @@ impl Chosen {
     /// Returns the sequence number of the last event that this item delivers or skips.
     pub fn last(&self) -> u64 {
         match self {
-            Self::Event(detailed) => detailed.event.sequence,
+            Self::Event(event) => event.sequence,
             Self::Passed { last } => *last,
         }
     }
@@ -221,38 +233,6 @@ impl Chosen {
         }
         Some(format!("expected event {due}, but received {got}"))
     }
-}
-
-/// A block with one page of its transactions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct DetailedBlock {
-    /// The header. In JSON, its fields appear directly in the block.
-    #[serde(flatten)]
-    pub header: Header,
-    /// The time of the block in ISO 8601 format (UTC).
-    pub time: String,
-    /// The kind of the block's body.
-    pub kind: BlockKind,
-    /// The digest of the header.
-    pub digest: Digest,
-    /// The signers of the certificate that covers the block. Empty until the block is certified.
-    pub signers: Vec<MemberId>,
-    /// The total number of transactions in the block.
-    pub transactions_count: u32,
-    /// The requested page of transactions.
-    pub transactions: Vec<DetailedTransaction>,
-}
-
-/// A transaction in a block, with the name of its signer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct DetailedTransaction {
-    /// The operation and its result.
-    #[serde(flatten)]
-    pub transaction: BlockTransaction,
-    /// The name of the signer, as in [`DetailedEvent::signer`].
-    pub signer: Option<String>,
 }
 
 #[cfg(test)]

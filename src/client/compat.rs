@@ -1,3 +1,0 @@
-//! Old names.
-
-pub use crate::{HttpTransport as Doors, TrustRoot as Rules};
