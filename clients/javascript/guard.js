@@ -45,8 +45,8 @@ const [CREATE_SPACE, CLAIM_SPACE] = [0x11, 0x15];
 const CREATION_MS = 600000;
 /** What the ledger stores in place of a hidden name. */
 const TAG = /^[0-9a-f]{64}$/;
-/** The prefixes of the conditions that state a size class, a count of erasures or a title. */
-const MARKERS = ["_size/", "_tables/", "_title/"].map(bytes);
+/** The prefixes of the keys that tell the ledger something, such as a title or a size class. */
+const MARKERS = ["_by/", "_size/", "_tables/", "_title/", "_update/"].map(bytes);
 /** The tag of the ledger's own operations, such as ballots, which work in every format. */
 const LEDGER_OPERATION = 0;
 /** The first format whose rulebook can declare spaces and fields. */
@@ -148,7 +148,7 @@ export class Guard {
   async #transaction(steps, name) {
     const all = [...steps.if, ...steps.do];
     if (all.some(({ value }) => value)) {
-      await this.needWritable();
+      await this.#needWritable();
       await this.#spaces();
     }
 
@@ -157,7 +157,21 @@ export class Guard {
     if (forgettable.length > 0) throw new NeedsSalt();
     await this.keepOutPrivateFields(all);
     this.#refusePrivateTotals(steps.do);
-    if (steps.do.some(isErasable)) await this.#needFinalErasures();
+    if (all.some(isErasable)) await this.#needFinalErasures();
+  }
+
+  /**
+   * Throws if the ledger needs an upgrade for these values. Sealing can send a transaction of its
+   * own, or fail with an error that hides this cause.
+   * @param {Step[]} steps
+   */
+  async beforeSealing(steps) {
+    for (const { key, value } of steps) {
+      if (!value) continue;
+      await this.#needWritable();
+      const space = this.#declarations.lacksRulebook ? await this.#covering(key) : null;
+      if (space?.forgettable) await this.#needFinalErasures();
+    }
   }
 
   /** Throws if the ledger's format is too old for anything but deletions and erasures. */
@@ -168,7 +182,7 @@ export class Guard {
   }
 
   /** Throws if the format or the rulebook is too old to protect a value. */
-  async needWritable() {
+  async #needWritable() {
     await this.#needFormat();
     if (!this.#mayHaveEdition1()) return;
 
@@ -283,7 +297,7 @@ export class Guard {
    * @param {Uint8Array} key @param {Uint8Array} value
    */
   async needDeclared(key, value) {
-    await this.needWritable();
+    await this.#needWritable();
     if (!(await this.#refusal(key, value))) return;
 
     await this.#refreshDeclarations();

@@ -69,8 +69,7 @@ export function checkAnswer(root, proof, answerOther) {
 /** Fills `page`, and gives where the next one begins. @param {Walk} walk @param {Answer} page */
 function answer(walk, page) {
   const { query, entries, differences, spaces } = page;
-  // Older verifiers report `not_kept` where `unlessUnborn` finds that a key did not exist. They
-  // must read the same pages, so such keys count towards the limit.
+  // As at the members, a key that `unlessUnborn` leaves out counts towards the limit.
   let count = 0;
   switch (query.name) {
     case "record": {

@@ -110,11 +110,8 @@ export class Sealer {
   async submit(plain, { id } = {}, salting, guard) {
     if (!this.#isConfidential(plain)) return this.#ledger.submit(plain, { id }, guard);
 
-    // Sealing would otherwise fail first, with an error that does not name the upgrade.
     const steps = /** @type {Steps} */ (stepsOf(plain));
-    if ([...steps.if, ...steps.do].some(({ value }) => value)) {
-      await (guard ?? this.#ledger.guard()).needWritable();
-    }
+    await (guard ?? this.#ledger.guard()).beforeSealing([...steps.if, ...steps.do]);
 
     const idDigest = id === undefined ? undefined : sha256(bytes(id));
     const isErasable = id !== undefined && (await this.#hasErasableKey(plain));

@@ -302,7 +302,8 @@ async fn mix_spaces(entries: &Entries) {
 async fn slips_publish_nothing(entries: &Entries) {
     let refused = entries.write("People/1", "hush-slip").await;
     let is_undeclared = matches!(&refused,
-        Err(Error::Client(ClientError::Refused { problem })) if problem.code == ProblemCode::Undeclared);
+        Err(Error::Client(ClientError::Refused { problem }))
+            if problem.code == ProblemCode::Undeclared);
     assert!(is_undeclared, "{refused:?}");
 
     let refused = entries

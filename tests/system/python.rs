@@ -1,13 +1,14 @@
-//! The Python client: its lints, its types, and its own tests with the built wheel installed.
+//! The Python client: its own tests, with the built wheel installed.
 //!
 //! Source: `docs/use/python.md`. In: `clients/python`, the built program, and the Python that
 //! `./test` installs or `TEST_PYTHON` names. Out: what the tool that failed said.
 //! Holds: nothing is written into the checkout, and nothing is fetched.
-//! Elsewhere: the tests themselves (`clients/python/tests`).
+//! Elsewhere: the tests themselves (`clients/python/tests`), and its lints (`.ci/lint-scripts`).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use consortium_testing::tiered;
 use tempfile::TempDir;
 
 use crate::excerpt::excerpt;
@@ -15,6 +16,17 @@ use crate::excerpt::excerpt;
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// The line above each failure that `unittest` reports.
 const FAILURES: &str = "======================================================================";
+
+/// The modules of the default run. The others vary what the shared behaviours of all clients test.
+const QUICK_MODULES: [&str; 7] = [
+    "confidential",
+    "entries",
+    "events",
+    "imports",
+    "outcome",
+    "rule_mentions",
+    "updates",
+];
 
 /// Returns `TEST_PYTHON`, or else the Python that `./test` installs with the client's libraries.
 pub(crate) fn interpreter() -> PathBuf {
@@ -66,15 +78,6 @@ impl Checkout {
 }
 
 #[test]
-fn the_client_passes_its_lints_and_has_its_types() {
-    if let Some(checkout) = Checkout::new() {
-        for words in ["ruff check", "ruff format --check consortium tests", "mypy"] {
-            checkout.run(words);
-        }
-    }
-}
-
-#[test]
 fn the_installed_wheel_passes_its_tests_with_members_that_run() {
     let Some(checkout) = Checkout::new() else {
         return;
@@ -84,7 +87,10 @@ fn the_installed_wheel_passes_its_tests_with_members_that_run() {
     let folder = checkout.folder.path();
     std::fs::remove_dir_all(folder.join("consortium")).expect("only the wheel is left");
     assert!(folder.join("installed/consortium/py.typed").exists());
-    let said = checkout.run("unittest --verbose");
+
+    let modules = QUICK_MODULES.map(|name| format!(" tests.test_{name}"));
+    let selected = tiered(modules.concat(), String::new());
+    let said = checkout.run(&format!("unittest --verbose{selected}"));
     assert!(
         said.trim_end().ends_with("\nOK"),
         "{}",

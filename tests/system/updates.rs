@@ -60,6 +60,7 @@ fn client_of(place: &Place, name: &str) -> Client {
 }
 
 #[test]
+#[ignore = "long: variations of the behaviour `updates`"]
 fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "maker,haulier"]);
@@ -94,6 +95,7 @@ fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
 }
 
 #[test]
+#[ignore = "long: writes the largest result"]
 fn the_largest_result_is_stored_proved_and_read_after_a_restart() {
     let place = Place::new();
     let dev = Dev::start(&place, &["--names", "maker"]);

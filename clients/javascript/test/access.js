@@ -421,9 +421,11 @@ test("a prefix token reads the closed keys that enough members serve", async () 
 });
 
 test("a prefix token writes and reads entries, also closed ones", async () => {
+  // The forgettable space ends the scratch pad, so every later value needs a space.
+  await owner.createSpace("mine/open/", { writers: ["everybody"] });
   await owner.createSpace("mine/staff/", { writers: ["everybody"], forgettable: true });
   const entries = (await connect(credentials("narrow"))).entries();
-  for (const key of ["mine/entry", "mine/staff/1"]) {
+  for (const key of ["mine/open/entry", "mine/staff/1"]) {
     assert.equal((await entries.read(key)).content, "absent");
     await entries.write(key, "1");
     const change = { if: [{ key, value: "1" }], do: [{ key, value: "2" }] };
@@ -445,27 +447,27 @@ test("one member cannot mislead a prefix token", async () => {
     if (url.startsWith("/v1/spaces") && !isProof) {
       return { status: 200, body: '{"height": 999999, "spaces": [], "next": null}' };
     }
-    if (isKey("mine/kept") && isProof) return problem(403, "proof_withheld");
-    if (isKey("mine/kept")) return problem(404, "absent");
-    return isKey("mine/gone") && isProof ? (old ??= await forward()) : forward();
+    if (isKey("mine/open/kept") && isProof) return problem(403, "proof_withheld");
+    if (isKey("mine/open/kept")) return problem(404, "absent");
+    return isKey("mine/open/gone") && isProof ? (old ??= await forward()) : forward();
   });
   const entries = through(proxy, "narrow");
   const writer = await connect(entries.slice(0, 1));
-  await writer.put("mine/gone", "old");
-  await writer.get("mine/gone");
+  await writer.put("mine/open/gone", "old");
+  await writer.get("mine/open/gone");
   const rules = { writers: ["everybody"], mode: "once", forgettable: true };
   await owner.createSpace("mine/people/", rules);
   const changes = [
-    { key: "mine/gone", value: null },
-    { key: "mine/kept", value: "1" },
+    { key: "mine/open/gone", value: null },
+    { key: "mine/open/kept", value: "1" },
   ];
   const { height } = await owner.transact({ do: changes });
   for (const entry of credentials()) {
     const there = await connect([entry]);
     await until("each member", async () => (await there.get("any")).certified.height >= height);
   }
-  assert.equal((await (await connect(entries)).get("mine/gone")).value, null);
-  assert.equal(text((await (await connect(entries)).get("mine/kept")).value), "1");
+  assert.equal((await (await connect(entries)).get("mine/open/gone")).value, null);
+  assert.equal(text((await (await connect(entries)).get("mine/open/kept")).value), "1");
   const client = await connect(entries);
   await assert.rejects(client.put("mine/people/1", "Ann"), { code: "forgettable" });
   await client.putForgettable("mine/people/1", "Ann");
@@ -485,18 +487,18 @@ test("a lone member cannot talk a client out of proofs, or raise its floor", asy
   const client = await connect(through(proxy).slice(0, 1));
   assert.equal((await client.get("denied")).proof, null);
   assert.ok((await client.get("any")).proof);
-  await (await connect(credentials("narrow").slice(0, 2))).put("mine/two", "1");
+  await (await connect(credentials("narrow").slice(0, 2))).put("mine/open/two", "1");
 });
 
 test("a stream ends when its last token is revoked", async () => {
   const revoke = ({ dir }) => ledger.run("token", "revoke", "revoked", "--dir", dir);
-  const { sequence } = await owner.put("r", "0");
+  const { sequence } = await owner.put("mine/open/r", "0");
   const options = { chain: ledger.chain, credentials: credentials("revoked") };
   const reader = await Client.connect({ ...options, timeoutMs: PATIENCE_MS });
   const events = reader.events({ from: sequence });
   await events.next();
   await Promise.all(ledger.members.slice(0, 3).map(revoke));
-  const next = await owner.put("r", "1");
+  const next = await owner.put("mine/open/r", "1");
   assert.equal((await events.next()).value.sequence, next.sequence);
   const ending = assert.rejects(events.next(), { code: "unauthenticated", message: /revoked/ });
   await Promise.all([revoke(ledger.members[3]), ending]);

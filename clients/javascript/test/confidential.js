@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { bytes, hex, join, text, unhex } from "../bytes.js";
+import { bytes, hex, join, unhex } from "../bytes.js";
 import { EpochKeys, ReadingSecret, readReadingKey } from "../confidential.js";
 import { CONTENT_BYTES_MAX, verifyDisclosure } from "../disclosure.js";
 import * as hpke from "../hpke.js";

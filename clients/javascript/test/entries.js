@@ -329,7 +329,7 @@ test("unknown options and numbers that would be rounded are refused", async () =
   assert.throws(() => entries.follow("a", 0, { reveal: "false" }), TypeError);
   assert.throws(() => entries.at(), TypeError);
 
-  await entries.write("wide", "[9007199254740993]");
-  const wide = await entries.read("wide");
+  await entries.write(`${PLAIN}wide`, "[9007199254740993]");
+  const wide = await entries.read(`${PLAIN}wide`);
   assert.throws(() => wide.json(), { code: "not_json" });
 });

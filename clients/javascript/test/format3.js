@@ -40,6 +40,7 @@ before(async () => {
   ledger = await Ledger.start("--names", "alice,bob,carol,dave");
   front = await Front.before(ledger.apis[0]);
   [maker, bank, shop] = await Promise.all([MAKER, BANK, SHOP].map(named));
+  await maker.createSpace("a/", { writers: ["everybody"] });
 });
 
 after(async () => {
@@ -285,16 +286,16 @@ test("readers are added with or without the past, and removed", async () => {
   await confidential.changeReaders(space, { add: [SHOP], fromNow: true });
   await write("b");
   await bank.confidential.replaceReadingKey();
-  await sync(await bank.put("sync", ""), maker);
+  await sync(await bank.put("a/sync", ""), maker);
   await confidential.changeReaders(space, { add: [BANK], remove: [SHOP] });
   await write("c");
   assert.deepEqual(await visible(bank), ["a", "b", "c"]);
   assert.deepEqual(await visible(shop), [null, "b", null]);
 
-  await named("dave/gone").then(async (gone) => sync(await gone.put("sync", ""), maker));
+  await named("dave/gone").then(async (gone) => sync(await gone.put("a/sync", ""), maker));
   await confidential.changeReaders(space, { add: ["dave/gone"] });
   await ledger.run("--dir", "ledger/dave", "client", "revoke", "gone");
-  await maker.put("sync", "");
+  await maker.put("a/sync", "");
   await assert.rejects(maker.put(`${space}d`, "d"), { code: "revoked_reader" });
   await confidential.changeReaders(space, { remove: ["dave/gone"] });
   await write("d");
@@ -518,10 +519,10 @@ test("a write that the ledger postpones is sent again, and executes once", async
     return isFirst ? (refusal ??= crowd(path)) : forward();
   };
   const client = await meddled(MAKER, meddle, [], { key });
-  await client.put("postponed", "1");
+  await client.put("a/postponed", "1");
   assert.deepEqual(refusals, ["busy"]);
   assert.equal(new Set(posted().map(({ body }) => hex(body))).size, 1);
-  assert.deepEqual(pairs(await entriesOf(client.history("postponed"))), ["postponed=1"]);
+  assert.deepEqual(pairs(await entriesOf(client.history("a/postponed"))), ["a/postponed=1"]);
 });
 
 test("operations and queries decode as the vectors say", async () => {

@@ -110,13 +110,3 @@ test("one deadline covers all pages, and the next attempt resumes", async (t) =>
   await assert.rejects(stepsTo(ask, verifier, VIEWS, 100), /verified 2 of 3/);
   assert.equal((await stepsTo(ask, verifier, VIEWS, 100)).length, VIEWS);
 });
-
-test("an earlier release is asked without the parameter", async () => {
-  const client = await behind((path, forward) => forward(path.replace("views=", "unknown=")));
-  for (let round = 0; round < 3; round++) {
-    const { proof } = await client.get("turn");
-    assert.ok(new Verifier(ledger.genesis).check(proof).certified.view >= VIEWS);
-  }
-  // It is tried once with the challenge, and once without.
-  assert.equal(requested("views").length, 2);
-});

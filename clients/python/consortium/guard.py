@@ -35,8 +35,8 @@ CREATION_SECONDS = 600
 prefix can take many blocks, and no query shows that it is in progress."""
 TAG = re.compile(b"[0-9a-f]{64}")
 """What the ledger stores in place of a hidden name."""
-MARKERS = (b"_size/", b"_tables/", b"_title/")
-"""The prefixes of the conditions that state a size class, a count of erasures or a title."""
+MARKERS = (b"_by/", b"_size/", b"_tables/", b"_title/", b"_update/")
+"""The prefixes of the keys that tell the ledger something, such as a title or a size class."""
 LEDGER_OPERATION = b"\0"
 """The tag of the ledger's own operations, such as ballots, which work in every format."""
 WRITABLE_FORMAT = 6
@@ -190,7 +190,7 @@ class Guard:
 
     def _transaction(self, transaction: Transaction, name: str) -> None:
         if any(step.value is not None for step in transaction.steps):
-            self.need_writable()
+            self._need_writable()
             self.prepare()
 
         # An acceptance repeats keys that its proposal has already published.
@@ -199,8 +199,21 @@ class Guard:
             raise NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
         self.keep_out_private_fields(transaction.steps)
         self._refuse_private_totals(transaction.changes)
-        if any(map(is_erasable, transaction.changes)):
+        if any(map(is_erasable, transaction.steps)):
             self._need_final_erasures()
+
+    def before_sealing(self, steps: tuple[Step, ...]) -> None:
+        """Raises if the ledger needs an upgrade for these values.
+
+        Sealing can send a transaction of its own, or fail with an error that hides this cause.
+        """
+        for step in steps:
+            if step.value is None:
+                continue
+            self._need_writable()
+            space = self._spaces.covering(step.key) if self._declarations.lacks_rulebook else None
+            if space and space.forgettable:
+                self._need_final_erasures()
 
     def _need_format(self) -> None:
         """Raises if the ledger's format is too old for anything but deletions and erasures."""
@@ -208,7 +221,7 @@ class Guard:
             why = f"the ledger has format {self._format}, in which clients no longer write"
             raise needs_upgrade(why, UPGRADE_ADVICE)
 
-    def need_writable(self) -> None:
+    def _need_writable(self) -> None:
         """Raises if the format or the rulebook is too old to protect a value."""
         self._need_format()
         if not self._may_have_edition_1():
@@ -258,7 +271,7 @@ class Guard:
 
     def need_declared(self, key: bytes, value: bytes) -> None:
         """Raises unless the spaces and the rulebook allow the plain `value` for `key`."""
-        self.need_writable()
+        self._need_writable()
         if self._refusal(key, value):
             self._refresh_declarations()
             if refusal := self._refusal(key, value):

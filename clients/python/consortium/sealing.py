@@ -71,10 +71,8 @@ def submit(
     if not (forgettable or is_confidential(client, plain)):
         return client._submit(plain, id, guard)
 
-    # Sealing would otherwise fail first, with an error that does not name the upgrade.
-    given = terms.transaction_of(terms.decode(plain))
-    if given and any(step.value is not None for step in given.steps):
-        guard.need_writable()
+    if given := terms.transaction_of(terms.decode(plain)):
+        guard.before_sealing(given.steps)
 
     write = Write(client, plain, id, forgettable)
     for attempt in count(1):

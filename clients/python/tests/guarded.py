@@ -112,6 +112,10 @@ class Guarded(Ledger):
     def key(self) -> Key:
         return Key.named("python", self.folder / "home")
 
+    def alice(self) -> Client:
+        key = Key.load(Path(self.members[0]["dir"], "identity.key"), self.folder / "home")
+        return self.connect(self.credentials(), key=key)
+
     def connect(self, credentials: list[Credentials] | Path, **options: Any) -> Client:
         options = {"urls": None, "genesis": self.genesis(), "key": self.key()} | options
         return self.enterContext(Client(credentials=credentials, timeout=TIMEOUT, **options))

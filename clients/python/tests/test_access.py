@@ -1,4 +1,4 @@
-"""TLS, tokens and the asyncio client, against one ledger that requires credentials."""
+"""TLS, tokens and the asyncio client, against ledgers that require credentials."""
 
 import asyncio
 import inspect
@@ -27,7 +27,6 @@ from consortium import (
     Client,
     Credentials,
     Error,
-    Key,
     ProofError,
     Refused,
     Rejected,
@@ -117,10 +116,6 @@ class Access(Guarded):
             self.assertEqual(error.causes.keys(), {it.url for it in credentials})
         self.denied(code, why, lambda: ledger.put("any", "1"))
         self.assertEqual(vars(pickle.loads(pickle.dumps(error))), vars(error))
-
-    def alice(self) -> Client:
-        key = Key.load(Path(self.members[0]["dir"], "identity.key"), self.folder / "home")
-        return self.connect(self.credentials(), key=key)
 
     def test_the_manuals_examples_run_with_a_credentials_file(self) -> None:
         (self.folder / "alice.token").write_text(self.tokens["full"][0] + "\n")
@@ -328,58 +323,6 @@ class Access(Guarded):
             self.connect(credentials).entries().read("mine/old/1").value(), b"\xffpaid"
         )
 
-    def test_a_closed_key_that_never_existed_is_not_forgotten(self) -> None:
-        self.alice().create_space("left/", ["everybody"], forgettable=True)
-        entries = self.alice().entries()
-        entries.write("left/26/1", "Ada")
-        self.command("space", "close", "left/26/", "--archive", "books", "--dir", "ledger")
-
-        with self.assertRaises(Refused) as caught:
-            entries.forget("left/26/l")
-        self.assertEqual(caught.exception.code, "never_written")
-        self.assertFalse(entries.forget("left/26/1").is_key_unchecked)
-
-    def test_a_prefix_token_writes_and_reads_entries(self) -> None:
-        self.alice().create_space("mine/staff/", ["everybody"], forgettable=True)
-        entries = self.connect(self.credentials("narrow")).entries()
-        for key in ("mine/entry", "mine/staff/1"):
-            self.assertEqual(entries.read(key).content, "absent")
-            entries.write(key, "1")
-            entries.transact({key: "2"}, if_value={key: "1"})
-            self.assertEqual((entries.read(key).text(), entries.read(key).version), ("2", None))
-            self.assertEqual(entries.prove(key).reveals_secret, "staff" in key)
-
-    def test_one_member_cannot_mislead_a_prefix_token(self) -> None:
-        old: dict[str, Reply] = {}
-
-        def lie(request: Request, forward: Forward) -> Reply:
-            if request.path.startswith("/v1/spaces") and "certified" not in request.path:
-                return 200, {}, b'{"height": 999999, "spaces": [], "next": null}'
-            if request.path.startswith(f"/v1/kv/{b'mine/kept'.hex()}"):
-                is_proof = "certified" in request.path
-                return problem(403, "proof_withheld") if is_proof else problem(404, "absent")
-            is_replayed = request.path.startswith(f"/v1/kv/{b'mine/gone'.hex()}?certified")
-            return old.setdefault("first", forward()) if is_replayed else forward()
-
-        credentials, alice = self.through(self.front(lie), "narrow"), self.alice()
-        writer = self.connect(credentials[:1])
-        writer.put("mine/gone", "old")
-        writer.get("mine/gone")
-        alice.create_space("mine/people/", ["everybody"], mode="once", forgettable=True)
-        alice.transact({"mine/gone": None, "mine/kept": "1"})
-        height = alice.get("any").height
-        for entry in self.credentials():
-            while self.connect([entry]).get("any").height < height:
-                time.sleep(0.05)
-        self.enterContext(warnings.catch_warnings(action="error", category=StaleWarning))
-        self.assertIsNone(self.connect(credentials).get("mine/gone").value)
-        self.assertEqual(self.connect(credentials).get("mine/kept").value, b"1")
-        ledger = self.connect(credentials)
-        self.assertRaisesRegex(Error, "nothing was sent", ledger.put, "mine/people/1", "Ann")
-        ledger.put_forgettable("mine/people/1", "Ann")
-        self.assertRaises(Rejected, ledger.put_forgettable, "mine/people/1", "Bea")
-        self.assertEqual(alice.get_forgettable("mine/people/1"), b"Ann")
-
     def test_a_lone_member_cannot_talk_a_client_out_of_proofs_or_raise_its_floor(self) -> None:
         def lie(request: Request, forward: Forward) -> Reply:
             if b"denied".hex() not in request.path:
@@ -526,3 +469,64 @@ class Access(Guarded):
         reader.join(TIMEOUT)
         self.assertFalse(reader.is_alive())
         self.assertEqual(news.get(timeout=TIMEOUT), "closed")
+
+
+class ProtectedSpaces(Guarded):
+    """These tests have their own ledger, because a forgettable space ends the scratch pad."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.command("space", "create", "mine/open/", "--writers", "everybody", "--dir", "ledger")
+
+    def test_a_closed_key_that_never_existed_is_not_forgotten(self) -> None:
+        self.alice().create_space("left/", ["everybody"], forgettable=True)
+        entries = self.alice().entries()
+        entries.write("left/26/1", "Ada")
+        self.command("space", "close", "left/26/", "--archive", "books", "--dir", "ledger")
+
+        with self.assertRaises(Refused) as caught:
+            entries.forget("left/26/l")
+        self.assertEqual(caught.exception.code, "never_written")
+        self.assertFalse(entries.forget("left/26/1").is_key_unchecked)
+
+    def test_a_prefix_token_writes_and_reads_entries(self) -> None:
+        self.alice().create_space("mine/staff/", ["everybody"], forgettable=True)
+        entries = self.connect(self.credentials("narrow")).entries()
+        for key in ("mine/open/entry", "mine/staff/1"):
+            self.assertEqual(entries.read(key).content, "absent")
+            entries.write(key, "1")
+            entries.transact({key: "2"}, if_value={key: "1"})
+            self.assertEqual((entries.read(key).text(), entries.read(key).version), ("2", None))
+            self.assertEqual(entries.prove(key).reveals_secret, "staff" in key)
+
+    def test_one_member_cannot_mislead_a_prefix_token(self) -> None:
+        old: dict[str, Reply] = {}
+
+        def lie(request: Request, forward: Forward) -> Reply:
+            if request.path.startswith("/v1/spaces") and "certified" not in request.path:
+                return 200, {}, b'{"height": 999999, "spaces": [], "next": null}'
+            if request.path.startswith(f"/v1/kv/{b'mine/open/kept'.hex()}"):
+                is_proof = "certified" in request.path
+                return problem(403, "proof_withheld") if is_proof else problem(404, "absent")
+            is_replayed = request.path.startswith(f"/v1/kv/{b'mine/open/gone'.hex()}?certified")
+            return old.setdefault("first", forward()) if is_replayed else forward()
+
+        credentials, alice = self.through(self.front(lie), "narrow"), self.alice()
+        writer = self.connect(credentials[:1])
+        writer.put("mine/open/gone", "old")
+        writer.get("mine/open/gone")
+        alice.create_space("mine/people/", ["everybody"], mode="once", forgettable=True)
+        alice.transact({"mine/open/gone": None, "mine/open/kept": "1"})
+        height = alice.get("any").height
+        for entry in self.credentials():
+            while self.connect([entry]).get("any").height < height:
+                time.sleep(0.05)
+        self.enterContext(warnings.catch_warnings(action="error", category=StaleWarning))
+        self.assertIsNone(self.connect(credentials).get("mine/open/gone").value)
+        self.assertEqual(self.connect(credentials).get("mine/open/kept").value, b"1")
+        ledger = self.connect(credentials)
+        self.assertRaisesRegex(Error, "nothing was sent", ledger.put, "mine/people/1", "Ann")
+        ledger.put_forgettable("mine/people/1", "Ann")
+        self.assertRaises(Rejected, ledger.put_forgettable, "mine/people/1", "Bea")
+        self.assertEqual(alice.get_forgettable("mine/people/1"), b"Ann")

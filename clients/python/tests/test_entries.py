@@ -10,8 +10,19 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from consortium import Error, Forgotten, Incomplete, Result
-from consortium import AsyncClient, Client, NoValue, Refused, Unreachable, erasable, first_attempt
+from consortium import (
+    AsyncClient,
+    Client,
+    Error,
+    Forgotten,
+    Incomplete,
+    NoValue,
+    Refused,
+    Result,
+    Unreachable,
+    erasable,
+    first_attempt,
+)
 from consortium.entries import Entry
 from consortium.member import Member
 from consortium.members import Members

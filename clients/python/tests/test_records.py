@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from consortium import Client, Error, Forgotten, Key, Refused, Rejected, Space
+from consortium import Client, Error, Key, Refused, Rejected, Space
 
 from .ledger import Ledger
 

@@ -20,8 +20,8 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
 use crate::{AskError, ClientError};
 
-/// The status of a [`ProblemCode::TlsFailed`] problem, for which no response exists. nginx logs the same number
-/// for a certificate error.
+/// The status of a [`ProblemCode::TlsFailed`] problem, for which no response exists. nginx logs the
+/// same number for a certificate error.
 const TLS_STATUS: u16 = 495;
 /// The most characters that are quoted from one member's explanation.
 const QUOTED_MAX: usize = 400;

@@ -89,8 +89,7 @@ impl EventStream {
         }
     }
 
-    /// Like [`EventStream::next`], but includes the time and the signer, and also reports events
-    /// that the filter skipped.
+    /// Waits for the next event, or for the report that the filter has skipped some.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
             if let Some(message) = self.take_message() {

@@ -210,7 +210,10 @@ impl Client {
 
         // This key would have derived the salt of the same value, or of the same false condition,
         // unless the write succeeded on a chain that the client does not know.
-        let has_no_proof = matches!(&first.outcome, Some(Err(error)) if error.has_code(ProblemCode::AlreadyExecuted));
+        let has_no_proof = matches!(
+            &first.outcome,
+            Some(Err(error)) if error.has_code(ProblemCode::AlreadyExecuted)
+        );
         let is_derivable = first.signer == self.public() && !has_no_proof;
         if is_derivable && (!difference.is_condition || first.has_failed()) {
             return Err(ClientError::Conflict);

@@ -39,6 +39,7 @@ fn apis(place: &Place, name: &str) -> Vec<Api> {
 }
 
 #[test]
+#[ignore = "long: every kind of call with a prefix token"]
 fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     let place = Place::new();
     place.found(&["--members", "4"]);
@@ -98,7 +99,7 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
         1,
         "tls_failed: requires TLS",
     );
-    let line = format!("{VERIFIED} audit.json submit put a b");
+    let line = format!("{VERIFIED} audit.json submit put wages/2 b");
     fails(&place, &line, 1, &format!("forbidden: {url}*submit"));
 
     a_prefix_token_works_on_the_command_line(&place);

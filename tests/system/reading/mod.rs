@@ -79,6 +79,7 @@ fn lines(place: &Place, words: &[&str]) -> (Running, Receiver<Value>) {
 }
 
 #[test]
+#[ignore = "long: repeats a unit test of `Tail` with real members"]
 fn tail_follow_goes_on_without_the_member_that_it_reads() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);

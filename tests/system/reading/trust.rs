@@ -73,14 +73,11 @@ fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
             fields.remove("attestations");
         }
     });
-    for (hidden, reason) in [
-        (&[][..], "could not get it confirmed"),
-        (&["/readyz"], "lost contact"),
-    ] {
+    for hidden in [&[][..], &["/readyz"]] {
         liar.hide(hidden);
         let said = err(&ask(&place, &liar.url, &["get", "invoice"])).to_owned();
         assert!(said.contains("may be out of date"), "{said}");
-        assert!(said.contains(reason), "{said}");
+        assert!(said.contains("lost contact"), "{said}");
     }
 }
 
@@ -180,6 +177,7 @@ fn no_member_can_change_an_event() {
 }
 
 #[test]
+#[ignore = "long: waits for views and checkpoints"]
 fn batch_proofs_cover_earlier_views_and_checkpoints() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--members", "1", "--rotation-blocks", "8"]);

@@ -311,7 +311,7 @@ async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
     let rules = TrustRoot::of(&genesis).expect("a valid genesis");
     let claims = Attestation::new(fill(7), ViewId(0), Height(1));
 
-    for (listed, is_current) in [(1, true), (4, false)] {
+    for listed in [1, 2, 4] {
         let answer = Found {
             proof: proof_at(0, 1),
             stale_for: None,
@@ -330,20 +330,14 @@ async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
             attested,
         }));
         let (_, verdict) = round.finish().expect("an answer");
-        assert_eq!(matches!(verdict, Verdict::Known(None)), is_current);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_dead_second_address_does_not_block_a_ledger_of_one_member() {
-    let mut genesis = full_genesis();
-    genesis.founders.truncate(1);
-
-    for (is_in_contact, reason) in [(true, FEW_ADDRESSES), (false, TOO_FEW)] {
-        let mut reader = Reader::new();
-        reader.rules = TrustRoot::of(&genesis).expect("a valid genesis");
-        reader.is_in_contact = is_in_contact;
-        assert_eq!(reader.read(&[At(1), Down]).await, (1, reason));
+        match verdict {
+            Verdict::Known(reason) => assert_eq!((listed, reason), (1, None)),
+            // The other addresses may be dead, which must not block a ledger of one member.
+            Verdict::IfInContact { reason, .. } => {
+                assert!(listed > 1);
+                assert_eq!(reason, FEW_ADDRESSES);
+            }
+        }
     }
 }
 

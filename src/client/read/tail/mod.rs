@@ -296,9 +296,8 @@ impl Tail {
         }
     }
 
-    /// Like [`Tail::next`], but includes the time and the signer, and also reports when the filter
-    /// has skipped events. A reader that saves its position after each call never has to read an
-    /// event twice.
+    /// Waits for the next event, or for the report that the filter has skipped some. A reader that
+    /// saves its position after each call never has to read an event twice.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
             if let Some(watch) = &mut self.key_watch

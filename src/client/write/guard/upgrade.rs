@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! - A ledger that protects all writes never stops doing so, so the members are not asked again.
+//!   Enforced by `serves`.
 //! - A refusal rests on answers that were requested after the operation. Enforced by `serves`.
 //! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
 //!   Enforced by `require`.

@@ -45,7 +45,7 @@ fields.text = { type = 'text', optional = true }
 #[test]
 fn all_clients_behave_alike() {
     let proposed = Topic::new(&["--names", "alice,bob"])
-        .quick_with(&["javascript"])
+        .quick_with(&[])
         .prepare(|scene| {
             fs::write(scene.place.path("first.toml"), [RULEBOOK, RETIRED].concat())
                 .expect("written");

@@ -18,7 +18,7 @@ const TAG_DIGITS: usize = 64;
 #[test]
 fn all_clients_behave_alike() {
     Topic::new(&["--names", "alice"])
-        .quick_with(&["python"])
+        .quick_with(&[])
         .check(rows![
             one_program_handles_every_kind_of_space,
             a_confidential_entry_is_unreadable_for_others,

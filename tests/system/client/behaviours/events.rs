@@ -19,7 +19,7 @@ use crate::client::topic::{Topic, change_view, rows};
 #[test]
 fn all_clients_behave_alike() {
     Topic::of_four(&[])
-        .quick_with(&["javascript"])
+        .quick_with(&[])
         .prepare(change_view)
         .check(rows![
             a_follower_gets_every_kind_of_operation,

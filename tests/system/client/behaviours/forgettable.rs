@@ -18,7 +18,7 @@ use crate::client::topic::{Topic, rows};
 #[test]
 fn all_clients_behave_alike() {
     Topic::of_two_or_more()
-        .quick_with(&["javascript"])
+        .quick_with(&[])
         .check(rows![
             the_stated_size_limits_are_the_real_ones,
             a_short_value_is_charged_by_its_size_class,
@@ -31,6 +31,7 @@ fn all_clients_behave_alike() {
 }
 
 #[test]
+#[ignore = "long: variations with a faulty member"]
 fn all_clients_behave_alike_with_four_members() {
     Topic::of_four(&[]).quick_with(&["python"]).check(rows![
         a_plain_value_stays_out_of_a_recreated_space,

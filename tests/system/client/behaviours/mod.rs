@@ -3,9 +3,9 @@
 //!
 //! The clients are separate implementations, so a rule that one of them learns is easily missed in
 //! the others. Add such a rule here, as a row of one of the topics below, instead of to one
-//! client's own tests. The quick tier runs most topics with Rust and one other client, and
-//! `./test --long` with all. `TEST_CLIENT` and `TEST_ROW` select clients and rows by a part of the
-//! name:
+//! client's own tests. The quick tier runs each topic with Rust, and some with other clients too.
+//! `./test --long` uses all clients. `TEST_CLIENT` and `TEST_ROW` select clients and rows by a part
+//! of the name:
 //!
 //! ```text
 //! TEST_CLIENT=python,cli TEST_ROW=newest cargo test --test system behaviours::reads

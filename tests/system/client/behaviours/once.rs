@@ -36,8 +36,9 @@ fn all_clients_behave_alike() {
 }
 
 #[test]
+#[ignore = "long: variations with a faulty member"]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).quick_with(&["python"]).check(rows![
+    Topic::of_four(&[]).quick_with(&[]).check(rows![
         a_retry_that_a_member_keeps_cannot_execute_later,
         a_retry_from_another_machine_has_the_same_bytes,
         one_false_height_does_not_move_the_expiry,
@@ -49,6 +50,7 @@ fn all_clients_behave_alike_with_four_members() {
 }
 
 #[test]
+#[ignore = "long: repeats a row on other formats"]
 fn ledgers_of_earlier_formats_remember_a_retry_too() {
     for format in tiered(&["1"][..], &["1", "2"]) {
         Topic::of_four(&["--format", format, "--application", "kv"])

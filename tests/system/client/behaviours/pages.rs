@@ -12,6 +12,7 @@ use crate::client::topic::{Topic, rows};
 #[test]
 fn all_clients_behave_alike() {
     Topic::new(&["--members", "1"])
+        .quick_with(&["cli"])
         .prepare(write_histories)
         .check(rows![
             pages_of_any_size_give_the_whole_history,

@@ -37,7 +37,7 @@ price = { type = 'text', optional = true, readers = ['seller'] }
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice"]).quick_with(&["cli"]);
+    let topic = Topic::new(&["--names", "alice"]).quick_with(&[]);
     let topic = topic.then(rows![nothing_is_sent_without_the_list_of_public_fields]);
     let topic = topic.prepare(|scene| {
         fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");

@@ -10,7 +10,7 @@ use crate::client::topic::{Topic, rows};
 #[test]
 fn all_clients_behave_alike() {
     let topic = Topic::of_four(&["--application", "kv", "--checkpoint-blocks", "16"])
-        .quick_with(&["javascript"])
+        .quick_with(&[])
         .prepare(prune);
     topic.check(rows![
         a_feed_reloads_after_pruned_events,

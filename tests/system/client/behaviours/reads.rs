@@ -10,7 +10,7 @@ use crate::client::topic::{Topic, change_view, rows};
 #[test]
 fn all_clients_behave_alike() {
     let scratch_pad = Topic::of_four(&[])
-        .quick_with(&["python"])
+        .quick_with(&[])
         .prepare(change_view)
         .then(rows![
             a_read_takes_no_invented_value,

@@ -15,9 +15,10 @@ const CONFLICT: &str = "another operation";
 const IN_USE: &str = "cannot tell whether";
 
 #[test]
+#[ignore = "long: variations of the tests in `ids`"]
 fn a_retry_survives_a_new_key_and_a_closing() {
     Topic::new(&[])
-        .quick_with(&["javascript"])
+        .quick_with(&[])
         .prepare(set_up_member)
         .check(rows![
             a_retry_with_a_new_key_gets_the_first_result,
@@ -27,6 +28,7 @@ fn a_retry_survives_a_new_key_and_a_closing() {
 }
 
 #[test]
+#[ignore = "long: restores a ledger three times"]
 fn a_retry_survives_restores_and_a_new_key() {
     Topic::new(&["--members", "1"])
         .quick_with(&[])

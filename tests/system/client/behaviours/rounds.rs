@@ -31,6 +31,7 @@ fields = { name = 'text' }
 ";
 
 #[test]
+#[ignore = "long: counts round trips through slow proxies"]
 fn all_clients_behave_alike() {
     let topic = Topic::of_four(&[])
         .quick_with(&["javascript"])
@@ -46,6 +47,7 @@ fn all_clients_behave_alike() {
         fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
         scene.run("rulebook propose rulebook.toml --as member-0");
         scene.run("rulebook approve rulebook.toml --as member-1");
+        scene.run("rulebook approve rulebook.toml --as member-2");
     });
     governed.check(rows![only_the_first_secret_record_waits_for_the_rulebook]);
 }

@@ -43,7 +43,7 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn only_a_ledger_that_admits_any_key_is_a_scratch_pad() {
-    Topic::new(&["--names", "alice", "--clients", "members"])
+    Topic::new(&["--names", "alice", "--format", "7", "--clients", "members"])
         .quick_with(&["cli"])
         .check(rows![a_value_needs_a_space]);
 }

@@ -8,7 +8,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::of_two_or_more().quick_with(&["cli"]).then(rows![
+    let scratch_pad = Topic::of_two_or_more().quick_with(&[]).then(rows![
         rules_apply_to_writes_and_dry_runs,
         a_transaction_needs_all_its_conditions,
     ]);

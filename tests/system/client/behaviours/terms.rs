@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::of_two_or_more().quick_with(&["cli"]).then(rows![
+    let scratch_pad = Topic::of_two_or_more().quick_with(&[]).then(rows![
         every_invisible_character_is_shown,
         an_unknown_signer_in_a_rule_is_reported,
         a_rejected_acceptance_names_its_key,

@@ -28,7 +28,7 @@ const FILES: [&str; 5] = ["transaction", "hidden", "present", "absent", "visible
 #[test]
 fn all_clients_behave_alike() {
     Topic::of_two_or_more()
-        .quick_with(&["python"])
+        .quick_with(&[])
         .prepare(change_view)
         .prepare(save_proofs)
         .check(rows![

@@ -280,7 +280,7 @@ impl Connection {
 
     /// Encodes the operation that replaces the current rules.
     async fn set_rules(&self, call: &Value) -> Result<Vec<u8>, Failure> {
-        let set = RuleSet::from_file_in(&rule_file(call).expect("rules"), Revision::NEWEST)
+        let set = RuleSet::from_file(&rule_file(call).expect("rules"), Revision::NEWEST)
             .expect("valid rules");
         let prefix = bytes(&call["prefix"]);
         let current = self.client.space_rules(prefix.clone(), None).await?;
@@ -352,7 +352,7 @@ impl Connection {
         };
         let mut space = NewSpace::new(bytes(&call["prefix"]), rules);
         if let Some(file) = rule_file(call) {
-            let set = RuleSet::from_file_in(&file, Revision::NEWEST)
+            let set = RuleSet::from_file(&file, Revision::NEWEST)
                 .map_err(|why| Failure::new("failed", why))?;
             space.rule_set = Some(set.to_bytes().into());
         }

@@ -19,7 +19,7 @@ fn all_clients_behave_alike() {
     let place = found("alice,bob,carol,dave");
     let members = start_all(&place, "alice,bob,carol,dave");
     Topic::of(place, members)
-        .quick_with(&["python"])
+        .quick_with(&["javascript"])
         .then(rows![
             a_key_has_its_scopes_at_every_member_until_it_is_revoked,
             no_token_follows_a_false_greeting,
