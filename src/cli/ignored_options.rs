@@ -50,8 +50,8 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
         "dev" => {
             let dir = value::<PathBuf>(given, "dir");
             let ledger = dir.and_then(|dir| read_genesis(&dir.join("genesis.json")).ok());
-            let options = "name application format clients overlay tables rotation-blocks everyone-below \
-                           checkpoint-blocks checkpoint-bytes segment-bytes";
+            let options = "name application format clients overlay tables rotation-blocks \
+                           everyone-below checkpoint-blocks checkpoint-bytes segment-bytes";
             let why = "because the ledger in --dir already exists";
             ignore(options, ledger.is_some(), why);
 

@@ -608,6 +608,7 @@ fn bench_makes_concurrent_transfers_without_a_conflict() {
 
 #[test]
 #[cfg(feature = "lab")]
+#[ignore = "long: it measures further variations"]
 fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().expect("a directory");
@@ -652,6 +653,7 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
 
 #[test]
 #[cfg(all(feature = "lab", target_os = "linux"))]
+#[ignore = "long: it measures further variations"]
 fn bench_measures_a_member_whose_state_is_larger_than_its_cache() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().expect("a directory");

@@ -110,6 +110,7 @@ fn members_change_their_address_and_the_rules() {
 }
 
 #[test]
+#[ignore = "long: weights are tested in the register"]
 fn members_weigh_each_other_and_the_trail_says_who_did_what() {
     let ledger = Ledger::start(0);
     let founder = |words: &[&str]| ledger.done(&[words, &FOUNDER].concat());

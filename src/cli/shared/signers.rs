@@ -2,19 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::Signers;
-use crate::cli::shared::reads::agreed;
-use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::{QUICK, Targets};
-use crate::client::Api;
-
-/// Returns the newest list of member and client names on which f + 1 members agree.
-pub(crate) async fn signers(targets: &Targets) -> Result<Signers, Failure> {
-    let ask = async |api: Api, limit| api.signers(limit).await;
-    let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
-    agreed::agreed(targets, ask, |list| list.height, is_same).await
-}
 
 /// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
 pub(crate) async fn note_unknown_signers(targets: &Targets, names: &[String]) {

@@ -18,7 +18,6 @@ use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::error_probability;
 use crate::cli::shared::listing::Listing;
 use crate::cli::shared::private_fields::{NOT_OPENED, Remarks};
-use crate::cli::shared::reads::agreed::agreed;
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shared::record_proof::{self, Disclose};
@@ -310,7 +309,7 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
     }
 
     let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
-    let value = agreed(targets, ask, |value| value.height, is_same).await?;
+    let value = targets.agreed(ask, |value| value.height, is_same).await?;
     Ok(unproved(key, value))
 }
 

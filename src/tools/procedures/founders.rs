@@ -79,6 +79,8 @@ pub fn generate(
     report: Reporter<'_, Event>,
 ) -> Result<Founder, Error> {
     let mut settings = new_settings(dir, name, given)?;
+    // Other users of the machine can reach even a loopback address.
+    settings.api_ledger_keys = true;
 
     if let Some(port) = api_port {
         let p2p = settings.listen_p2p;
@@ -86,7 +88,6 @@ pub fn generate(
             return Err(Error::SamePort { port });
         }
         settings.listen_api = SocketAddr::new(p2p.ip(), port);
-        settings.api_ledger_keys = true;
     }
 
     let address = match given {

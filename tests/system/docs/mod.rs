@@ -14,8 +14,8 @@
 //! | `LANGUAGE FILE` | writes it to this file of the folder, for commands that follow |
 //! | anything else | leaves it alone |
 //!
-//! `./test` runs some pages with fewer members than they show, and `./test --long` runs them all as
-//! they are written.
+//! `./test` runs some pages with fewer members than they show, and only parses the most expensive
+//! ones. `./test --long` runs them all as they are written.
 //!
 //! Every verb and flag of `consortium` that a page names, in a block or in a sentence, exists.
 
@@ -56,8 +56,25 @@ const MEMBERS_USED: &[(&str, usize)] = &[
     ("docs/use/write-a-client.md", 1),
 ];
 
-/// Returns the page with a `dev` command that starts only the members in [`MEMBERS_USED`].
-fn with_fewest_members(path: &str, page: &str) -> String {
+/// The pages that are expensive to run, and whose features have system tests of their own.
+const LONG_PAGES: &[&str] = &[
+    "docs/application.md",
+    "docs/operate/members.md",
+    "docs/operate/quotas.md",
+    "docs/use/confidential.md",
+    "docs/use/desk.md",
+    "docs/use/documents.md",
+    "docs/use/private-fields.md",
+    "docs/use/sql.md",
+];
+
+/// Returns the page as the default run uses it, following [`LONG_PAGES`] and [`MEMBERS_USED`].
+fn quick_version(path: &str, page: &str) -> String {
+    if LONG_PAGES.contains(&path) {
+        let page = page.replace("```sh stays\n", "```sh\n");
+        return page.replace("```sh\n", "```sh ignore-minutes\n");
+    }
+
     let Some(&(_, count)) = MEMBERS_USED.iter().find(|(listed, _)| *listed == path) else {
         return page.to_owned();
     };
@@ -82,7 +99,7 @@ macro_rules! pages {
             #[test]
             fn $test() {
                 let text = read(Path::new($path));
-                run_page($path, &tiered(with_fewest_members($path, &text), text));
+                run_page($path, &tiered(quick_version($path, &text), text));
             }
         )*
     };

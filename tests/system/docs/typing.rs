@@ -201,7 +201,11 @@ fn check_commands(page: &str, text: &str) {
         {
             verb.push(inner);
         }
-        let there = flags(&help(&verb));
+        let mut there = flags(&help(&verb));
+        if verb == ["dev"] {
+            // The help hides this option, because it only serves to try an upgrade.
+            there.insert("--format".into());
+        }
         for flag in words.iter().filter(is_flag) {
             let flag = flag.split('=').next().unwrap_or_default();
             assert!(there.contains(flag), "{page}: no {flag}: {command}");

@@ -161,8 +161,10 @@ def start_desk() -> str:
     run(*member["member"].command(["tee", "/tmp/rulebook.toml"]), input=RULEBOOK)
     consortium(member["member"], "rulebook propose /tmp/rulebook.toml")
     Path("rulebook.toml").write_text(RULEBOOK)
-    approve = ["bin/consortium", "rulebook", "approve", "rulebook.toml", "--dir", "bob"]
-    until("Bob has approved the rulebook", lambda: succeeds(*approve))
+    # The first rulebook needs the vote of three of the four members.
+    approve = ["bin/consortium", "rulebook", "approve", "rulebook.toml", "--dir"]
+    until("Bob has approved the rulebook", lambda: succeeds(*approve, "bob"))
+    until("Carol has approved the rulebook", lambda: succeeds(*approve, "carol"))
 
     follow("delete pod desk-0")
     wait_for_probes(desk["desk"])

@@ -32,7 +32,7 @@ use crate::cli::shared::error_probability;
 use crate::cli::shared::field_sets::SetOptions;
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ArchiveOption;
-use crate::cli::shared::signers::{note_unknown_signers, signers};
+use crate::cli::shared::signers::note_unknown_signers;
 use crate::cli::shared::writer::{Rewrite, Writer};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
@@ -347,7 +347,7 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
     let query = agreements::query(who.member().unwrap_or_default());
 
     let scan = Scan::start(&reader.targets).await?;
-    let mut prospects = Prospects::new(signers(&reader.targets).await?);
+    let mut prospects = Prospects::new(reader.targets.signers().await?);
     prospects.read_limits(&reader.targets).await;
 
     // Only summaries are collected, because each transaction can have 64 KiB.

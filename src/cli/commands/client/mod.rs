@@ -18,6 +18,7 @@ use clap::Subcommand;
 use consortium_datadir::member_dir::read_genesis;
 use consortium_procedures::client_rights::set_limit;
 use consortium_procedures::clients;
+use consortium_procedures::votes::check_format;
 use serde::Serialize;
 
 use self::accept::AcceptArgs;
@@ -28,9 +29,7 @@ use self::scopes::May;
 use crate::blocks::WriteLimit;
 use crate::cli::shared::agreements::prospects::withdraw_orphans;
 use crate::cli::shared::confidential::blocked::blocked_by;
-use crate::cli::shared::membership;
-use crate::cli::shared::membership::submit_operation::{check_format, unreadable};
-use crate::cli::shared::signers::signers;
+use crate::cli::shared::membership::submit_operation::unreadable;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
 use crate::cli::shell::options::{Common, Signing};
@@ -149,7 +148,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         ClientCommand::Accept(args) => args.run(common, &targets).await?,
         ClientCommand::Readers(args) => args.run(common, &targets).await?,
         ClientCommand::List => {
-            let found = signers(&targets).await?;
+            let found = targets.signers().await?;
             scopes::print_list(common, &targets, &found).await?;
         }
         ClientCommand::Consent(args) => args.run(common, &targets).await?,
@@ -312,7 +311,7 @@ impl Member {
     /// Returns the revocation of the client `name`, if it has had no key since then.
     async fn revocation(&self, targets: &Targets, name: &str) -> Option<Changed> {
         let full_name = format!("{}/{name}", self.name);
-        let log = membership::ballots(targets, true).await.ok()?;
+        let log = targets.ballots(true).await.ok()?;
         let (height, key) = log.clients.iter().rev().find_map(|entry| {
             let rest = entry.what.strip_prefix("client_revoked ")?;
             let (key, _) = rest
@@ -321,7 +320,7 @@ impl Member {
             Some((entry.height, key.parse::<PublicKey>().ok()?))
         })?;
 
-        if signers(targets).await.ok()?.key_of(&full_name).is_some() {
+        if targets.signers().await.ok()?.key_of(&full_name).is_some() {
             return None;
         }
 

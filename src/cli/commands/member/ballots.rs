@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use crate::cli::commands::member::{departure, show};
 use crate::cli::shared::membership::application_ballot::Preview;
 use crate::cli::shared::membership::submit_operation::{self, submit_operation};
-use crate::cli::shared::membership::{application_ballot, ballots, folders, lookup, membership};
+use crate::cli::shared::membership::{application_ballot, folders, lookup};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
@@ -43,7 +43,7 @@ pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), 
     let targets = &Targets::find(common)?;
     match command {
         BallotCommand::List => {
-            let open = ballots(targets, false).await?;
+            let open = targets.ballots(false).await?;
             Output::new(common).document(&open, show::open_ballots)?;
             if open
                 .ballots
@@ -62,11 +62,7 @@ pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), 
 /// Votes for a ballot. Ballots on application operations are handled separately, because the
 /// deciding vote also executes the operation. That vote returns the application's result instead of
 /// the ballot's state.
-pub(crate) async fn approve(
-    common: &Common,
-    targets: &Targets,
-    args: &ApproveArgs,
-) -> Result<(), Failure> {
+async fn approve(common: &Common, targets: &Targets, args: &ApproveArgs) -> Result<(), Failure> {
     let ballot = lookup::ballot(targets, &args.vote.id).await?;
     if ballot.kind == "application" {
         return application_ballot::approve(common, targets, &ballot, args.preview).await;
@@ -79,7 +75,7 @@ pub(crate) async fn approve(
     if ballot.kind == "exclude"
         && let Some(id) = ballot.member
     {
-        departure::warn_of_removal(targets, &membership(targets, false).await?, id).await?;
+        departure::warn_of_removal(targets, &targets.membership(false).await?, id).await?;
         let result = submit_operation::submit(targets, &folders(common)?, &approval).await?;
         return departure::wait(targets, id, result).await.print(common);
     }
@@ -87,11 +83,7 @@ pub(crate) async fn approve(
     submit_operation(common, targets, &folders(common)?, &approval).await
 }
 
-pub(crate) async fn reject(
-    common: &Common,
-    targets: &Targets,
-    args: &VoteArgs,
-) -> Result<(), Failure> {
+async fn reject(common: &Common, targets: &Targets, args: &VoteArgs) -> Result<(), Failure> {
     let rejection = Operation::Reject(lookup::ballot(targets, &args.id).await?.id);
     submit_operation(common, targets, &folders(common)?, &rejection).await
 }

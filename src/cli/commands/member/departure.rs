@@ -14,7 +14,7 @@ use crate::cli::shared::closing::subject;
 use crate::cli::shared::confidential::blocked::warn_of_departure;
 use crate::cli::shared::effects::confirm;
 use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
-use crate::cli::shared::membership::{ballots, folders, lookup, membership, own_folder, small};
+use crate::cli::shared::membership::{folders, lookup, own_folder, small};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
@@ -37,7 +37,7 @@ pub(super) async fn leave(
 ) -> Result<(), Failure> {
     let dir = own_folder(common)?;
     let me = keys::member(&dir)?;
-    let list = membership(targets, true).await?;
+    let list = targets.membership(true).await?;
 
     let own = entry(&list, me);
     let is_leaving =
@@ -83,11 +83,11 @@ pub(super) async fn remove(
     text: &str,
     is_gone: bool,
 ) -> Result<(), Failure> {
-    let list = membership(targets, true).await?;
+    let list = targets.membership(true).await?;
     let id = match lookup::member(targets, text).await {
         Ok(id) => id,
         Err(failure) => {
-            let logged = lookup::in_log(text, &list, &ballots(targets, true).await?).ok();
+            let logged = lookup::in_log(text, &list, &targets.ballots(true).await?).ok();
             let logged = logged.filter(|ids| ids.iter().all(|id| entry(&list, *id).is_none()));
             logged
                 .into_iter()
@@ -248,7 +248,7 @@ pub(super) async fn wait(
 ) -> OperationResult {
     let is_gone = |list: Membership| entry(&list, id).is_none();
     let departure = async {
-        while !membership(targets, false).await.is_ok_and(is_gone) {
+        while !targets.membership(false).await.is_ok_and(is_gone) {
             sleep(POLL_EVERY).await;
         }
     };

@@ -7,11 +7,11 @@
 //! cannot spoil the evidence.
 
 use consortium_procedures::members::{has_vote, median};
-use consortium_procedures::votes::propose;
+use consortium_procedures::votes::{check_format, propose};
 
 use crate::api::{Membership, OverlayMember, OverlayStatus};
-use crate::cli::shared::membership::submit_operation::{OperationResult, check_format};
-use crate::cli::shared::membership::{folders, membership};
+use crate::cli::shared::membership::folders;
+use crate::cli::shared::membership::submit_operation::OperationResult;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
@@ -34,7 +34,7 @@ pub(super) async fn remove(
 ) -> Result<OperationResult, Failure> {
     check_format(targets, "evidence that a member is gone")?;
 
-    let list = membership(targets, false).await?;
+    let list = targets.membership(false).await?;
     let rules = targets.rules().await?;
     if list.members.iter().all(|member| member.id != id) {
         let next = next!["list the members with ", on_ledger("member list")];

@@ -14,9 +14,7 @@ use consortium_procedures::setup::install_genesis;
 use crate::api::Membership;
 use crate::blocks::Clients;
 use crate::cli::shared::membership::submit_operation::OperationResult;
-use crate::cli::shared::membership::{
-    PinOption, folders, membership, note_listener, own_folder, start_step,
-};
+use crate::cli::shared::membership::{PinOption, folders, note_listener, own_folder, start_step};
 use crate::cli::shared::{formats, founders};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
@@ -191,7 +189,7 @@ pub(crate) async fn invite(
     name: Option<String>,
     old: Option<MemberId>,
 ) -> Result<(), Failure> {
-    let list = membership(targets, false).await?;
+    let list = targets.membership(false).await?;
     let (key, name, address) = match newcomer.parse() {
         Ok(key) => (key, name, None),
         Err(_) => {

@@ -23,12 +23,13 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 use consortium_procedures::address::reachable;
+use consortium_procedures::upgrade::require_format;
 
 use self::show::{Listed, Log};
 use crate::api::{AuditEntry, Ballots, Membership};
 use crate::blocks::{Clients, ViewRules};
 use crate::cli::shared::membership::submit_operation::{submit, submit_operation};
-use crate::cli::shared::membership::{ballots, folders, lookup, membership, own_folder};
+use crate::cli::shared::membership::{folders, lookup, own_folder};
 use crate::cli::shared::reads::archive::Archive;
 use crate::cli::shared::reads::source::ArchiveOption;
 use crate::cli::shared::{evidence, formats};
@@ -300,7 +301,8 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         }
         MemberCommand::Client(AccessCommand::Admit { key }) => {
             if *key == Clients::MEMBERS {
-                formats::require_format(targets, 3, "admitting the members' clients").await?;
+                let explain = |error| formats::explain(error, "admitting the members' clients");
+                require_format(targets, 3).await.map_err(explain)?;
             }
             Operation::Move(Motion::Client(*key, true))
         }
@@ -308,7 +310,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             Operation::Move(Motion::Client(*key, false))
         }
         MemberCommand::Parameters(args) => {
-            let found = membership(targets, false).await?;
+            let found = targets.membership(false).await?;
             Operation::Move(Motion::Rules(args.rules(&found.parameters)?))
         }
     };
@@ -361,8 +363,8 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), 
 
 async fn list(common: &Common, targets: &Targets, history: bool) -> Result<(), Failure> {
     let (found, described, overlay) = tokio::join!(
-        membership(targets, false),
-        ballots(targets, history),
+        targets.membership(false),
+        targets.ballots(history),
         liveness::known(targets)
     );
     let listed = Listed {
@@ -375,12 +377,12 @@ async fn list(common: &Common, targets: &Targets, history: bool) -> Result<(), F
 }
 
 async fn log(common: &Common, targets: &Targets, member: Option<&str>) -> Result<(), Failure> {
-    let found = ballots(targets, true).await?;
+    let found = targets.ballots(true).await?;
     match member {
         Some(text) => print_log(
             common,
             found,
-            Some((text, membership(targets, false).await?)),
+            Some((text, targets.membership(false).await?)),
         ),
         None => print_log(common, found, None),
     }

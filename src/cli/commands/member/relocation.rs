@@ -9,8 +9,8 @@ use consortium_procedures::members::{address_of, entry};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::cli::shared::membership::own_folder;
 use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
-use crate::cli::shared::membership::{membership, own_folder};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::signing::identity;
@@ -22,7 +22,7 @@ use crate::membership::register::Operation;
 pub(crate) async fn run(common: &Common, targets: &Targets, address: &str) -> Result<(), Failure> {
     let dir = own_folder(common)?;
     let secret = identity(&dir)?;
-    let list = membership(targets, false).await?;
+    let list = targets.membership(false).await?;
     let me = MemberId::of(&secret.public());
     let operation = Operation::Address(reachable_in(address, &list, me)?);
     let silence = silence_at(address, &secret, *targets.rules().await?.chain()).await?;

@@ -4,12 +4,11 @@ mod report;
 
 use clap::Subcommand;
 use consortium_datadir::shell_quoting::word;
+use consortium_procedures::upgrade;
 use consortium_procedures::upgrade::consent::{self, Consent};
 use consortium_procedures::upgrade::switch::{self, Switch};
-use consortium_procedures::upgrade::{self, Event, StatusError};
 
 use crate::blocks::{GENESIS_VERSION, LedgerRules};
-use crate::cli::shared::formats::explain;
 use crate::cli::shared::founding::newest_revision;
 use crate::cli::shared::membership::folders;
 use crate::cli::shell::failure::{ErrorName, Exit, Failure};
@@ -47,16 +46,15 @@ pub(crate) enum UpgradeCommand {
 
 pub(crate) async fn run(common: &Common, command: &UpgradeCommand) -> Result<(), Failure> {
     let targets = &Targets::find(common)?;
-    let warn = &mut |event: Event| say(report::warning(&event));
     let report = match command {
-        UpgradeCommand::Status => upgrade::status(targets, warn).await?,
+        UpgradeCommand::Status => upgrade::status(targets).await?,
         UpgradeCommand::Consent { format, revision } => {
             let wanted = LedgerRules::new(
                 format.unwrap_or(GENESIS_VERSION),
                 revision.unwrap_or_else(|| newest_revision(targets.application())),
             );
             let consent = Consent::new(targets, &folders(common)?, wanted).await?;
-            consortium_procedures::run(consent, warn).await?
+            consortium_procedures::run(consent, &mut drop).await?
         }
         UpgradeCommand::Now => {
             let folders = folders(common)?;
@@ -68,12 +66,6 @@ pub(crate) async fn run(common: &Common, command: &UpgradeCommand) -> Result<(),
     Output::new(common).document(&report, report::describe)?;
     report::advice(&report).into_iter().for_each(say);
     Ok(())
-}
-
-impl From<StatusError> for Failure {
-    fn from(error: StatusError) -> Self {
-        explain(error, "this command")
-    }
 }
 
 impl From<consent::Error> for Failure {

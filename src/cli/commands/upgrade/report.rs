@@ -1,6 +1,6 @@
 //! The text of the `upgrade` commands.
 
-use consortium_procedures::upgrade::{Entry, Event, Report};
+use consortium_procedures::upgrade::{Entry, Report};
 
 use crate::cli::shell::output::{or_dash, pairs, table};
 
@@ -83,45 +83,4 @@ pub(super) fn describe(report: &Report) -> String {
     });
     let heads = ["member", "status", "supports", "consent"];
     format!("{head}\n\n{}", table(&heads, &rows.collect::<Vec<_>>()))
-}
-
-/// Returns the warning for an account whose writes would stop after the upgrade.
-pub(super) fn warning(event: &Event) -> String {
-    let Event::NoRoom(shortage) = event else {
-        return "warning: no member reported its usage, so check `consortium quota` yourself"
-            .into();
-    };
-
-    let member = shortage.member.as_deref();
-    format!(
-        "warning: on format 3, {} would have no room for {}. Free some first, or vote for a share \
-         above {} right after the switch, with `consortium quota share {} --{} AMOUNT`",
-        member.unwrap_or("the keys without a name"),
-        shortage.resource,
-        shortage.used,
-        member.unwrap_or("--unnamed"),
-        shortage.resource.replace('_', "-")
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use consortium_procedures::upgrade::Shortage;
-
-    use super::*;
-
-    #[test]
-    fn a_shortage_comes_with_the_command_that_relieves_it() {
-        for (member, want) in [
-            (None, "share --unnamed --key-bytes"),
-            (Some("bob"), "share bob --key-bytes"),
-        ] {
-            let text = warning(&Event::NoRoom(Shortage {
-                member: member.map(String::from),
-                resource: "key_bytes",
-                used: 7,
-            }));
-            assert!(text.contains(want), "{text}");
-        }
-    }
 }

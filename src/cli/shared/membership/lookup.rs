@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use crate::api::{BallotEntry, Ballots, Membership, NamedMember};
-use crate::cli::shared::membership::{self, membership};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::output::say;
@@ -62,7 +61,7 @@ pub(crate) async fn member(targets: &Targets, text: &str) -> Result<MemberId, Fa
         return Ok(id);
     }
 
-    let (list, signers) = tokio::join!(membership(targets, false), signers(targets));
+    let (list, signers) = tokio::join!(targets.membership(false), signers(targets));
     let mut found = listed(text, &list?);
     // Applications know a member that has replaced another one by that one's name.
     found.extend(signers?.into_iter().filter(|(_, name)| name == text));
@@ -114,10 +113,10 @@ pub(crate) fn in_log(
 /// Returns the open ballot whose id starts with `text`, or the only one about the member or
 /// applicant that `text` refers to.
 pub(crate) async fn ballot(targets: &Targets, text: &str) -> Result<BallotEntry, Failure> {
-    let list = membership(targets, false).await?;
+    let list = targets.membership(false).await?;
     let ballot = choose_ballot(text, &list)?;
     if text.parse::<Digest>().is_err() {
-        let described = membership::ballots(targets, false).await?.ballots;
+        let described = targets.ballots(false).await?.ballots;
         let described = described.iter().find(|open| open.id == ballot.id);
         let what = terminal::line(described.map_or(&ballot.what, |open| &open.description));
         say(format!("note: voting on the ballot {}: {what}", ballot.id));

@@ -1,4 +1,4 @@
-//! Reads the membership, and finds the members on whose behalf a command acts.
+//! Finds the members on whose behalf a command acts.
 
 pub(crate) mod application_ballot;
 pub(crate) mod lookup;
@@ -12,12 +12,10 @@ use consortium_admin::Cluster;
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::setup::OtherListener;
 
-use crate::api::{Ballots, Membership};
 use crate::bootstrap::Pin;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
 
 pub(crate) fn start_step(dir: &Path) -> String {
     format!(
@@ -33,18 +31,6 @@ pub(crate) struct PinOption {
     /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Saved in member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
-}
-
-/// Like [`membership`], for the ballots and the audit trail with their names and descriptions.
-pub(crate) async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
-    Ok(targets.ballots(history).await?)
-}
-
-/// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
-/// because a list comes without a proof, and a member that has just started may have an outdated
-/// list.
-pub(crate) async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
-    Ok(targets.membership(history).await?)
 }
 
 /// Returns `--dir`, which must be the directory of a single member.

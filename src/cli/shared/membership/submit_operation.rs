@@ -42,11 +42,6 @@ pub(crate) async fn submit(
     Ok(OperationResult::of(operation.name(), decision))
 }
 
-/// Fails if the ledger has format 1. `what` names the feature that this format lacks.
-pub(crate) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure> {
-    Ok(votes::check_format(targets, what)?)
-}
-
 /// Returns the failure for a result that this program cannot decode.
 pub(crate) fn unreadable() -> Failure {
     VoteError::Unreadable.into()

@@ -1,6 +1,5 @@
 //! Reads from the members or from an archive.
 
-pub(crate) mod agreed;
 pub(crate) mod archive;
 pub(crate) mod proved;
 pub(crate) mod reach;

@@ -1,32 +1,23 @@
 //! Checks the disclosure of a confidential value, and says what it proves.
 
-use std::path::Path;
-
 use crate::api::Encoding;
 use crate::application::records::Query;
 use crate::blocks::{Genesis, time};
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
-use crate::cli::shared::verification::{Found, Report, statement};
+use crate::cli::shared::verification::{Report, statement};
 use crate::client::confidential::{Disclosed, DisclosureFile};
 use crate::client::{ClientError, ProofFile, Proved};
 
 const CLAIMED_NAME: &str = " The name of the key is hidden from the ledger, so it is only the \
     signer's claim. Another record may claim the same name, even in a write-once space.";
 
-/// Fills `report` from the disclosure `file`, which was read from `path`.
-pub(crate) fn check(
+/// Fills `report` from the disclosure `file`.
+pub(super) fn fill(
     report: &mut Report,
-    path: &Path,
-    file: Result<ProofFile, ClientError>,
+    file: &ProofFile,
     genesis: &Genesis,
-) {
-    if let Err(error) = file.and_then(|file| fill(report, &file, genesis)) {
-        report.faults.push(Found::invalid_proof(path, &error));
-    }
-}
-
-fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), ClientError> {
+) -> Result<(), ClientError> {
     let rules = file.rules();
     let Disclosed {
         key,

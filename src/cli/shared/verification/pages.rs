@@ -1,7 +1,5 @@
 //! Checks a proof file with several pages, and says what it proves and what it cannot show.
 
-use std::path::Path;
-
 use consortium_procedures::rulebook::Governing;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -13,7 +11,7 @@ use crate::cli::shared::page_tables;
 use crate::cli::shared::private_fields::answer_json;
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
-use crate::cli::shared::verification::{Found, Report, statement};
+use crate::cli::shared::verification::{Report, statement};
 use crate::cli::shell::terminal;
 use crate::client::{ClientError, PagesFile, ProofFile, ProvedAnswer};
 
@@ -27,19 +25,12 @@ pub(crate) struct AnswerReport {
     closed: Vec<Value>,
 }
 
-/// Fills `report` from `file`, which was read from `path`.
-pub(crate) fn check(
+/// Fills `report` from the pages in `file`.
+pub(super) fn fill(
     report: &mut Report,
-    path: &Path,
-    file: Result<ProofFile, ClientError>,
+    file: &ProofFile,
     genesis: &Genesis,
-) {
-    if let Err(error) = file.and_then(|file| fill(report, &file, genesis)) {
-        report.faults.push(Found::invalid_proof(path, &error));
-    }
-}
-
-fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), ClientError> {
+) -> Result<(), ClientError> {
     let rules = file.rules();
     let pages = PagesFile::from_json(file.short_text())?;
     let answers = pages.verify(rules)?;

@@ -140,50 +140,43 @@ fn check(path: &Path, bytes: &[u8], rest: impl BufRead, genesis: &Genesis) -> Re
         ..Report::default()
     };
 
-    if let Ok(text) = str::from_utf8(bytes)
-        && RecordFile::is_named_in(text)
-    {
-        record::check(&mut report, path, text, file, genesis);
-        report.note_predecessor(genesis);
-        return report;
-    }
-
-    let is_disclosure = match &file {
-        Ok(file) => DisclosureFile::is_named_in(file.short_text()),
-        Err(_) => DisclosureFile::is_named_in(&String::from_utf8_lossy(bytes)),
+    let record = str::from_utf8(bytes).ok();
+    let record = record.filter(|text| RecordFile::is_named_in(text));
+    let is_named = |is_named_in: fn(&str) -> bool| match &file {
+        Ok(file) => is_named_in(file.short_text()),
+        Err(_) => is_named_in(&String::from_utf8_lossy(bytes)),
     };
-    if is_disclosure {
-        disclosure::check(&mut report, path, file, genesis);
-        report.note_predecessor(genesis);
-        return report;
-    }
 
-    let has_pages = match &file {
-        Ok(file) => PagesFile::is_named_in(file.short_text()),
-        Err(_) => PagesFile::is_named_in(&String::from_utf8_lossy(bytes)),
+    let checked = if let Some(text) = record {
+        file.and_then(|file| record::fill(&mut report, text, &file, genesis))
+    } else if is_named(DisclosureFile::is_named_in) {
+        file.and_then(|file| disclosure::fill(&mut report, &file, genesis))
+    } else if is_named(PagesFile::is_named_in) {
+        file.and_then(|file| pages::fill(&mut report, &file, genesis))
+    } else {
+        match file.and_then(|file| Ok((file.check()?, file))) {
+            Ok(((proof, shown), file)) => {
+                report.members = Some(proof.members_count(genesis));
+                report.fill(&file, &proof, shown, genesis);
+                Ok(())
+            }
+            Err(error) => {
+                let (what, next) = diagnose_proof(bytes, genesis, error.to_string());
+                report.faults.push(Found {
+                    file: path.display().to_string(),
+                    height: None,
+                    what,
+                    next: next.into(),
+                });
+                return report;
+            }
+        }
     };
-    if has_pages {
-        pages::check(&mut report, path, file, genesis);
-        report.note_predecessor(genesis);
-        return report;
-    }
 
-    match file.and_then(|file| Ok((file.check()?, file))) {
-        Ok(((proof, shown), file)) => {
-            report.members = Some(proof.members_count(genesis));
-            report.fill(&file, &proof, shown, genesis);
-            report.note_predecessor(genesis);
-        }
-        Err(error) => {
-            let (what, next) = diagnose_proof(bytes, genesis, error.to_string());
-            report.faults.push(Found {
-                file: path.display().to_string(),
-                height: None,
-                what,
-                next: next.into(),
-            });
-        }
+    if let Err(error) = checked {
+        report.faults.push(Found::invalid_proof(path, &error));
     }
+    report.note_predecessor(genesis);
     report
 }
 

@@ -1,7 +1,5 @@
 //! Checks the proof of a record with private fields, and says what it proves and what it hides.
 
-use std::path::Path;
-
 use serde::Serialize;
 
 use crate::api::Encoding;
@@ -9,7 +7,7 @@ use crate::application::records::Version;
 use crate::blocks::{Genesis, time};
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
-use crate::cli::shared::verification::{Found, Report, statement};
+use crate::cli::shared::verification::{Report, statement};
 use crate::cli::shell::output::{say, table};
 use crate::cli::shell::terminal;
 use crate::client::confidential::{ProvedRecord, RecordFile, ShownRecord};
@@ -76,21 +74,9 @@ struct RulebookReport {
     text: String,
 }
 
-/// Fills `report` from the file at `path`. `text` is the whole of `file`, which has several lists
-/// of committee changes.
-pub(crate) fn check(
-    report: &mut Report,
-    path: &Path,
-    text: &str,
-    file: Result<ProofFile, ClientError>,
-    genesis: &Genesis,
-) {
-    if let Err(error) = file.and_then(|file| fill(report, text, &file, genesis)) {
-        report.faults.push(Found::invalid_proof(path, &error));
-    }
-}
-
-fn fill(
+/// Fills `report` from `file`. `text` is the whole file, which has several lists of committee
+/// changes.
+pub(super) fn fill(
     report: &mut Report,
     text: &str,
     file: &ProofFile,

@@ -218,8 +218,9 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
     scene.entries.forget("p/kept").await.unwrap();
     let kept = stand_ins.iter().find(|it| it.key == "p/kept").unwrap();
     let refusal = members.salted(&kept.key, kept.digest).await.unwrap_err();
+    let forgotten = consortium_api::ProblemCode::Forgotten;
     assert!(
-        matches!(&refusal, AskError::Problem(problem) if problem.code == consortium_api::ProblemCode::Forgotten),
+        matches!(&refusal, AskError::Problem(problem) if problem.code == forgotten),
         "{refusal}"
     );
 

@@ -411,7 +411,7 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
                 entries.forget(key).await.unwrap();
                 continue;
             }
-            entries.write(key, "Ada").await.unwrap();
+            entries.rewriting_erased().write(key, "Ada").await.unwrap();
             let salted = Salted {
                 key: key.into(),
                 salt: [1; 32],

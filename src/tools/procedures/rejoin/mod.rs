@@ -292,8 +292,10 @@ impl<'a> Rejoin<'a> {
     /// Writes a new `member.toml`, because the old one was lost with the disk.
     async fn restore_settings(&self) -> Result<Event, Error> {
         let own = self.own();
-        let config = setup::new_settings(self.dir, &own.name, address_of(own))?;
-        let mut settings = config;
+        let mut settings = setup::new_settings(self.dir, &own.name, address_of(own))?;
+        let genesis = self.ledger.genesis.as_ref();
+        let is_scratch_pad = genesis.is_some_and(|genesis| genesis.parameters.is_scratch_pad());
+        settings.api_ledger_keys = !is_scratch_pad;
         if let Some(port) = self.published_port().await {
             settings.listen_api = (settings.listen_p2p.ip(), port).into();
             settings.api_ledger_keys = true;

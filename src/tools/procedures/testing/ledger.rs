@@ -133,9 +133,7 @@ impl TestLedger {
         let dirs = Vec::from_iter(self.running.keys().cloned());
         let rules = LedgerRules::new(GENESIS_VERSION, self.genesis.rules().revision());
         let consent = Consent::new(&ledger, &dirs, rules).await.unwrap();
-        crate::run(consent, &mut drop::<crate::upgrade::Event>)
-            .await
-            .unwrap();
+        crate::run(consent, &mut drop).await.unwrap();
     }
 
     /// Waits until the membership list of every running member satisfies `is_reached`.

@@ -7,6 +7,7 @@
 //! - A consent cannot be withdrawn, so none is recorded unless all of the operator's members
 //!   support the rules. Enforced by `consenting`.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use consortium_committee::MemberId;
 use consortium_datadir::config::ConfigError;
 use consortium_datadir::member_dir::upgrade_files::{read_consent, write_consent};
 
-use super::{Event, Report, Responses, predict_shortages};
+use super::{Report, Responses};
 use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::votes::{self, VoteError};
@@ -44,7 +45,6 @@ pub(super) struct OwnMember {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    PredictShortages,
     Record { dir: PathBuf },
 }
 
@@ -117,9 +117,6 @@ pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error>
     }
 
     let consenting = consenting(state, &before)?;
-    if before.lacks_quotas() && !history.has_taken(&Step::PredictShortages) {
-        return Ok(Next::Step(Step::PredictShortages));
-    }
     for member in &consenting {
         if member.recorded != Some(wanted) {
             let dir = member.dir.clone();
@@ -200,11 +197,15 @@ impl Procedure for Consent<'_> {
     type State = State;
     type Step = Step;
     type Wait = Wait;
-    type Event = Event;
+    type Event = Infallible;
     type Outcome = Report;
     type Error = Error;
 
-    async fn observe(&mut self, history: &History, _: Reporter<'_, Event>) -> Result<State, Error> {
+    async fn observe(
+        &mut self,
+        history: &History,
+        _: Reporter<'_, Infallible>,
+    ) -> Result<State, Error> {
         let state = &mut self.state;
         for member in &mut state.own {
             // An invalid file is no consent, and is replaced.
@@ -224,16 +225,9 @@ impl Procedure for Consent<'_> {
         next_step(state, history)
     }
 
-    async fn execute(&mut self, step: &Step, warn: Reporter<'_, Event>) -> Result<(), Error> {
-        let state = &self.state;
-        match step {
-            Step::PredictShortages => {
-                let report = state.own_report(&state.before).ok_or(Error::NoneRunning)?;
-                predict_shortages(self.ledger, &report, warn).await;
-            }
-            Step::Record { dir } => write_consent(dir, state.wanted)?,
-        }
-        Ok(())
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, Infallible>) -> Result<(), Error> {
+        let Step::Record { dir } = step;
+        Ok(write_consent(dir, self.state.wanted)?)
     }
 
     fn timeout(&self) -> Duration {

@@ -5,7 +5,6 @@
 
 pub mod consent;
 mod report;
-mod room;
 pub mod switch;
 
 use consortium_api::UpgradeStatus;
@@ -13,17 +12,7 @@ use consortium_blocks::{Feature, LedgerRules};
 use consortium_client::{Api, AskError};
 
 pub use self::report::{Entry, Report};
-pub use self::room::Shortage;
 use crate::ledger::{Ledger, RequestError};
-use crate::procedure::Reporter;
-
-/// A warning about the move from format 2 to format 3, which brings quotas.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
-    NoRoom(Shortage),
-    /// No member has reported the usage, so shortages cannot be predicted.
-    UsageUnknown,
-}
 
 /// The reason why the rules in effect are unknown or too old.
 #[derive(Debug, thiserror::Error)]
@@ -63,18 +52,14 @@ impl Responses {
     }
 }
 
-/// Returns the progress of the next upgrade, and warns of its consequences.
-pub async fn status(ledger: &Ledger, warn: Reporter<'_, Event>) -> Result<Report, StatusError> {
-    let report = Report::of(&Responses::read(ledger).await?.statuses);
-    if report.lacks_quotas() {
-        predict_shortages(ledger, &report, warn).await;
-    }
-    Ok(report)
+/// Returns the rules in effect, and the progress of the next upgrade.
+pub async fn status(ledger: &Ledger) -> Result<Report, RequestError> {
+    Ok(Report::of(&Responses::read(ledger).await?.statuses))
 }
 
 /// Returns the rules in effect, or fails if their format is below `needed`.
 pub async fn require_format(ledger: &Ledger, needed: u8) -> Result<LedgerRules, StatusError> {
-    let rules = Report::of(&Responses::read(ledger).await?.statuses).rules;
+    let rules = status(ledger).await?.rules;
     if rules.format() < needed {
         return Err(StatusError::OldFormat { rules, needed });
     }
@@ -103,19 +88,6 @@ where
         return Err(NeedsUpgrade.into());
     }
     Ok(())
-}
-
-/// Names the accounts whose writes would stop once the ledger has quotas.
-async fn predict_shortages(ledger: &Ledger, report: &Report, warn: Reporter<'_, Event>) {
-    let usage = ledger.first(async |api, limit| api.usage(limit).await);
-    let Ok(usage) = usage.await else {
-        warn(Event::UsageUnknown);
-        return;
-    };
-
-    for shortage in room::shortages(&usage, &report.voters()) {
-        warn(Event::NoRoom(shortage));
-    }
 }
 
 #[cfg(test)]

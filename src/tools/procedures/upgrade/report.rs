@@ -1,8 +1,5 @@
 //! Combines the members' responses into one report on the progress of an upgrade.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use consortium_api::{UpgradeStatus, UpgradeStep};
 use consortium_blocks::{GENESIS_VERSION, LedgerRules};
 use consortium_committee::{Height, MemberId};
@@ -105,20 +102,9 @@ impl Report {
         }
     }
 
-    /// Returns whether the next format is the one that brings quotas.
-    pub(super) fn lacks_quotas(&self) -> bool {
-        self.rules.format() == 2
-    }
-
     /// Returns whether the consent of the member `id` counts.
     pub(super) fn counts(&self, id: &MemberId) -> bool {
         self.members.iter().any(|member| member.id == *id)
-    }
-
-    /// Returns the names of the members that have a vote.
-    pub(super) fn voters(&self) -> BTreeSet<Arc<str>> {
-        let voters = self.members.iter().filter(|member| !member.is_departing());
-        voters.map(|member| member.name.as_str().into()).collect()
     }
 
     pub(super) fn has_consent_of(&self, id: &MemberId) -> bool {

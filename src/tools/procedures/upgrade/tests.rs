@@ -179,7 +179,7 @@ async fn an_interrupted_consent_of_the_last_member_upgrades_the_ledger() {
         dir: members.dir(0),
     };
     assert!(!runs.repeated.contains(&record));
-    assert_eq!(runs.steps, [consent::Step::PredictShortages, record]);
+    assert_eq!(runs.steps, [record]);
     assert_eq!(runs.result.unwrap().rules, format(3));
 }
 

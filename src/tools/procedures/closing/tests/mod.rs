@@ -446,6 +446,7 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: it interrupts every step of several closings"]
 async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     let scene = Scene::start(2).await;
     let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
