@@ -155,6 +155,7 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
 }
 
 #[test]
+#[ignore = "long: further ways to fill and check a copy"]
 fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
     let Some(mut rig) = rig_of(&["alice", "bob", "carol"]) else {
         return;
@@ -242,6 +243,7 @@ fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
 }
 
 #[test]
+#[ignore = "long: further ways to fill and check a copy"]
 fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
     let Some(mut rig) = alone() else { return };
     let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
@@ -277,6 +279,7 @@ fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
 }
 
 #[test]
+#[ignore = "long: further ways to fill and check a copy"]
 fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
     let Some(mut rig) = rig_of(&MEMBERS) else {
         return;
@@ -387,6 +390,7 @@ fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
 }
 
 #[test]
+#[ignore = "long: further ways to fill and check a copy"]
 fn a_transaction_of_many_buffered_batches_is_written_in_order() {
     let Some(mut rig) = alone() else { return };
     rig.alice

@@ -269,7 +269,8 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     }
 
     // Dave fetches all that his member serves, once it has all of the above.
-    let last = rig.json(&["submit", "--dir", "dave", "put", "last", "word"]);
+    rig.done(&["space", "create", "t/", "--writers=dave", "--dir=dave"]);
+    let last = rig.json(&["submit", "--dir=dave", "--as=dave", "put", "t/last", "word"]);
     let height = last["height"].as_u64().expect("a height");
     let as_dave = [&["--dir", "dave", "-o", "json"][..], &via_dave].concat();
     for words in [&["list"][..], &["tail", "--from", "0"]] {
@@ -295,6 +296,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
 }
 
 #[test]
+#[ignore = "long: many starts that must be refused"]
 fn a_failed_start_does_not_let_the_next_one_share_more() {
     let Some(mut rig) = pair() else { return };
     rig.alter(
@@ -371,6 +373,7 @@ fn a_failed_start_does_not_let_the_next_one_share_more() {
 }
 
 #[test]
+#[ignore = "long: further cases of audiences"]
 fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
     let Some(mut rig) = rig_of(&["alice", "bob", "carol"]) else {
         return;

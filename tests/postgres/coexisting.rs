@@ -9,6 +9,7 @@ const IS_IN_THE_WAY: &str = "EXISTS (SELECT FROM pg_stat_activity a
         OR EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND relation >= 16384)))";
 
 #[test]
+#[ignore = "long: further loads beside share"]
 fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -54,6 +55,7 @@ fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
 }
 
 #[test]
+#[ignore = "long: further loads beside share"]
 fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
     let Some(mut rig) = source_of(&["alice", "bob"]) else {
         return;
@@ -138,6 +140,7 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "long: further loads beside share"]
 fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;

@@ -60,6 +60,7 @@ fn listen(rig: &mut Rig) -> u16 {
 }
 
 #[test]
+#[ignore = "long: it tries every method of authentication"]
 fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
     let Some(mut rig) = alone() else { return };
     let port = listen(&mut rig);

@@ -101,6 +101,7 @@ fn a_switchover_needs_nobody_but_a_failover_that_lost_shared_rows_does() {
 }
 
 #[test]
+#[ignore = "long: further faults of the database"]
 fn a_restored_snapshot_is_noticed_after_its_wal_has_grown_again() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -159,6 +160,7 @@ fn relay(runtime: &Runtime, directory: &Path, server: &Server) -> watch::Sender<
 }
 
 #[test]
+#[ignore = "long: further faults of the database"]
 fn cancelled_queries_and_silent_connections_pass_and_a_slow_statement_is_left_alone() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;

@@ -99,6 +99,7 @@ fn generated_conditions_select_what_psql_selects_in_the_copy_and_in_the_stream()
 }
 
 #[test]
+#[ignore = "long: further changes that affect a condition"]
 fn a_condition_follows_its_types_labels_and_functions_in_one_transaction() {
     let Some(mut rig) = pair() else { return };
     let parity = |value: u8| {

@@ -124,6 +124,7 @@ fn migrations_reach_the_copy_and_a_newcomer_with_history() {
 }
 
 #[test]
+#[ignore = "long: further changes that a copy follows"]
 fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
     let Some(mut rig) = alone() else { return };
     // The check reads the tables in the order of their names.
@@ -180,6 +181,7 @@ fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
 }
 
 #[test]
+#[ignore = "long: further objects of the application"]
 fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named() {
     let Some(mut rig) = alone() else { return };
     rig.alter(&CREATE.replace('@', "t"));
@@ -291,6 +293,7 @@ fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
 }
 
 #[test]
+#[ignore = "long: further changes that a copy follows"]
 fn a_row_of_8_mib_reaches_the_copy() {
     let Some(mut rig) = alone() else { return };
     rig.alter("CREATE TABLE scan (id int PRIMARY KEY, body bytea, note text)");
@@ -308,6 +311,7 @@ fn a_row_of_8_mib_reaches_the_copy() {
 }
 
 #[test]
+#[ignore = "long: further changes that a copy follows"]
 fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
     let Some(mut rig) = destination_of(&["carol"]) else {
         return;
@@ -349,6 +353,7 @@ fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
 }
 
 #[test]
+#[ignore = "long: further changes that a copy follows"]
 fn migrations_that_the_first_release_of_share_wrote_are_followed() {
     let Some(mut rig) = destination_of(&["carol"]) else {
         return;

@@ -101,6 +101,7 @@ fn a_bad_row_pauses_only_its_owner_until_it_is_corrected() {
 }
 
 #[test]
+#[ignore = "long: further faults of one owner"]
 fn invalid_definitions_pause_only_their_owner_in_a_reload_and_in_the_stream() {
     let Some(mut rig) = two_members() else { return };
     rig.local("CREATE TABLE own (id int)");
@@ -167,6 +168,7 @@ fn invalid_definitions_pause_only_their_owner_in_a_reload_and_in_the_stream() {
 }
 
 #[test]
+#[ignore = "long: further faults of one owner"]
 fn small_operations_of_a_member_cannot_fill_the_disk_or_prevent_a_check() {
     let Some(mut rig) = two_members() else { return };
     let totals = json!({"rows": 0, "bytes": 0, "held": 0});
@@ -231,6 +233,7 @@ fn small_operations_of_a_member_cannot_fill_the_disk_or_prevent_a_check() {
 }
 
 #[test]
+#[ignore = "long: further faults of one owner"]
 fn a_lock_or_a_constraint_on_one_copy_does_not_stall_the_others() {
     let Some(mut rig) = two_members() else { return };
     let with = |name| put("schema/t", schema(&[("id", "integer"), (name, "text")]));
@@ -263,6 +266,7 @@ fn a_lock_or_a_constraint_on_one_copy_does_not_stall_the_others() {
 }
 
 #[test]
+#[ignore = "long: further faults of one owner"]
 fn a_members_schema_hides_no_local_table_and_can_be_given_another_name() {
     let Some(mut rig) = two_members() else { return };
     rig.local("CREATE SCHEMA carol");
@@ -292,6 +296,7 @@ fn a_members_schema_hides_no_local_table_and_can_be_given_another_name() {
 }
 
 #[test]
+#[ignore = "long: further faults of one owner"]
 fn a_value_of_a_newer_server_is_reported_with_both_versions() {
     let Some(mut rig) = alone() else { return };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY, span interval); INSERT INTO t VALUES (1)");

@@ -82,13 +82,13 @@ fn rig_of(needed: &[&str]) -> Option<Rig> {
     Some(with_ledger(servers()?, needed, &[]))
 }
 
-/// Like [`rig_of`], for a test that does not use bob's server.
+/// Starts a ledger and only alice's server.
 fn source_of(needed: &[&str]) -> Option<Rig> {
     let rig = Rig::with_servers(program(), server("alice")?, Server::without_cluster()?);
     Some(with_ledger(rig, needed, &[]))
 }
 
-/// Like [`rig_of`], for a test that does not use alice's server.
+/// Starts a ledger and only bob's server.
 fn destination_of(needed: &[&str]) -> Option<Rig> {
     Some(with_ledger(destination()?, needed, &[]))
 }

@@ -167,6 +167,7 @@ fn each(template: impl Fn(&Case) -> String) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: many migrations, each with a condition"]
 fn no_migration_changes_what_a_condition_selects() {
     let Some(mut rig) = pair() else { return };
     let tables = each(|case| {

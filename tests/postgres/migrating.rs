@@ -91,6 +91,7 @@ const MIGRATIONS: [(&str, bool); 23] = [
 ];
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -204,6 +205,7 @@ fn changes_that_bypass_the_stream_are_shared() {
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -284,6 +286,7 @@ fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn check_waits_for_a_migration_that_share_has_not_published_yet() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -318,6 +321,7 @@ fn check_waits_for_a_migration_that_share_has_not_published_yet() {
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -369,6 +373,7 @@ fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;

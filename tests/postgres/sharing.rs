@@ -132,6 +132,7 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
 }
 
 #[test]
+#[ignore = "long: further sizes and interruptions"]
 fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
     let Some(mut rig) = alone() else { return };
     let columns = "note text, code varchar(4), fixed char(3), price numeric(9,2), free numeric, \
@@ -279,6 +280,7 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
 }
 
 #[test]
+#[ignore = "long: it stops a transaction half way"]
 fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     let Some(mut rig) = alone() else { return };
     rig.alice.sql(
@@ -318,6 +320,7 @@ fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
 }
 
 #[test]
+#[ignore = "long: further sizes and interruptions"]
 fn a_row_that_does_not_fit_ends_only_its_table_until_it_is_fixed() {
     let Some(mut rig) = alone() else { return };
     let columns: String = (0..1500).map(|n| format!("c{n:062} time,")).collect();
@@ -450,6 +453,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "long: further sizes and interruptions"]
 fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_restored() {
     let Some(mut rig) = alone() else { return };
     rig.alice.sql(

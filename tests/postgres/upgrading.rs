@@ -20,12 +20,7 @@ impl Rig {
     pub(crate) fn upgrade_ledger(&mut self, member: &str) {
         let consent = ["upgrade", "consent", "--dir", member];
         self.until("an upgrade", |rig| run(&mut rig.command(&consent)).is_ok());
-        let write = [
-            "submit", "--dir", member, "--as", member, "put", "upgraded", "1",
-        ];
-        self.until("the new format", |rig| {
-            run(&mut rig.command(&write)).is_ok()
-        });
+        self.wait_for_log(member, "the ledger has been upgraded to format 7");
     }
 }
 
@@ -119,7 +114,10 @@ fn copies_and_positions_of_the_first_release_continue() {
     rig.share(&["--tables", "item", "--again"]);
     rig.code_of("the column \"margin\"");
     rig.wait_for_log("share", "alice shares");
-    rig.alter("ALTER TABLE item DROP margin; ALTER TABLE item RENAME name TO title; DELETE FROM item WHERE id = 2");
+    rig.alter(
+        "ALTER TABLE item DROP margin; ALTER TABLE item RENAME name TO title;
+        DELETE FROM item WHERE id = 2",
+    );
     rig.equal("item");
     rig.copy_is(
         &format!("(SELECT title, price FROM consortium.as_of(null::alice.item, {old_height}))"),

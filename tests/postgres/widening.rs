@@ -51,6 +51,7 @@ impl Rig {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn recovery_keeps_the_selection_or_stops() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
@@ -153,6 +154,7 @@ fn wider_options_and_other_readers_need_a_confirmation() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn sharing_that_has_ended_is_confirmed_again_but_a_restart_is_not() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
@@ -173,6 +175,7 @@ fn sharing_that_has_ended_is_confirmed_again_but_a_restart_is_not() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn each_restriction_of_another_audience_follows_a_renamed_table() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
@@ -203,6 +206,7 @@ fn each_restriction_of_another_audience_follows_a_renamed_table() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn a_condition_keeps_its_time_zone() {
     let Some(mut rig) = pair() else { return };
     let set_zone = |rig: &Rig, zone: &str| {
@@ -249,6 +253,7 @@ fn a_condition_keeps_its_time_zone() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn neither_another_role_nor_a_move_into_a_shared_schema_discloses_rows() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);

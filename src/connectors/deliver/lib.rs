@@ -41,8 +41,7 @@ use consortium_health::Health;
 use tokio::sync::mpsc;
 
 pub use self::command::Command;
-pub use self::headers::HeadersError;
-pub use self::headers::parse as parse_headers;
+pub use self::headers::{HeadersError, parse as parse_headers};
 pub use self::sender::Receiver;
 pub use self::store::{Store, StoreError, skip};
 pub use self::webhook::{ContentMode, Webhook, WebhookError};

@@ -13,9 +13,7 @@ use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
 use consortium_client::{Members, Page, TrustRoot};
 use consortium_crypto::PublicKey;
-use consortium_tables::{
-    LargeRow, Unopened, audience_of, decrypt, space_of, split_owner, with_text_key,
-};
+use consortium_tables::{LargeRow, Unopened, audience_of, decrypt, space_of, with_text_key};
 use tokio::time::{Instant, sleep};
 
 use super::halt::{Halt, plain};
@@ -207,16 +205,12 @@ impl LedgerReader {
 
     /// Joins the pieces of a large row of `owner`. Returns `None` if they are missing or invalid.
     pub(super) async fn fetch(&self, owner: &str, head: &LargeRow) -> Result<Option<String>, Halt> {
-        if split_owner(owner).is_none() {
-            return Ok(head.fetch(owner, &self.members, &self.rules).await?);
-        }
-
         let version = |key, from| async move {
             let limit = 1;
             let query = |key| Query::History { key, from, limit };
             Ok(self.read(key, query, State::Since(0)).await?.1)
         };
-        head.fetch_with(owner, version).await
+        head.fetch(owner, version).await
     }
 
     /// Returns a stored row of `owner` as ordinary JSON, fetching its pieces if it is a large row.

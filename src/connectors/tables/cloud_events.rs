@@ -228,7 +228,7 @@ async fn object<F: Future<Output = Result<Option<Version>, AskError>>>(
     if let Some(head) = LargeRow::of(row) {
         let limit = 1;
         let piece = |key, from| read(Query::History { key, from, limit });
-        joined = head.fetch_with(owner, piece).await?;
+        joined = head.fetch(owner, piece).await?;
         row = joined.as_deref().unwrap_or_default().as_bytes();
     }
 

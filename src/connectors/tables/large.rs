@@ -10,8 +10,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::{Query, Version};
-use consortium_client::{AskError, Members, TrustRoot};
+use consortium_application::records::Version;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -132,34 +131,14 @@ impl LargeRow {
         decode(&whole).ok_or("the pieces do not contain a valid row")
     }
 
-    /// Reads the row's pieces from the ledger and joins them. Returns `None` if they are invalid or
-    /// no longer retained.
-    ///
-    /// # Errors
-    ///
-    /// Fails if [`Members::query`] fails.
-    pub async fn fetch(
-        &self,
-        owner: &str,
-        members: &Members,
-        rules: &TrustRoot,
-    ) -> Result<Option<String>, AskError> {
-        let version = |key, from| async move {
-            let limit = 1;
-            let page = members.query(Query::History { key, from, limit }, rules);
-            let entry = page.await?.answer.entries.pop();
-            Ok(entry.and_then(|entry| entry.version))
-        };
-        self.fetch_with(owner, version).await
-    }
-
-    /// Like [`LargeRow::fetch`], but reads the pieces with `version`. That function gets a key and
-    /// the number of a version, or `None` for the newest one, and returns that version decrypted.
+    /// Reads the row's pieces and joins them. Returns `None` if they are invalid or no longer
+    /// retained. `version` gets a key and the number of a version, or `None` for the newest one,
+    /// and returns that version decrypted.
     ///
     /// # Errors
     ///
     /// Returns the first error of `version`.
-    pub async fn fetch_with<E, F: Future<Output = Result<Option<Version>, E>>>(
+    pub async fn fetch<E, F: Future<Output = Result<Option<Version>, E>>>(
         &self,
         owner: &str,
         version: impl Fn(Bytes, Option<u64>) -> F,

@@ -31,8 +31,7 @@ mod types;
 mod tests;
 
 pub use self::audience::{DELETED, audience_of, is_audience_name, schema_name, split_owner};
-pub use self::cloud_events::row_events;
-pub use self::cloud_events::{RowEvent, RowEvents, page_since};
+pub use self::cloud_events::{RowEvent, RowEvents, page_since, row_events};
 pub use self::event_order::EventOrder;
 pub use self::large::{LargeRow, PIECES_MAX, Piece, ROW_BYTES_MAX};
 pub use self::part::{Change, Flaw, Part, PartError, Stamp};
@@ -43,5 +42,4 @@ pub use self::position::{Position, Totals, Unfinished};
 pub use self::row::Row;
 pub use self::schema::{Column, REASON_BYTES_MAX, Schema, TABLES_EVER_MAX, TABLES_MAX};
 pub use self::sealed::{OpenedPart, SealedPart, Unopened, decrypt, stored_key_of, with_text_key};
-pub use self::types::split_modifiers;
-pub use self::types::{is_portable, keeps_text};
+pub use self::types::{is_portable, keeps_text, split_modifiers};

@@ -33,7 +33,7 @@ pub struct Part {
     /// The pieces of large rows. The rows themselves are among the changes of this part, or of a
     /// later part of the same transaction.
     pub pieces: Vec<Piece>,
-    /// The invalid values, which only the `…_with_flaws` functions accept.
+    /// The invalid values.
     pub flaws: Vec<Flaw>,
 }
 
@@ -124,22 +124,15 @@ impl Part {
         event: &Event,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, Self>, PartError> {
-        let parts = Self::of_event_with_flaws(event, is_wanted);
+        let Some(Operation::Transact(transaction)) = Self::operation_of(event) else {
+            return Ok(BTreeMap::new());
+        };
+
+        let parts = Self::of_transaction(&transaction, &event.result.value, is_wanted);
         match parts.values().find_map(|part| part.flaws.first()) {
             Some(flaw) => Err(flaw.error.clone()),
             None => Ok(parts),
         }
-    }
-
-    /// Like [`Part::of_event`], but lists invalid values in `flaws` instead of failing.
-    pub fn of_event_with_flaws(
-        event: &Event,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> BTreeMap<String, Self> {
-        let Some(Operation::Transact(transaction)) = Self::operation_of(event) else {
-            return BTreeMap::new();
-        };
-        Self::of_transaction(&transaction, &event.result.value, is_wanted)
     }
 
     /// Returns the operation of `event`, unless it was rejected or is one of `kv`.
@@ -155,7 +148,8 @@ impl Part {
         Operation::from_bytes(&bytes?).ok()
     }
 
-    /// Like [`Part::of_event_with_flaws`], for a transaction and the text of its result.
+    /// Returns the table changes of an executed transaction by owner, with any invalid values in
+    /// `flaws`. `result` is the text of its result.
     pub fn of_transaction(
         transaction: &Transaction,
         result: &str,
@@ -214,30 +208,13 @@ impl Part {
     }
 
     /// Adds an entry from a listing of the state, treating a row as newly inserted.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the entry is invalid or its version is no longer retained.
-    pub fn add_entry(&mut self, entry: &Entry) -> Result<(), PartError> {
-        let changes = self.changes.len();
-        let flaws = self.flaws.len();
-        self.add_entry_with_flaws(entry);
-
-        let Some(flaw) = self.flaws.drain(flaws..).next() else {
-            return Ok(());
-        };
-        self.changes.truncate(changes);
-        Err(flaw.error)
-    }
-
-    /// Like [`Part::add_entry`], but lists an invalid value in `flaws` instead of failing.
-    pub fn add_entry_with_flaws(&mut self, entry: &Entry) {
+    pub fn add_entry(&mut self, entry: &Entry) {
         if let Some((owner, name)) = owner_and_name(&entry.key) {
             self.add_version(owner, name, entry.version.as_ref());
         }
     }
 
-    /// Like [`Part::add_entry_with_flaws`], for the key `name` within the space of `owner`.
+    /// Adds the listed `version` of the key `name` within the space of `owner`.
     pub fn add_version(&mut self, owner: &str, name: &str, version: Option<&Version>) {
         let Some(place) = Place::within(name) else {
             let value = version.and_then(|version| version.value.as_ref());

@@ -108,8 +108,8 @@ impl<'a> Row<'a> {
         String::from_utf8(json).expect("JSON must be UTF-8")
     }
 
-    /// Like [`Row::by_name`], but with the null columns, because the receiver of an event could
-    /// take a missing column for an unchanged one. A value that was left out is unknown, not null.
+    /// Returns the row for an event. It has the null columns, because the receiver could take a
+    /// missing column for an unchanged one. A value that was left out is unknown, not null.
     pub(super) fn with_nulls(&self) -> serde_json::Value {
         let object = self.write(serde_json::value::Serializer, |column| &column.name);
         let mut object = object.expect("a row must serialise to JSON");

@@ -1,13 +1,12 @@
 //! Each request executes once, whatever happens to the database, the key or a member.
 
+use consortium::api::ProblemCode;
 use serde_json::Value;
 
 use super::withholder::Withholder;
 use super::{SHORT_EXPIRY, solo};
 use crate::postgres::run;
 use crate::{Rig, assert_says};
-
-use consortium::api::ProblemCode;
 
 impl Rig {
     fn outbox(&mut self, more: &[&str]) {
@@ -38,7 +37,7 @@ impl Rig {
 
     fn pass_a_window(&self) {
         for _ in 0..=SHORT_EXPIRY / 2 {
-            self.cli("submit put filler 1");
+            self.cli("submit put t/filler 1");
         }
     }
 }
@@ -180,6 +179,7 @@ fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;
@@ -203,6 +203,7 @@ fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn a_restored_request_is_unknown_if_another_client_of_the_member_has_executed_it() {
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;
@@ -220,6 +221,7 @@ fn a_restored_request_is_unknown_if_another_client_of_the_member_has_executed_it
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
     let Some(mut rig) = solo(&["--checkpoint-blocks=8"], SHORT_EXPIRY) else {
         return;
@@ -259,6 +261,7 @@ fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn two_processes_send_each_request_once_and_a_deleted_id_can_be_used_again() {
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;

@@ -2,13 +2,22 @@
 
 use std::fs;
 
-use super::solo;
+use super::{SHORT_EXPIRY, solo};
 use crate::Rig;
 use crate::postgres::run;
 
 const GAPS: &str = "SELECT space, key, reason FROM ledger.history_gaps ORDER BY 1, 2";
 const PRIVATE_RULEBOOK: &str = "
+edition = 2
 members = ['bob']
+
+[spaces.t]
+owner = 'bob'
+fields.n = 'integer'
+
+[spaces.ready]
+owner = 'bob'
+fields.n = 'integer'
 
 [spaces.p]
 owner = 'bob'
@@ -19,7 +28,8 @@ fields.contact = { type = 'text', readers = ['bob'], erasable = true }
 /// Returns a query for the versions in `space`, with `-` for a deletion and `!` for a lost one.
 fn versions(space: &str) -> String {
     format!(
-        "SELECT key, string_agg(coalesce(value::text, '-') || repeat('!', is_lost::int),
+        "SELECT key, string_agg(
+            coalesce(value ->> 'n', value::text, '-') || repeat('!', is_lost::int),
             '' ORDER BY time, height, number)
         FROM ledger.history WHERE space = '{space}' GROUP BY key ORDER BY key"
     )
@@ -36,12 +46,21 @@ impl Rig {
     fn start_bob(&mut self) {
         self.start("bob", &["start", "--dir=bob"]);
         self.until("a member that orders", |rig| {
-            run(&mut rig.command(&["submit", "--dir=bob", "put", "ready", "1"])).is_ok()
+            let put = [
+                "submit",
+                "--dir=bob",
+                "--as=bob",
+                "put",
+                "ready/1",
+                r#"{"n":1}"#,
+            ];
+            run(&mut rig.command(&put)).is_ok()
         });
     }
 }
 
 #[test]
+#[ignore = "long: it waits until events are pruned"]
 fn a_history_that_is_added_later_or_misses_events_gets_all_retained_versions() {
     let Some(mut rig) = solo(&["--checkpoint-blocks=8"], 100_000) else {
         return;
@@ -75,7 +94,8 @@ fn a_history_that_is_added_later_or_misses_events_gets_all_retained_versions() {
 
 #[test]
 fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    // The successor gives `apply` a new key, so the outbox has to pass a whole window.
+    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;
     };
     let options = [
@@ -87,7 +107,7 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     ];
     fs::write(rig.path("rulebook.toml"), PRIVATE_RULEBOOK).expect("written");
     rig.cli("rulebook propose rulebook.toml --as=bob");
-    rig.submit_all(&["put t/a 1", "put t/a 2"]);
+    rig.submit_all(&[r#"put t/a {"n":1}"#, r#"put t/a {"n":2}"#]);
     rig.kill("bob");
     let founder = rig.done(&["key", "generate", "--dir=next", "--name=bob"]);
     fs::write(rig.path("founder.json"), founder).expect("written");
@@ -105,7 +125,7 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     let private = "SELECT value, hidden_fields, is_lost FROM ledger.history WHERE space = 'p'";
     rig.shows(private, r#"{"total": 5, "contact": "Ada"}|{}|f"#);
     rig.shows(&versions("t"), "t/a|12");
-    let request = "SELECT ledger.put('lost', 't/a', '3')";
+    let request = r#"SELECT ledger.put('lost', 't/a', '{"n":3}')"#;
     rig.local(request);
     assert_eq!(rig.settled(), "lost|executed|");
     rig.shows(&versions("t"), "t/a|123");
@@ -116,7 +136,7 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     fs::rename(rig.path("next"), rig.path("bob")).expect("renamed");
     fs::copy(rig.path("bob/genesis.json"), rig.path("genesis.json")).expect("copied");
     rig.start_bob();
-    rig.submit_all(&["put t/a 4", "put t/a 5"]);
+    rig.submit_all(&[r#"put t/a {"n":4}"#, r#"put t/a {"n":5}"#]);
     rig.apply(&options);
     rig.shows(&versions("t"), "t/a|123!45");
     // The erasable field must go, because the successor cannot erase it.

@@ -106,7 +106,8 @@ impl Rig {
     /// Makes blocks until the members have pruned the next event that bob's database needs.
     fn prune(&mut self) {
         let next = self.local("SELECT state ->> 'next' FROM consortium.spaces");
-        let padding = format!("submit put padding {}", "x".repeat(100_000));
+        self.cli("space create padding/ --writers bob");
+        let padding = format!("submit put padding/1 {}", "x".repeat(100_000));
         self.until("pruned events", |rig| {
             rig.cli(&padding);
             let asked = run(&mut rig.command(&["tail", "--from", &next, "--dir=bob"]));

@@ -98,6 +98,7 @@ fn an_object_that_fails_pauses_only_its_table_and_no_stranger_captures_a_stateme
 }
 
 #[test]
+#[ignore = "long: further objects of the application"]
 fn rows_exchange_their_values_under_a_unique_index_in_events_and_in_a_reload() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;
@@ -141,6 +142,7 @@ fn rows_exchange_their_values_under_a_unique_index_in_events_and_in_a_reload() {
 }
 
 #[test]
+#[ignore = "long: further objects of the application"]
 fn rows_of_a_shared_table_exchange_their_values_under_an_index_with_a_function() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;

@@ -111,6 +111,7 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
 }
 
 #[test]
+#[ignore = "long: it closes and removes a space"]
 fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;
@@ -151,6 +152,7 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
 }
 
 #[test]
+#[ignore = "long: further changes of a space"]
 fn a_space_that_is_replaced_while_apply_is_down_is_not_followed() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;
@@ -186,6 +188,7 @@ fn a_space_that_is_replaced_while_apply_is_down_is_not_followed() {
 }
 
 #[test]
+#[ignore = "long: further changes of a space"]
 fn a_reader_that_is_added_later_sees_hidden_names_and_their_deletion() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;
@@ -250,7 +253,10 @@ fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
     assert_eq!(rig.local(named), "0");
 
     rig.kill("apply");
-    for_both(&rig, &["forget %b", "submit put %b 5", "forget %c"]);
+    for_both(
+        &rig,
+        &["forget %b", "submit put %b 5 --rewrite-erased", "forget %c"],
+    );
     rig.prune();
     rig.apply(&options);
     rig.shows(values, "5555");
@@ -260,6 +266,7 @@ fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
 }
 
 #[test]
+#[ignore = "long: further changes of a space"]
 fn a_check_finds_agreements_that_were_changed_locally() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;

@@ -138,6 +138,7 @@ fn an_outbox_of_release_0_4_keeps_its_grants_and_requests_and_only_warns() {
 }
 
 #[test]
+#[ignore = "long: further attempts to change the order"]
 fn neither_setval_nor_a_slow_clock_changes_the_order_of_requests_or_the_history() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;

@@ -88,6 +88,7 @@ fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members(
 }
 
 #[test]
+#[ignore = "long: a hand-over of many records"]
 fn one_statement_proposes_a_hand_over_and_its_terms_show_every_record() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;

@@ -23,7 +23,7 @@ pub(super) async fn fetch(
 ) -> Result<Joined, Failure> {
     let pieces = &RefCell::new(Vec::new());
     let read = &read;
-    // `fetch_with` asks for the pieces in order, and the only other versions are deletions.
+    // `fetch` asks for the pieces in order, and the only other versions are deletions.
     let version = |key: Bytes, from| async move {
         let limit = 1;
         let version = read(Query::History { key, from, limit }).await?;
@@ -36,7 +36,7 @@ pub(super) async fn fetch(
         Ok::<_, Failure>(version)
     };
 
-    let json = head.fetch_with(owner, version).await?.ok_or_else(|| {
+    let json = head.fetch(owner, version).await?.ok_or_else(|| {
         Failure::refused(
             ErrorName::InvalidRow,
             "the pieces of this large row are invalid or no longer retained",

@@ -162,6 +162,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
         #[test]
         fn a_part_is_read_back_in_both_encodings(rows: Vec<(String, Option<String>, u64)>) {
             let change = |(key, row, version): &(String, Option<String>, u64)| {

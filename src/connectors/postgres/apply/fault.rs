@@ -208,7 +208,7 @@ pub(super) fn summary(error: &DbError) -> String {
     }
 }
 
-/// Like [`summary`], but leaves out a message that can quote a value. The text reaches the member's
+/// Describes `error` without any message that can quote a value. The text reaches the member's
 /// health report, which other companies may read.
 pub(super) fn without_values(error: &DbError) -> String {
     let code = error.code().code();

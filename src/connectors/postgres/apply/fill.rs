@@ -125,7 +125,7 @@ impl Filled {
             position: None,
         });
 
-        filled.part.add_entry_with_flaws(entry);
+        filled.part.add_entry(entry);
         filled.position = filled.part.position.take().or(filled.position.take());
         Ok(())
     }

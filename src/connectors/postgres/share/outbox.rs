@@ -525,7 +525,7 @@ impl<'a> Outbox<'a> {
         self.send_deleting(Vec::new()).await
     }
 
-    /// Like [`Self::send`], but the operation also deletes these keys, given as they are stored.
+    /// Sends the next operation, which also deletes these keys, given as they are stored.
     async fn send_deleting(&mut self, stored_keys: Vec<Bytes>) -> Result<(), Halt> {
         let most = if self.is_careful() { 1 } else { UNDER_WAY_MAX };
         while self.under_way.len() >= most || self.window.is_full() {

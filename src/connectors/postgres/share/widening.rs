@@ -49,7 +49,8 @@ pub(super) fn of_own_tables(
             let overlaps = table.overlaps(origin.oid);
             let is_new = !entries.get(its_name).is_some_and(Entry::is_live);
             let has_its_rows = its_name == name || overlaps && is_new;
-            if !has_its_rows || table.is_held() {
+            // A change to a publication that shares partitions must not silently end their table.
+            if !has_its_rows || table.is_held() && publication.is_none() {
                 continue;
             }
 

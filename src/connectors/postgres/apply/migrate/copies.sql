@@ -74,7 +74,7 @@ EXCEPTION WHEN data_exception OR syntax_error OR program_limit_exceeded OR inter
     RETURN false;
 END $$;
 
--- These call the function with three arguments, which setup-restores.sql creates.
+-- These call the function with three arguments, which restores.sql creates.
 CREATE OR REPLACE FUNCTION consortium.as_of(anyelement, bigint) RETURNS SETOF anyelement
     LANGUAGE sql STABLE AS 'SELECT * FROM consortium.as_of($1, $2, NULL)';
 CREATE OR REPLACE FUNCTION consortium.as_of(anyelement, timestamptz) RETURNS SETOF anyelement

@@ -113,12 +113,12 @@ pub(super) async fn spaces(client: &Client) -> Result<(), Halt> {
 
 const AGREEMENT_STEPS: [(Mark, &str); 2] = [
     (
-        Mark::Table("agreement_changes"),
-        include_str!("agreement-changes.sql"),
-    ),
-    (
         Mark::Column("agreements", "title"),
         include_str!("titles.sql"),
+    ),
+    (
+        Mark::Table("agreement_changes"),
+        include_str!("agreement-changes.sql"),
     ),
 ];
 
@@ -140,7 +140,7 @@ pub(super) async fn has_agreements(client: &Client) -> Result<bool, Halt> {
 /// Completes the objects of the outbox.
 pub(super) async fn outbox(client: &Client) -> Result<(), Halt> {
     let has_set = "to_regprocedure('ledger.set(text, text, jsonb, jsonb)') IS NOT NULL";
-    let has_view = "pg_get_viewdef('ledger.outbox'::regclass) LIKE '%executed IS NOT NULL%'";
+    let has_view = "pg_get_viewdef(to_regclass('ledger.outbox')) LIKE '%executed IS NOT NULL%'";
     let steps = [
         (
             Mark::Table("known_writers"),

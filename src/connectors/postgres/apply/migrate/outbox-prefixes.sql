@@ -8,11 +8,6 @@ ALTER TABLE consortium.outbox
 CREATE INDEX ON consortium.requests (number) WHERE code = 'waiting';
 CREATE INDEX ON consortium.requests (number) WHERE code = 'lost';
 
-CREATE OR REPLACE VIEW ledger.outbox AS
-    SELECT id, operation, key, state, code, message, height, requested_by, requested_at, settled_at,
-        nullif(number, 0) AS number
-    FROM consortium.requests;
-
 -- The roles that could call each function at the last review. Unlike privileges, these rows survive
 -- every dump.
 CREATE TABLE consortium.known_writers (role text, function text, PRIMARY KEY (role, function));

@@ -160,7 +160,7 @@ async fn fetch(
     Ok(true)
 }
 
-/// Like [`fetch`], for the erasable fields of the `record` that `reference` describes.
+/// Fetches the erasable fields of the `record` that `reference` describes.
 async fn fetch_fields(
     plan: &Plan<'_>,
     table: Table<'_>,

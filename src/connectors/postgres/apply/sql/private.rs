@@ -413,7 +413,7 @@ impl Table<'_> {
             .await
     }
 
-    /// Like [`Table::withhold`], for the history.
+    /// Withholds the erasable fields from the versions in the history.
     pub(super) async fn withhold_history(
         self,
         keys: Option<&[&[u8]]>,

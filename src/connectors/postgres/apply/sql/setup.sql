@@ -1,4 +1,5 @@
--- The objects for spaces and agreements. outbox/setup.sql adds the outbox.
+-- The tables for spaces and agreements, which the scripts in migrate/ complete. outbox/setup.sql
+-- adds the outbox.
 CREATE SCHEMA ledger;
 
 -- The position in the event stream and the state of each table, as JSON.
@@ -6,11 +7,6 @@ CREATE TABLE consortium.spaces (
     is_one boolean PRIMARY KEY DEFAULT true CHECK (is_one),
     state jsonb NOT NULL
 );
-CREATE VIEW ledger.spaces AS
-    SELECT name, it ->> 'prefix' AS prefix, it ->> 'condition' AS state,
-        greatest((s.state ->> 'height')::bigint, (it ->> 'height')::bigint) AS height,
-        ARRAY(SELECT jsonb_array_elements_text(it -> 'closed')) AS closed
-    FROM consortium.spaces s, jsonb_each(s.state -> 'tables') t(name, it);
 
 -- The table of a space has the columns from `key` to `reference`. `stored_key` is set if the ledger
 -- may know the entry by another key, and `reference` if a forgettable value is or will be here.
@@ -61,10 +57,3 @@ CREATE TABLE consortium.agreements (
     time timestamptz NOT NULL
 );
 CREATE INDEX ON consortium.agreements (state);
--- An expiry has no event.
-CREATE VIEW ledger.agreements AS
-    SELECT id,
-        CASE WHEN state = 'open' AND deadline <= now() THEN 'expired' ELSE state END AS state,
-        proposer, parties, waiting_for, deadline, transaction, key, value, raw, problem, height,
-        time
-    FROM consortium.agreements;

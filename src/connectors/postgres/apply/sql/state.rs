@@ -169,7 +169,7 @@ impl Space {
         self.miss_versions_from(time_us);
     }
 
-    /// Like [`Space::miss_from`], if the last reload has included those changes.
+    /// Notes that the history may lack versions from the time `time_us` on.
     pub(super) fn miss_versions_from(&mut self, time_us: u64) {
         if self.has_history {
             let after_us = time_us.saturating_sub(1);

@@ -449,7 +449,7 @@ impl Table<'_> {
             .await
     }
 
-    /// Like [`Table::erase`], for the history.
+    /// Removes the erased values from the versions in the history.
     pub(super) async fn erase_history(self, erased: Erased<'_>, why: &str) -> Result<(), Trouble> {
         let scope = format!("space = {}", self.literal());
         self.erase_with(HISTORY, &scope, "is_deleted", erased, why)

@@ -1,9 +1,9 @@
 //! Holds back the requests that wait for a person, and those that must not overtake them.
 //!
 //! A request waits if its confidential space needs an owner's or the operator's action, if the
-//! ledger needs an upgrade, or if its outcome is unknown. Any partner can block a space, so the other
-//! requests continue, unless they have a key in common with one that waits. All holds are dropped
-//! at intervals, and the requests are then tried again in order.
+//! ledger needs an upgrade, or if its outcome is unknown. Any partner can block a space, so the
+//! other requests continue, unless they have a key in common with one that waits. All holds are
+//! dropped at intervals, and the requests are then tried again in order.
 //!
 //! Invariants:
 //! - Requests for one key execute in order, even if some of them wait.
