@@ -129,6 +129,7 @@ fn objects(ledger: &Ledger, folder: &str, end: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: the test of every kind of store also has two writers"]
 fn two_members_archive_at_once_and_the_ledger_goes_on_after_all_are_gone() {
     let (mut ledger, height) = written(two_or_more(), 34);
     let done = archive(&ledger, "kept", &[0, 1], &[]);
@@ -217,6 +218,7 @@ fn successor(ledger: &mut Ledger) {
     });
     let named = ["key", "generate", "--dir", "new", "--name", "alice"];
     ledger.place.done(&named);
+    ledger.place.open_api("new");
     let shown = ledger.place.json(&["key", "show", "--dir", "new"]);
     assert_eq!(shown["name"], "alice");
     let made = ledger.place.json(&words);
