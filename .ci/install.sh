@@ -1,4 +1,9 @@
-# Functions that install missing tools. Source this file in the repository's root.
+# Prepares a build, and defines functions that install missing tools. Source this file in the
+# repository's root.
+
+# Incremental compilation slows a first build by up to a third. It stays on in a checkout that has
+# already used it, because turning it off would compile our crates again.
+compgen -G 'target/debug/incremental/*' >/dev/null || export CARGO_INCREMENTAL=0
 
 need() { command -v "$1" >/dev/null 2>&1; }
 

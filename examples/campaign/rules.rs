@@ -92,7 +92,8 @@ async fn prepare(bank: &[Client], keyring: &Keyring) {
         writers: [Who::Member(BANK.into())].into(),
         ..Rules::default()
     };
-    let rules = RuleSet::from_file(RULES).expect("the rules are valid");
+    let rules =
+        RuleSet::from_file(RULES, consortium_rules::Revision::First).expect("the rules are valid");
     let mut ruled = NewSpace::new(INVOICES[1], access());
     ruled.rule_set = Some(rules.to_bytes().into());
     let plain = ["orders/", INVOICES[0], SECRETS[0]];

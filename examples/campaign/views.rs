@@ -174,7 +174,7 @@ impl Town {
         let genesis = self.run.members.genesis().display().to_string();
         let told = self.json(&["member", "join", "--genesis", &genesis], number);
         let ballot = told["ballot"].as_str().expect("a ballot").to_owned();
-        self.vote(&["member", "approve", &ballot], number);
+        self.vote(&["ballot", "approve", &ballot], number);
         self.run.members.start(number);
         let id = self.id(number);
         self.until_seated(&id, true);

@@ -52,7 +52,7 @@ fn main() -> ExitCode {
 
 fn run(words: &Words) -> Result<Value, Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
-    let packs = Packs::open(dir.path())?;
+    let packs = Packs::open(dir.path(), &|| true)?;
     let mut kv = Kv::new();
     let count = (words.mib << 20) / words.value_bytes as u64;
     let mut height = 0;

@@ -67,12 +67,12 @@ fn check_stored_form(text: &str, book: &Rulebook) {
     let same = Rulebook::parse(&windows).expect("line endings must not matter");
     for (space, other) in book.spaces().iter().zip(same.spaces()) {
         let set = &space.rule_set;
-        let stored = RuleSet::from_large_bytes_in(&set.to_bytes(), set.revision());
+        let stored = RuleSet::from_large_bytes(&set.to_bytes(), set.revision());
         assert_eq!(stored.as_ref(), Some(&other.rule_set));
     }
 }
 
-/// Exports a ledger on which the first space is gone, and the others have a new owner.
+/// Exports a ledger with the rulebook's spaces, both with and without the rulebook's text.
 fn check_export(text: &str, book: &Rulebook) {
     let terms = Vec::from_iter(book.spaces().iter().map(Space::terms));
     export(text, &terms).expect("a rulebook must describe its own spaces");

@@ -39,18 +39,18 @@ fn compile_and_check(input: &[u8]) -> Run {
     let mut parts = input.splitn(3, |byte| *byte == 0xff);
     let source = parts.next().unwrap_or_default();
     let text = String::from_utf8_lossy(source);
-    let is_cases = read_cases(&text).is_ok();
-    let rules = RuleSet::from_bytes_in(source, Revision::NEWEST)
-        .or_else(|| RuleSet::from_file_in(&text, Revision::NEWEST).ok());
+    let is_cases = read_cases(&text, 0, 0).is_ok();
+    let rules = RuleSet::from_bytes(source, Revision::NEWEST)
+        .or_else(|| RuleSet::from_file(&text, Revision::NEWEST).ok());
     let Some(rules) = rules.filter(|rules| !rules.rules().is_empty()) else {
         return Run::accepted_if(is_cases);
     };
     assert_eq!(
-        RuleSet::from_bytes_in(&rules.to_bytes(), Revision::NEWEST).as_ref(),
+        RuleSet::from_bytes(&rules.to_bytes(), Revision::NEWEST).as_ref(),
         Some(&rules)
     );
     assert_eq!(
-        RuleSet::from_file_in(&rules.to_file(), Revision::NEWEST).as_ref(),
+        RuleSet::from_file(&rules.to_file(), Revision::NEWEST).as_ref(),
         Ok(&rules)
     );
     rules.reads(b"a/");
@@ -70,7 +70,7 @@ fn compile_and_check(input: &[u8]) -> Run {
         "a result must not depend on an earlier check"
     );
     let mut steps = first.1.used();
-    if let Some(earlier) = RuleSet::from_bytes(&rules.to_bytes()) {
+    if let Some(earlier) = RuleSet::from_bytes(&rules.to_bytes(), Revision::First) {
         let (before, now) = (earlier.try_example(&example), rules.try_example(&example));
         steps += before.steps.used() + now.steps.used();
         for (before, now) in before.results.iter().zip(&now.results) {
@@ -111,7 +111,7 @@ fn seeds() -> Vec<Vec<u8>> {
         r#"onForget(written.getDayOfWeek() == 4)"#,
     ];
     let files = expressions.map(|expression| format!("\"a rule\" = '{expression}'"));
-    let stored = RuleSet::from_file(&files[0])
+    let stored = RuleSet::from_file(&files[0], Revision::First)
         .expect("the seed compiles")
         .to_bytes();
     let sources = files.map(String::into_bytes).into_iter().chain([stored]);

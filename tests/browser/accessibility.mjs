@@ -43,7 +43,9 @@ export async function assertAccessible(browser, name, check = async () => {}) {
     const where = `${name} on a ${screen}`;
     assert.ok((await browser.run(() => document.documentElement.scrollWidth)) <= width, where);
     // axe is costly, and the markup is the same at both sizes.
-    if (IS_LONG || screen === "phone") assert.deepEqual(await browser.run(findViolations), [], where);
+    if (IS_LONG || screen === "phone") {
+      assert.deepEqual(await browser.run(findViolations), [], where);
+    }
     await check();
   }
 }

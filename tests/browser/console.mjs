@@ -187,19 +187,20 @@ test("the replication lag is shown and updates itself", async (t) => {
   const file = join(folder, "share-erp.json");
   mkdirSync(folder);
   const report = (status) => {
-    const lag = { lag_rows: 1200, lag_bytes: 3 << 20, lag_seconds: 4.5 };
-    const usual = { verb: "share", database: "erp", running: true, trouble: null };
-    writeFileSync(file, JSON.stringify({ ...usual, ...lag, ...status }));
+    const gauges = { lag_rows: 1200, lag_bytes: 3 << 20 };
+    const lag = { lag_seconds: 90, is_measured: true, gauges };
+    const usual = { command: "share", name: "erp", state: "running" };
+    writeFileSync(file, JSON.stringify({ job: { ...usual, ...lag, ...status } }));
   };
   // A file that is not rewritten soon would mean that the process has died.
   const heartbeat = setInterval(() => utimesSync(file, new Date(), new Date()), 1000);
   t.after(() => clearInterval(heartbeat));
-  report({ database: HOSTILE, trouble: "the row (price 120) is invalid" });
+  report({ name: HOSTILE, problem: "the row (price 120) is invalid", is_measured: false });
   assert.doesNotMatch(await visit("tables", /waiting for the database/), /price/);
   await assertInert();
   assert.doesNotMatch(JSON.stringify(await json(`${ledger.apis[0]}/v1/replication`)), /price/);
   report({});
-  await browser.sees(/share to the ledger\s+erp\s+copying\s+4\.5 s \(1,200 rows, 3 MiB\)/);
+  await browser.sees(/share to the ledger\s+erp\s+copying\s+9\d s \(1,200 rows, 3 MiB\)/);
   await browser.picture("console-tables");
   await visit("", /Replication.*erp/s);
   await visit("table/alice/rate", /Checked.*Replication\s+as alice reports it, not proved.*erp/s);
@@ -371,6 +372,8 @@ test("a space shows its rules, also earlier ones, and its usage", async () => {
 });
 
 test("a confidential space shows its readers, and only what is public of its values", async () => {
+  // With a confidential space, the ledger is no scratch pad any more.
+  await run("bob", "space", "create", "deals/", "--writers", "everybody");
   const readers = ["--readers", "alice,bob", "--writers", "alice"];
   await run("alice", "space", "create", "_private/alice/deals/", ...readers);
   await run("alice", "space", "create", "_private/alice/_tables/bob/", ...readers, "--hide-keys");
@@ -393,7 +396,8 @@ test("a confidential space shows its readers, and only what is public of its val
 
 test("an agreement shows who has accepted it, and its version names all signers", async () => {
   const put = ["put", `deals/${HOSTILE}`, HOSTILE];
-  const said = await run("bob", "agreement", "propose", "--with", "alice,carol", "--for", "7days", ...put);
+  const options = ["--with", "alice,carol", "--for", "7days"];
+  const said = await run("bob", "agreement", "propose", ...options, ...put);
   [agreement] = /[0-9a-f]{64}/.exec(said);
   await settle();
   await run("carol", "agreement", "accept", agreement);

@@ -13,6 +13,8 @@ import { DeskUser, startDesk } from "./desk-user.mjs";
 
 const [ROWS, WRITTEN_AT_ONCE] = [100_000, 1000];
 const RULEBOOK = `
+edition = 2
+
 [spaces.orders]
 owner = "alice"
 writers = ["alice", "bob"]
@@ -37,6 +39,7 @@ stops = { lines = { place = "text", at = "time", load = "decimal" } }
 
 [spaces.notes]
 owner = "alice"
+forgettable = true
 writers = ["alice", "bob"]
 
 [spaces.stock]
@@ -304,7 +307,8 @@ test("two different people approve, and an administrator sees a rulebook's comma
     "notes/1",
     "net 30",
   );
-  write("rulebook.toml", `${RULEBOOK}\n[spaces.returns]\nowner = "bob"\n`);
+  const returns = '[spaces.returns]\nowner = "bob"\nfields.reason = "text"';
+  write("rulebook.toml", `${RULEBOOK}\n${returns}\n`);
   await runAs("bob", "rulebook", "propose", "rulebook.toml");
 
   await signIn("Dispatcher", "managers");

@@ -9,7 +9,14 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 
 import { Guard } from "../../clients/javascript/guard.js";
 import { text, Verifier } from "../../clients/javascript/index.js";
-import { changed, exec, Front, Ledger, until } from "../../clients/javascript/test/support.js";
+import {
+  changed,
+  exec,
+  Front,
+  IS_LONG,
+  Ledger,
+  until,
+} from "../../clients/javascript/test/support.js";
 import { verifyRecordFile } from "../../src/api/page/verifier/record-file.js";
 import { assertAccessible } from "./accessibility.mjs";
 import { Browser } from "./driver.mjs";
@@ -24,14 +31,6 @@ const CHECKED = /Checked in your browser/;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202e";
 const RULEBOOK = `
 edition = 2
-
-[spaces.markup]
-owner = "alice"
-prefix = "<img"
-fields.text = "text"
-
-[spaces.contracts]
-owner = "alice"
 
 [spaces.invoices]
 owner = "alice"
@@ -73,7 +72,7 @@ const LATER_RULEBOOK = RULEBOOK.replace(
 );
 
 const browser = new Browser();
-let ledger;
+let ledger, openAgreement;
 
 const path = (name) => join(ledger.folder, name);
 const write = (name, content) => writeFileSync(path(name), content);
@@ -139,12 +138,17 @@ before(async () => {
   write("contract.pdf", `${"0123456".repeat(400_000)}.`);
   write("forged.pdf", `${"0123456".repeat(400_000)}!`);
   write("scan.pdf", "an invoice");
+
+  // These values have no fields, so the rulebook with its private fields would refuse them.
+  await run("file put contracts/1 contract.pdf --as alice");
+  openAgreement = (await run("file put contracts/2 contract.pdf --with bob --as alice")).trim();
+  await run("submit --as alice put --proof hostile.proof", HOSTILE, HOSTILE);
+
   await adopt(RULEBOOK);
   const invoice = '{"seller":"alice","buyer":"bob","status":"due","total":120.50,"terms":"net 30"}';
   await run("submit --as alice put invoices/1 --attach scan=scan.pdf", invoice);
   await run("disclose invoices/1 --as alice --proof whole.proof");
   await run("disclose invoices/1 --as bob --proof partial.proof");
-  await run("file put contracts/1 contract.pdf --as alice");
   await run("submit --as alice put _private/alice/deals/1", HOSTILE);
 
   await browser.start();
@@ -176,8 +180,7 @@ test("a document matches only if it was written, and has all its bytes", async (
   await assertDocument("contract.proof", "forged.pdf", /not a document in the proof/);
   await browser.picture("verifier-forged");
 
-  const id = await run("file put contracts/2 contract.pdf --with bob --as alice");
-  await run(`agreement show ${id.trim()} --proof open.proof`);
+  await run(`agreement show ${openAgreement} --proof open.proof`);
   await assertDocument("open.proof", "contract.pdf", /shows no document/);
 
   // The agreement may have executed after its proof was made.
@@ -188,19 +191,23 @@ test("a document matches only if it was written, and has all its bytes", async (
 test("each kind of proof is shown, and users' text stays text", async () => {
   await run("file put people/1 scan.pdf --as alice");
   const asText = /<img src=x onerror=alert\(1\)>U\+202E/;
-  const cases = [
-    ["submit --as alice put", [HOSTILE, HOSTILE], asText],
-    ["list contracts/", [], /exactly 1 key under contracts\//],
-    ["history --prefix invoices/", [], /exactly 1 retained version/],
-    ["file get people/1", [], /this forgettable value:.*scan\.pdf/s],
-    ["disclose _private/alice/deals/1 --as bob", [], asText],
-    ["rulebook prove invoices/1", [], /does not compare rules with a rulebook.*consortium verify/],
-  ];
-  for (const [index, [line, more, pattern]] of cases.entries()) {
-    await run(`${line} --proof ${index}.proof`, ...more);
-    await assertProof(`${index}.proof`, pattern);
+  const assertInert = async (name, pattern) => {
+    await assertProof(`${name}.proof`, pattern);
     assert.deepEqual(await browser.texts("main :is(img, a[href])"), []);
-    await browser.picture(`verifier-kind-${index}`);
+    await browser.picture(`verifier-kind-${name}`);
+  };
+  await assertInert("hostile", asText);
+
+  const cases = [
+    ["list contracts/", /exactly 1 key under contracts\//],
+    ["history --prefix invoices/", /exactly 1 retained version/],
+    ["file get people/1", /this forgettable value:.*scan\.pdf/s],
+    ["disclose _private/alice/deals/1 --as bob", asText],
+    ["rulebook prove invoices/1", /does not compare rules with a rulebook.*consortium verify/],
+  ];
+  for (const [index, [line, pattern]] of cases.entries()) {
+    await run(`${line} --proof ${index}.proof`);
+    await assertInert(index, pattern);
   }
 
   await assert.rejects(run("get nothing --proof absent.proof"), /is proved absent/);

@@ -84,7 +84,7 @@ fn read_all(place: &Place, expected: &Value) -> Vec<(String, i32, Vec<u8>)> {
 /// Moves the ledger to the newest format, and checks that the `expected` reads do not notice.
 pub(crate) fn upgrade(place: &Place, expected: &Value) {
     // The first new block expires old history in any format, so the comparison starts after it.
-    place.run(&words("submit --as bob del bob/nothing --dir ledger"));
+    place.done(&words("upgrade consent --dir ledger/bob"));
     let before = read_all(place, expected);
 
     let status = place.json(&words("upgrade consent --dir ledger"));

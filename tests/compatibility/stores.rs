@@ -20,6 +20,7 @@ const MEMBERS: usize = 4;
 const ROTATION_BLOCKS: usize = 16;
 
 #[test]
+#[ignore = "long: the same ledger as with sled, whose engine the later formats test"]
 fn a_ledger_of_the_first_release_goes_on_with_its_tables_in_redb() {
     goes_on("redb");
 }
@@ -38,6 +39,7 @@ fn a_ledger_of_format_2_is_upgraded_with_its_names_spaces_history_and_proofs() {
     stands_where_it_stood(&place);
     says_what_it_said(&place);
     repeats_its_answers(&place);
+    repeats_its_id(&place);
     let put = |key: &str| format!("submit --key {key} put invoices/20 due");
     needs_upgrade(&place, &put("billing"));
 

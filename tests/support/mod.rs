@@ -116,7 +116,7 @@ impl Place {
         assert_error(&err(&output), expected);
     }
 
-    /// Founds a scratch pad in the directory `ledger` with the options `more`, and leaves it stopped.
+    /// Founds a stopped scratch pad in the directory `ledger`, with the options `more`.
     pub(crate) fn found(&self, more: &[&str]) {
         self.done(&[&["dev", "--no-start", "--dir", "ledger"], more].concat());
     }

@@ -59,6 +59,7 @@ fn the_desk_shows_all_types_rights_and_100_000_rows() {
 }
 
 #[test]
+#[ignore = "long: a variation of importing a file"]
 fn a_person_corrects_and_saves_the_layout_of_an_import() {
     let what = "the layout of an import";
     if has_browser(what) && has_axe(what) {
@@ -82,6 +83,7 @@ fn the_page_is_a_console_for_operators_and_auditors() {
 }
 
 #[test]
+#[ignore = "long: a second tour of the console"]
 fn the_page_has_tables_search_history_terms_and_documents_for_a_clerk() {
     let what = "the page for a clerk";
     if has_browser(what) && has_axe(what) {

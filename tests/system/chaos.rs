@@ -128,6 +128,7 @@ fn all_members_killed_at_once_go_on_with_what_was_acknowledged() {
 
 /// A member says more the further its start is; at each of these lines it is killed.
 #[test]
+#[ignore = "long: a variation of members that are killed"]
 fn a_member_killed_while_it_starts_starts_again() {
     // The test mostly waits for log lines, and an unlimited load would keep the members busy.
     let per_second = tiered(NonZeroU32::new(20), None);
@@ -204,6 +205,7 @@ fn slow_links_slow_it_down_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "long: a variation of a paused member"]
 fn one_slow_member_does_not_hold_up_the_others() {
     let (run, links) = linked();
     let follower = (run.members.leader() + 1) % MEMBERS;
@@ -249,6 +251,7 @@ fn a_leader_that_hears_nobody_is_replaced() {
 }
 
 #[test]
+#[ignore = "long: a variation of a leader that is cut off"]
 fn halves_wait_for_each_other_and_go_on() {
     let (run, links) = linked();
     for (from, row) in links.0.iter().enumerate() {
@@ -268,6 +271,7 @@ fn halves_wait_for_each_other_and_go_on() {
 }
 
 #[test]
+#[ignore = "long: the network's tests also send faulty frames"]
 fn a_changed_bit_drops_the_link_and_nothing_else() {
     let (run, links) = linked();
     for _ in 0..2 {

@@ -372,6 +372,7 @@ fn killed(place: &Place, number: usize) {
 }
 
 #[test]
+#[ignore = "long: the node's tests also prune and start from a checkpoint"]
 fn members_checkpoint_prune_and_start_behind_it() {
     let place = Place::new();
     let _dev = start(&place);

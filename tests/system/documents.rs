@@ -270,6 +270,7 @@ impl Ledger {
 }
 
 #[test]
+#[ignore = "long: a variation of documents in agreements"]
 fn one_agreement_hands_over_packs_with_a_log_that_the_members_store() {
     let (ledger, log) = with_rulebook("alice,bob", RULEBOOK);
     for key in ["B1/1", "B1/2"] {
@@ -429,7 +430,7 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
     // Documents are never closed before their records, even if those lie just above the prefix.
     let early = "space close alice/_documents/packs/2027/1/ --archive books";
     ledger.fails(early, 1, "not_closed: packs/2027/1/ is not closed");
-    let below = "space close packs/2027/1/ --archive books --as alice";
+    let below = "space close packs/2027/1/ --archive books --force --as alice";
     let notes = ledger.notes(below);
     assert!(notes.contains("packs/2027/1, which stays open"), "{notes}");
     ledger.fails(early, 1, "not_closed: packs/2027/1 is not closed");
@@ -492,6 +493,7 @@ fn forgetting_a_record_erases_its_own_documents_and_no_others() {
 }
 
 #[test]
+#[ignore = "long: combines documents with private fields, erasures and closings"]
 fn only_the_parties_can_read_a_document_in_a_private_field() {
     let rulebook = "\
 edition = 2
@@ -568,7 +570,11 @@ scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
     let put = r#"put invoices/2 {"seller":"carol","buyer":"alice"} --attach scan=log"#;
     ledger.done(&format!("submit {put} --as alice"));
     ledger.done("space close invoices/2 --archive books --as alice");
-    let notes = ledger.notes("forget invoices/2 --as carol");
+    let forget = Vec::from_iter("forget invoices/2 --as carol --dir ledger".split(' '));
+    let output = ledger.place.run(&forget);
+    let notes = err(&output);
+    assert_eq!(code(&output), 1, "{notes}");
+    assert!(notes.contains("erasure_incomplete"), "{notes}");
     assert!(notes.contains("only alice, bob can erase"), "{notes}");
     assert!(notes.contains("ask alice, bob to run this"), "{notes}");
     assert_eq!(notes.matches("file erase --pieces").count(), 1, "{notes}");

@@ -28,11 +28,13 @@ const ENOUGH: usize = 3 * SIZE.clients * SIZE.under_way;
 const VERIFY: &str = "verify --genesis ledger/genesis.json";
 
 #[test]
+#[ignore = "long: most other tests use this engine"]
 fn certified_proves_and_survives() {
     proves_and_survives("--group-engine certified");
 }
 
 #[test]
+#[ignore = "long: the test of finished rounds also runs this engine"]
 fn quorum_broadcast_proves_and_survives() {
     proves_and_survives("--group-engine quorum-broadcast");
 }
@@ -44,6 +46,7 @@ fn snowball_proves_and_survives() {
 
 #[test]
 #[cfg(feature = "hbbft")]
+#[ignore = "long: a variation of a committee without a leader"]
 fn honeybadger_proves_and_survives() {
     proves_and_survives("--group-engine honeybadger");
 }

@@ -153,6 +153,7 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
 }
 
 #[test]
+#[ignore = "long: repeats the erasure from an archive for each kind of store"]
 fn every_kind_of_store_keeps_a_value_until_it_is_forgotten() {
     let installed = [Store::s3(), Store::azure(), Some(Store::google())];
     let (ledger, member) = (start(consortium_testing::members()), "ledger/member-0");

@@ -25,6 +25,7 @@ fn roles(place: &Place) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: a variation of a frozen leader"]
 fn a_submission_is_answered_whichever_follower_is_frozen() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);
@@ -57,6 +58,7 @@ fn submissions_are_answered_while_the_leader_is_frozen() {
 }
 
 #[test]
+#[ignore = "long: a variation of a frozen leader"]
 fn executed_at_one_member_ends_with_one_copy_on_the_chain() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);

@@ -99,7 +99,7 @@ fn a_book_in_a_directory_is_repaired_and_erased() {
 }
 
 #[test]
-#[ignore = "long: the next test covers S3, and the previous one these steps"]
+#[ignore = "long: the previous test takes these steps with a directory"]
 fn a_book_in_s3_is_repaired_and_erased() {
     if let Some(store) = Store::s3_without_versions() {
         walk_through_loss_repair_and_erasure(store.url, &store.settings, |_, it| store.empty(it));
@@ -120,6 +120,7 @@ fn delete_versions(store: &Store, part: &str) {
 }
 
 #[test]
+#[ignore = "long: the next test also has a bucket with versions"]
 fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_buckets() {
     let (Some(store), Some(other_server)) = (Store::s3(), Store::s3()) else {
         return;
@@ -302,6 +303,7 @@ fn a_successor_erases_its_own_copy_and_not_that_of_its_predecessor() {
 }
 
 #[test]
+#[ignore = "long: the tests of the procedure discard a book too"]
 fn cancelled_books_are_discarded_after_another_closing_and_the_last_keeper_is_named() {
     let place = Place::new();
     let scene = Scene {

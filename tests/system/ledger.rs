@@ -77,6 +77,7 @@ fn no_byte_of_a_proof_can_change() {
 }
 
 #[test]
+#[ignore = "long: the chaos tests also kill all members"]
 fn a_dev_whose_members_were_all_killed_starts_again_with_what_was_acknowledged() {
     let place = Place::new();
     let dev = Dev::with_members(&place, 4, &[]);

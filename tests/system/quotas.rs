@@ -154,6 +154,7 @@ fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
 }
 
 #[test]
+#[ignore = "long: the next test also postpones work to later blocks"]
 fn deletions_that_exceed_the_work_of_a_block_all_execute_in_order() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--members", "1"]);

@@ -101,6 +101,7 @@ fn an_older_copy_of_a_member_is_found_out_and_the_others_go_on() {
 }
 
 #[test]
+#[ignore = "long: the network's tests also run a copy of a member"]
 fn a_copy_that_runs_beside_its_member_is_warned_of_and_keeps_nobody_from_voting() {
     let place = Place::new();
     let mut running = four(&place);

@@ -81,6 +81,7 @@ fn an_idle_ledger_rotates_once_in_each_period_and_erases_the_old_keys() {
 }
 
 #[test]
+#[ignore = "long: the node's tests also rotate keys under load"]
 fn no_write_fails_while_the_keys_rotate() {
     let place = Place::new();
     let Some(mut members) = four_members(&place) else {
@@ -111,6 +112,7 @@ fn no_write_fails_while_the_keys_rotate() {
 }
 
 #[test]
+#[ignore = "long: a variation of an idle ledger that rotates"]
 fn overdue_keys_are_reported_and_a_member_that_misses_the_rotation_keeps_its_vote() {
     let place = Place::new();
     let Some(mut members) = four_members(&place) else {

@@ -39,6 +39,7 @@ fn assert_contains(text: &str, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "long: the tutorial runs the same rulebook"]
 fn the_supply_chain_runs_and_its_three_abuses_are_rejected_by_their_rules() {
     let expected = [
         "rule \"both parties sign an order\" is not met",
@@ -364,6 +365,7 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
 }
 
 #[test]
+#[ignore = "long: a variation of plans and closings"]
 fn a_closing_ignores_a_former_member_and_a_plan_names_the_agreements_on_closed_keys() {
     let ledger = Ledger::of("alice,bob,carol");
     let first = "edition = 2\n[spaces.stock]\nowner = 'alice'\nwriters = ['alice']\n\

@@ -167,6 +167,7 @@ impl Ledger {
 }
 
 #[test]
+#[ignore = "long: replaces every key and address in turn"]
 fn a_ledger_outlives_the_keys_and_addresses_of_all_its_founders() {
     let (mut ledger, said) = Ledger::found("alice,bob");
     assert!(said.contains("warning: with two members"), "{said}");

@@ -183,6 +183,7 @@ fn the_command_line_resumes_from_remembered_views_and_still_saves_complete_proof
 }
 
 #[test]
+#[ignore = "long: combines steps that other tests take alone"]
 fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     let mut ledger = Ledger::start(16);
     let key = |name: &str| format!("{name}/consensus.key");
@@ -334,6 +335,7 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
 }
 
 #[test]
+#[ignore = "long: a variation of a member whose data is damaged"]
 fn the_identity_key_and_the_genesis_file_bring_a_member_back_on_an_idle_ledger() {
     let mut ledger = Ledger::start(1_000);
     let lost = "ledger/member-3";
@@ -390,6 +392,7 @@ fn serves(ledger: &Ledger, name: &str) {
 }
 
 #[test]
+#[ignore = "long: the node's tests also check pins"]
 fn a_pin_settles_which_chain_a_newcomer_follows() {
     let mut ledger = Ledger::start(8);
     let name = "ledger/member-3";

@@ -101,7 +101,7 @@ fn run(source: &str, case: &Field) -> Verdict {
             _ => word.to_owned(),
         }));
     }
-    let expression = match Expression::compile_in(&source, Revision::NEWEST) {
+    let expression = match Expression::compile(&source, Revision::NEWEST) {
         Ok(expression) => expression,
         Err(error) if error.kind == SourceErrorKind::Syntax => {
             return Verdict::Differs(error.message);

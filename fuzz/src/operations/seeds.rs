@@ -23,11 +23,7 @@ use crate::{input, proofs};
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
     seeds.extend([agreements(), readers(false), readers(true), closing()]);
-    seeds.extend([closing_request(), updates(), rulebook(None)]);
-    seeds.push(rulebook(Some(Declarations::new([(
-        "s/".into(),
-        Vec::new(),
-    )]))));
+    seeds.extend([closing_request(), updates(), rulebook()]);
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -303,7 +299,7 @@ fn closing_request() -> Vec<u8> {
 }
 
 /// Returns an input in which a rulebook is proposed, is rejected by one member, and takes effect.
-fn rulebook(declarations: Option<Declarations>) -> Vec<u8> {
+fn rulebook() -> Vec<u8> {
     let mut terms = SpaceTerms::new("s/".into(), Who::Member("a".into()), rules());
     let mut set = RuleSet::default();
     set.add("small", "new < 10").expect("a valid rule");
@@ -311,7 +307,7 @@ fn rulebook(declarations: Option<Declarations>) -> Vec<u8> {
 
     let basis = RulebookProposal::basis_of(0, []);
     let mut proposal = RulebookProposal::new(basis, "text".into(), vec![terms]);
-    proposal.declarations = declarations;
+    proposal.declarations = Some(Declarations::new([("s/".into(), Vec::new())]));
     let propose = Operation::ProposeRulebook(Box::new(proposal));
     let open = stored_proposal(&propose);
 

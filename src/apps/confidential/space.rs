@@ -158,17 +158,8 @@ impl EpochKeys {
         self.is_erasable
     }
 
-    /// Creates the following epoch. Its secret is independent of all earlier ones.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Error::LastEpoch`] if the epoch's number cannot grow.
-    pub fn next_epoch(&self, rng: &mut impl CryptoRng) -> Result<Self, Error> {
-        self.epoch_after(self.epoch.number, rng)
-    }
-
-    /// Creates the epoch that follows the one numbered `current`. The keys of any epoch will do, so
-    /// a bad grant for the current one cannot lock an owner out.
+    /// Creates the epoch that follows the one numbered `current`, with an independent secret. The
+    /// keys of any epoch will do, so a bad grant for the current one cannot lock an owner out.
     ///
     /// # Errors
     ///

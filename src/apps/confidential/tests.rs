@@ -266,7 +266,10 @@ fn a_new_epoch_keeps_the_names_and_needs_a_new_grant() {
     );
     let first = EpochKeys::create([0; 32], b"_private/alice/", Names::Hidden, rng).unwrap();
     assert_eq!(first.stored_key(b"_private/bob/17"), Err(Error::Key));
-    let (second, key) = (first.next_epoch(rng).unwrap(), b"_private/alice/17");
+    let (second, key) = (
+        first.epoch_after(first.epoch().number, rng).unwrap(),
+        b"_private/alice/17",
+    );
     let Sealed {
         stored_key,
         envelope,

@@ -32,7 +32,7 @@ pub enum Edition {
     /// A text without the setting. It can be read from a ledger, but it cannot be proposed.
     #[default]
     First,
-    /// Undeclared values are refused, and erasures are final. It needs a ledger of format 6.
+    /// Undeclared values are refused, and erasures are final.
     Second,
 }
 

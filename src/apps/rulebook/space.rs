@@ -189,8 +189,8 @@ impl Space {
         format!("unknown name '{name}' in {}: {advice}", self.name)
     }
 
-    /// Like [`Space::check_value`], for a record whose derived fields have yet to be filled in. Its
-    /// key can be only the space's prefix.
+    /// Checks the types of a record whose derived fields have yet to be filled in. Its key can be
+    /// only the space's prefix.
     ///
     /// # Errors
     ///
@@ -202,7 +202,7 @@ impl Space {
         self.check_partly(key, value, &|field| field.derivation.is_some())
     }
 
-    /// Like [`Space::check_input`], but the fields that it `may_lack` are the ones to be filled in.
+    /// Checks the types of a record in which the fields that it `may_lack` will be filled in.
     pub(crate) fn check_partly(
         &self,
         key: &[u8],

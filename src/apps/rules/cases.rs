@@ -105,22 +105,13 @@ struct Entry {
     error: bool,
 }
 
-/// Like [`read_cases_at`], with 0 for the time and the height.
-///
-/// # Errors
-///
-/// Returns the first [`SourceError`], with its line and column in the file.
-pub fn read_cases(text: &str) -> Result<Vec<Case>, SourceError> {
-    read_cases_at(text, 0, 0)
-}
-
 /// Reads the text of a file of cases, as `docs/reference/rules.md` describes it. `now` and `height`
 /// apply to the cases that do not have their own.
 ///
 /// # Errors
 ///
 /// Returns the first [`SourceError`], with its line and column in the file.
-pub fn read_cases_at(text: &str, now: i64, height: i64) -> Result<Vec<Case>, SourceError> {
+pub fn read_cases(text: &str, now: i64, height: i64) -> Result<Vec<Case>, SourceError> {
     let file: File = toml::from_str(text).map_err(|error| toml_problem(&error).locate(text))?;
     let shared = Example {
         now,

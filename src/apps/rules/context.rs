@@ -65,7 +65,7 @@ pub trait Context {
     /// Returns [`Stopped`] to end the check.
     fn get(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped>;
 
-    /// Like [`Context::get`], but returns what `key` will hold after the whole transaction.
+    /// Returns what `key` will hold after the whole transaction.
     ///
     /// # Errors
     ///

@@ -156,7 +156,7 @@ impl RuleSet {
         self.try_in(&mut example.clone(), example.steps())
     }
 
-    /// Like [`RuleSet::try_example`], for any context and budget.
+    /// Evaluates every rule in `context`, within the budget `steps`.
     pub fn try_in(&self, context: &mut dyn Context, mut steps: Steps) -> Trial {
         let Scratch(heap) = &mut Scratch::default();
         let revision = self.revision();

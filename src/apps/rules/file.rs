@@ -11,21 +11,12 @@ use crate::source::SourceErrorKind::Syntax;
 use crate::source::{Problem, SourceError};
 
 impl RuleSet {
-    /// Like [`RuleSet::from_file_in`], for the first revision.
-    ///
-    /// # Errors
-    ///
-    /// Returns the first [`SourceError`], with its line and column in the file.
-    pub fn from_file(text: &str) -> Result<Self, SourceError> {
-        Self::from_file_in(text, Revision::First)
-    }
-
     /// Compiles the text of a rule file. The rules keep the order of the file.
     ///
     /// # Errors
     ///
     /// Returns the first [`SourceError`], with its line and column in the file.
-    pub fn from_file_in(text: &str, revision: Revision) -> Result<Self, SourceError> {
+    pub fn from_file(text: &str, revision: Revision) -> Result<Self, SourceError> {
         read(text, revision).map_err(|problem| problem.locate(text))
     }
 }

@@ -60,7 +60,7 @@ pub mod unstable {
 }
 
 #[cfg(feature = "files")]
-pub use self::cases::{Case, read_cases, read_cases_at, timestamp_seconds};
+pub use self::cases::{Case, read_cases, timestamp_seconds};
 pub use self::context::{ChangeVisitor, Context, Stopped, Stored, names_signer};
 pub use self::example::{Example, Trial};
 pub use self::field_uses::{FieldUses, Record};

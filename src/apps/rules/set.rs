@@ -160,7 +160,7 @@ impl RuleSet {
         }
     }
 
-    /// Like [`RuleSet::new`], for a set that can have [`LARGE_RULES_MAX`] rules in
+    /// Returns an empty set that can have [`LARGE_RULES_MAX`] rules in
     /// [`LARGE_RULES_BYTES_MAX`] bytes. The ledger accepts such a set only from a rulebook.
     pub fn large(revision: Revision) -> Self {
         Self {
@@ -335,28 +335,23 @@ impl RuleSet {
         out
     }
 
-    /// Like [`RuleSet::from_bytes_in`], for the first revision.
-    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        Self::from_bytes_in(bytes, Revision::First)
-    }
-
     /// Compiles the stored form in the earliest revision that accepts it, for a reader who does not
     /// know the revision. Whatever is true in that revision is also true in the actual one. The set
     /// may be [large](RuleSet::large).
     pub fn from_any_bytes(bytes: &[u8]) -> Option<Self> {
-        Self::from_bytes(bytes)
-            .or_else(|| Self::from_bytes_in(bytes, Revision::Second))
-            .or_else(|| Self::from_large_bytes_in(bytes, Revision::Second))
-            .or_else(|| Self::from_large_bytes_in(bytes, Revision::Third))
+        Self::from_bytes(bytes, Revision::First)
+            .or_else(|| Self::from_bytes(bytes, Revision::Second))
+            .or_else(|| Self::from_large_bytes(bytes, Revision::Second))
+            .or_else(|| Self::from_large_bytes(bytes, Revision::Third))
     }
 
     /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.
-    pub fn from_bytes_in(bytes: &[u8], revision: Revision) -> Option<Self> {
+    pub fn from_bytes(bytes: &[u8], revision: Revision) -> Option<Self> {
         Self::read(bytes, Self::new(revision))
     }
 
-    /// Like [`RuleSet::from_bytes_in`], with the limits of a [large](RuleSet::large) set.
-    pub fn from_large_bytes_in(bytes: &[u8], revision: Revision) -> Option<Self> {
+    /// Compiles the stored form of a [large](RuleSet::large) set.
+    pub fn from_large_bytes(bytes: &[u8], revision: Revision) -> Option<Self> {
         Self::read(bytes, Self::large(revision))
     }
 
@@ -408,7 +403,7 @@ impl Expression {
     /// # Errors
     ///
     /// Returns [`SourceError`] if the expression is invalid or longer than a rule can be.
-    pub fn compile_in(source: &str, revision: Revision) -> Result<Self, SourceError> {
+    pub fn compile(source: &str, revision: Revision) -> Result<Self, SourceError> {
         if source.len() > RULES_BYTES_MAX {
             return Err(Limit
                 .at(0, "an expression can have at most 4,096 bytes")

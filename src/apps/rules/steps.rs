@@ -43,7 +43,7 @@ impl Steps {
         Self::up_to(operation_bytes, OPERATION_STEPS_MAX)
     }
 
-    /// Like [`Steps::for_operation`], with `steps_max` in place of [`OPERATION_STEPS_MAX`].
+    /// Returns the budget of an operation, with `steps_max` in place of [`OPERATION_STEPS_MAX`].
     pub fn up_to(operation_bytes: usize, steps_max: u64) -> Self {
         let for_bytes = PER_OPERATION_BYTE.saturating_mul(operation_bytes as u64);
         let limit_max = steps_max.saturating_add(operation_bytes as u64);
@@ -70,7 +70,7 @@ impl Steps {
         self.allow(PER_WRITE + old_bytes as u64);
     }
 
-    /// Like [`Steps::allow_write`], for the second revision.
+    /// Adds the allowance for one key from the second revision on.
     pub(crate) fn allow_second_write(&mut self, old_bytes: usize) {
         self.allow(PER_WRITE_SECOND);
         self.allow_reading(old_bytes);

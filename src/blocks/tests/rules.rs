@@ -383,7 +383,7 @@ fn a_genesis_document_is_refused_for_each_broken_rule() {
         change(&mut genesis);
         genesis.check().expect_err("a broken rule")
     };
-    assert_eq!(bad(|g| g.version = 7), GenesisError::Version { got: 7 });
+    assert_eq!(bad(|g| g.version = 8), GenesisError::Version { got: 8 });
     assert!(matches!(bad(|g| g.name.clear()), GenesisError::Name { .. }));
     assert!(matches!(
         bad(|g| g.founders[1].name.push('\n')),

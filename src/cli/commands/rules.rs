@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use consortium_rules::{Case, Example, Reason, Revision, RuleSet, Scratch};
+use consortium_rules::{Case, Example, Reason, RuleSet, Scratch};
 use serde_json::{Value, json};
 
 use crate::blocks::time;
@@ -31,25 +31,7 @@ pub(crate) enum RulesCommand {
         file: PathBuf,
         /// The file of cases, which docs/reference/rules.md describes.
         cases: PathBuf,
-        #[command(flatten)]
-        language: Language,
     },
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Language {
-    /// The revision of the language: 1 for rules that were set on format 3, and otherwise 2.
-    #[arg(long, value_name = "N", default_value = "3", value_parser = revision_number)]
-    revision: Revision,
-}
-
-fn revision_number(text: &str) -> Result<Revision, &'static str> {
-    match text {
-        "1" => Ok(Revision::First),
-        "2" => Ok(Revision::Second),
-        "3" => Ok(Revision::Third),
-        _ => Err("the revisions are 1, 2 and 3"),
-    }
 }
 
 const TRY_HELP: &str = "\
@@ -91,8 +73,6 @@ pub(crate) struct TryArgs {
     #[arg(long, value_name = "TIME", value_parser = seconds_since_1970)]
     #[arg(conflicts_with_all = ["old", "new"])]
     forget_written: Option<i64>,
-    #[command(flatten)]
-    language: Language,
 }
 
 fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
@@ -108,16 +88,12 @@ fn seconds_since_1970(text: &str) -> Result<i64, &'static str> {
 pub(crate) fn run(common: &Common, command: &RulesCommand) -> Result<(), Failure> {
     match command {
         RulesCommand::Try(args) => try_write(common, args),
-        RulesCommand::Test {
-            file,
-            cases,
-            language,
-        } => test(common, file, cases, language.revision),
+        RulesCommand::Test { file, cases } => test(common, file, cases),
     }
 }
 
 fn try_write(common: &Common, args: &TryArgs) -> Result<(), Failure> {
-    let rules = file::some_rules(&args.file, args.language.revision)?;
+    let rules = file::some_rules(&args.file)?;
     warnings::offline(&rules, args.hidden);
 
     let mut example = example(args)?;
@@ -196,13 +172,8 @@ fn example(args: &TryArgs) -> Result<Example, Failure> {
     Ok(example)
 }
 
-fn test(
-    common: &Common,
-    rule_file: &Path,
-    case_file: &Path,
-    revision: Revision,
-) -> Result<(), Failure> {
-    let rules = file::some_rules(rule_file, revision)?;
+fn test(common: &Common, rule_file: &Path, case_file: &Path) -> Result<(), Failure> {
+    let rules = file::some_rules(rule_file)?;
     let cases = file::cases(case_file, clock(), HEIGHT)?;
     warnings::offline(&rules, false);
 

@@ -74,6 +74,9 @@ mod tests {
         rules.add("a\u{a0}b", expression).expect("a valid rule");
         let file = visible_file(&rules);
         assert!(file.is_ascii(), "{file}");
-        assert_eq!(RuleSet::from_file(&file).expect("a valid file"), rules);
+        assert_eq!(
+            RuleSet::from_file(&file, consortium_rules::Revision::First).expect("a valid file"),
+            rules
+        );
     }
 }

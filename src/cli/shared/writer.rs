@@ -100,7 +100,10 @@ impl Writer {
         operation: Bytes,
         id: Option<&str>,
     ) -> Result<Checked, Failure> {
-        let checked = self.entries.check(operation).await;
+        let checked = match id {
+            Some(id) => Box::pin(self.entries.check_retry(operation, id)).await,
+            None => self.entries.check(operation).await,
+        };
         let checked = checked.map_err(|error| self.failure(error));
         self.unless_executed(id, checked).await
     }

@@ -161,7 +161,7 @@ impl Entries {
 }
 
 /// Returns whether `error` says that the present state of the ledger does not allow the write.
-fn is_refusal(error: &Error) -> bool {
+pub(super) fn is_refusal(error: &Error) -> bool {
     match error {
         // The write itself has executed, and only its value is missing.
         Error::NoValue {

@@ -21,6 +21,7 @@ use consortium_rulebook::Mismatch;
 #[cfg(feature = "confidential")]
 use tokio::time::Instant;
 
+use super::retries::is_refusal;
 use super::source::Origin;
 use super::{Entries, Error};
 #[cfg(feature = "confidential")]
@@ -30,7 +31,7 @@ use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// An operation with plain keys and values that has passed the guard. Submit it at once, because
 /// the spaces can change.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Checked {
     operation: Bytes,
     spaces: Vec<ForgettableSpace>,
@@ -43,6 +44,8 @@ pub struct Checked {
     /// A secret record that does not fit its fields. Only a retry may still be submitted with it.
     #[cfg(feature = "confidential")]
     mistyped: Option<(Bytes, Mismatch)>,
+    /// The outcome of an earlier attempt, if the guard would now refuse the operation.
+    first_outcome: Option<Box<Result<Submitted, ClientError>>>,
 }
 
 impl Checked {
@@ -55,10 +58,7 @@ impl Checked {
             spaces: inspected.forgettable,
             with_private_fields: inspected.with_private_fields,
             has_derived_fields: inspected.has_derived_fields,
-            #[cfg(feature = "confidential")]
-            has_repeatable_salts: false,
-            #[cfg(feature = "confidential")]
-            mistyped: None,
+            ..Self::default()
         })
     }
 
@@ -322,6 +322,27 @@ impl Entries {
         Ok(checked)
     }
 
+    /// Checks a write that has an `id`. If these very bytes have executed with it, an upgrade or a
+    /// new rulebook does not refuse them, and submitting them only returns their first result.
+    pub async fn check_retry(&self, operation: Bytes, id: &str) -> Result<Checked, Error> {
+        let refusal = match self.check(operation.clone()).await {
+            Err(error) if is_refusal(&error) => error,
+            checked => return checked,
+        };
+
+        let writer = self.writer()?;
+        let keystore = writer.keystore()?;
+        let first = writer.client.first_attempt((&keystore, id), Vec::new());
+        match first.await? {
+            Some(first) if first.operation == operation && first.outcome.is_some() => Ok(Checked {
+                operation,
+                first_outcome: first.outcome.map(Box::new),
+                ..Checked::default()
+            }),
+            Some(_) | None => Err(refusal),
+        }
+    }
+
     /// Encrypts, salts, signs and uploads as the spaces require. A rejection is not an error here.
     pub async fn submit(
         &self,
@@ -370,6 +391,10 @@ impl Entries {
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<(Submitted, Vec<Bytes>), Error> {
+        if let Some(outcome) = checked.first_outcome.clone() {
+            return Ok(((*outcome)?, changed_keys(&checked.operation)));
+        }
+
         #[cfg(feature = "confidential")]
         if let Some((key, mismatch)) = &checked.mistyped {
             // The first attempt may have executed under an earlier rulebook.

@@ -189,7 +189,8 @@ impl Health {
             if let Err(error) = desk.files.save_spaces(&book) {
                 findings.insert(format!("cannot save the names of the spaces: {error}"));
             }
-            if let Ok(mut unreadable) = Box::pin(unreadable(desk, &book)).await {
+            let spaces = Vec::from_iter(book.spaces());
+            if let Ok(mut unreadable) = Box::pin(unreadable(desk, &spaces)).await {
                 self.readings().is_reader = unreadable.is_empty();
                 findings.append(&mut unreadable);
             }

@@ -92,16 +92,8 @@ pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
     doubts
 }
 
-/// Returns a sentence for everything that the company may read, but the desk's key cannot.
+/// Returns a sentence for everything in `spaces` that the company may read, but the desk cannot.
 pub(crate) async fn unreadable(
-    desk: &Desk,
-    book: &Book,
-) -> Result<BTreeSet<String>, ConfidentialError> {
-    unreadable_among(desk, &Vec::from_iter(book.spaces())).await
-}
-
-/// Like [`unreadable`], for some of the spaces.
-pub(crate) async fn unreadable_among(
     desk: &Desk,
     spaces: &[&Space],
 ) -> Result<BTreeSet<String>, ConfidentialError> {

@@ -208,8 +208,8 @@ impl Ledger {
     }
 
     /// Restores a ledger from its saved [`Ledger::parts`], [`Ledger::register`] and
-    /// [`Ledger::all_executed`]. If `register` is `None`, the genesis register is used. The caller must
-    /// then add the stored ids with [`Ledger::with_ids`].
+    /// [`Ledger::all_executed`]. If `register` is `None`, the genesis register is used. The caller
+    /// must then add the stored ids with [`Ledger::with_ids`].
     ///
     /// # Errors
     ///

@@ -68,6 +68,7 @@ fn known_clients_keep_their_answers_beside_a_flood_of_new_keys() {
 }
 
 #[test]
+#[ignore = "long: it is a variation of the other floods"]
 fn known_clients_keep_their_answers_beside_many_that_flood_for_long() {
     let (refused, beside, _) = beside(|model, ms| {
         let key = |n| FLOODER + u16::try_from((2 * ms + n) % 40).expect("a key");
@@ -78,6 +79,7 @@ fn known_clients_keep_their_answers_beside_many_that_flood_for_long() {
 }
 
 #[test]
+#[ignore = "long: it is a variation of the other floods"]
 fn clients_that_flood_alike_are_served_alike_whatever_the_size_of_their_groups() {
     let (_, _, model) = beside(|model, _| {
         for (client, size) in [(0, 50), (1, 50), (2, 10), (3, 10), (4, 10)] {

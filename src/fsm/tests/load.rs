@@ -407,6 +407,7 @@ impl Load {
 /// (a) A starting timeout far below what a block takes, at 150 % of what can be executed:
 /// Tmin = 1 ms, Tmax = 60 s, a sync takes 2 ms, a full block 100 ms.
 #[test]
+#[ignore = "long: it is a variation of the other loads"]
 fn a_timeout_of_a_millisecond_converges_at_one_and_a_half_times_the_capacity() {
     let mut setting = Setting::overloaded();
     setting.pace = PaceOptions {
@@ -497,6 +498,7 @@ fn a_dead_leader_is_replaced_within_two_timeouts_and_they_are_short() {
 
 /// (d) Links become two hundred times slower, from one moment to the next.
 #[test]
+#[ignore = "long: it is a variation of the other loads"]
 fn links_that_become_slow_at_once_cost_two_changes_at_most() {
     let mut load = Load::new(Setting {
         delay_us: 500,
@@ -517,6 +519,7 @@ fn links_that_become_slow_at_once_cost_two_changes_at_most() {
 
 /// (e) The disk of one follower stands still for half a minute.
 #[test]
+#[ignore = "long: it is a variation of the other loads"]
 fn a_follower_whose_disk_stalls_changes_no_leader() {
     let mut load = Load::new(Setting::calm(500));
     load.run_for(10 * SECOND);

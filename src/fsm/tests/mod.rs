@@ -387,6 +387,7 @@ fn a_dead_leader_is_replaced_and_nothing_forks() {
 }
 
 #[test]
+#[ignore = "long: it repeats the death of one leader many times"]
 fn leaders_that_die_one_after_another_do_not_make_the_others_wait_longer_and_longer() {
     for seed in 0..24 {
         leaders_die_one_after_another(seed);

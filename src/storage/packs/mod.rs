@@ -115,22 +115,14 @@ pub struct Packs<M: Medium = Directory> {
 }
 
 impl Packs<Directory> {
-    /// Opens the packs in `dir`, creating the directory if necessary.
+    /// Opens the packs in `dir`, creating the directory if necessary. The callback `go_on` is
+    /// polled for each pack and each segment that is read.
     ///
     /// # Errors
     ///
-    /// Fails if the directory or a pack cannot be opened or synced.
-    pub fn open(dir: &Path) -> Result<Self, PackError> {
-        Self::open_while(dir, &|| true)
-    }
-
-    /// Like [`Packs::open`], but can be cancelled. The callback `go_on` is polled for each pack and
-    /// each segment that is read.
-    ///
-    /// # Errors
-    ///
-    /// Also returns [`PackError::Ended`] if `go_on` returns `false`.
-    pub fn open_while(dir: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
+    /// Fails if the directory or a pack cannot be opened or synced, and with [`PackError::Ended`]
+    /// if `go_on` returns `false`.
+    pub fn open(dir: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
         let made = Directory::create(dir);
         let made = made.map_err(failed(&dir.display().to_string(), "create the directory"))?;
         Self::open_on_while(made, go_on)
@@ -151,12 +143,11 @@ impl Packs<Directory> {
 }
 
 impl<M: Medium> Packs<M> {
-    /// Like [`Packs::open`], but on any medium.
+    /// Opens the packs on any medium.
     pub fn open_on(medium: M) -> Result<Self, PackError> {
         Self::open_on_while(medium, &|| true)
     }
 
-    /// Like [`Packs::open_while`], but on any medium.
     fn open_on_while(medium: M, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
         let mut state = load(&medium, go_on)?;
         for digest in unfinished(&state, go_on)? {

@@ -177,7 +177,7 @@ fn appending_resumes_after_the_disk_was_too_full_for_a_new_pack() {
 #[test]
 fn what_nobody_refers_to_makes_room() {
     let dir = tempfile::tempdir().expect("a folder");
-    let packs = Packs::open(dir.path()).expect("an empty folder opens");
+    let packs = Packs::open(dir.path(), &|| true).expect("an empty folder opens");
     let all = segments(200, 1 << 20);
     store(&packs, &all);
     let size = || -> u64 {
@@ -191,7 +191,7 @@ fn what_nobody_refers_to_makes_room() {
     let freed = packs.retain(&live).expect("the disk works");
     assert!(freed > 170 << 20, "{freed} bytes");
     assert_eq!(size(), packs.bytes());
-    let again = Packs::open(dir.path()).expect("it opens again");
+    let again = Packs::open(dir.path(), &|| true).expect("it opens again");
     assert_eq!(again.digests(), live);
     assert_holds(&again, all.iter().step_by(10));
     assert!(again.problems().is_empty());
@@ -201,7 +201,7 @@ fn what_nobody_refers_to_makes_room() {
 #[test]
 fn every_flipped_bit_is_found() {
     let dir = tempfile::tempdir().expect("a folder");
-    let packs = Packs::open(dir.path()).expect("an empty folder opens");
+    let packs = Packs::open(dir.path(), &|| true).expect("an empty folder opens");
     let all = segments(3, 40);
     store(&packs, &all);
     let path = dir.path().join(pack_name(1));
@@ -224,14 +224,14 @@ fn every_flipped_bit_is_found() {
 #[test]
 fn what_is_damaged_is_forgotten_and_stored_anew() {
     let dir = tempfile::tempdir().expect("a folder");
-    let packs = Packs::open(dir.path()).expect("an empty folder opens");
+    let packs = Packs::open(dir.path(), &|| true).expect("an empty folder opens");
     let all = segments(3, 4096);
     store(&packs, &all);
     drop(packs);
     // Later packs, so that the damaged one is not taken for an unfinished write.
     let (later, _) = segment(9, 10);
     for number in [8, 9] {
-        let packs = Packs::open(dir.path()).expect("it opens");
+        let packs = Packs::open(dir.path(), &|| true).expect("it opens");
         store(&packs, &[segment(number, 10)]);
     }
     let path = dir.path().join("00000001.pack");
@@ -239,14 +239,14 @@ fn what_is_damaged_is_forgotten_and_stored_anew() {
     let place = file.len() - 5;
     file[place] ^= 1;
     fs::write(&path, file).expect("written");
-    let packs = Packs::open(dir.path()).expect("it opens");
+    let packs = Packs::open(dir.path(), &|| true).expect("it opens");
     let (damaged, bytes) = &all[2];
     assert!(packs.has(damaged) && packs.read(damaged).is_err());
     assert_eq!(packs.forget_damaged(&|| true).expect("readable"), 1);
     assert!(!packs.has(damaged) && packs.has(&all[0].0) && packs.has(&later));
     assert!(packs.append(damaged, bytes).expect("it is written"));
     packs.sync().expect("the disk works");
-    for packs in [packs, Packs::open(dir.path()).expect("it opens")] {
+    for packs in [packs, Packs::open(dir.path(), &|| true).expect("it opens")] {
         assert_holds(&packs, [&all[2]]);
         assert_eq!(packs.forget_damaged(&|| true).expect("readable"), 0);
     }

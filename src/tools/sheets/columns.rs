@@ -112,7 +112,7 @@ impl Columns {
             let cell = column.cell(row)?;
             let origin = row.origin(*index);
 
-            // A date that is the whole key stays as it is written, as in earlier imports.
+            // A date that is the whole key stays as it is written.
             let part = if cell.is_empty() {
                 String::new()
             } else if column.kind == Kind::Integer {

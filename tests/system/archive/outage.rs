@@ -33,7 +33,8 @@ impl Ledger {
     fn start() -> Self {
         let place = Place::new();
         place.done(&words(
-            "dev --no-start --names alice,bob --dir ledger --checkpoint-blocks 8 --rotation-blocks 40",
+            "dev --no-start --names alice,bob --dir ledger --checkpoint-blocks 8 \
+             --rotation-blocks 40",
         ));
         let members = [("ledger/alice", "2"), ("ledger/bob", "")].map(|(dir, mib)| {
             let mut start = place.program(&["start", "--dir", dir]);
@@ -305,6 +306,7 @@ fn the_log_and_agreements_are_read(ledger: &Ledger, archive: &Archive<'_>) {
 }
 
 #[test]
+#[ignore = "long: writes until the members have pruned their logs"]
 fn a_directory_survives_an_outage() {
     survive_an_outage(&[]);
 }

@@ -363,7 +363,10 @@ fn hidden_names(shell: &Shell<'_>) {
         ["zeppelin/1", "zeppelin/2", "submarine"].map(|it| BIDS.to_owned() + it);
     let both = json!({"transact": {
         "if": [{"value": {"key": one, "value": "margin 4.25"}}],
-        "do": [{"put": {"key": one, "value": "margin 7.50"}}, {"put": {"key": "open/k", "value": ""}}],
+        "do": [
+            {"put": {"key": one, "value": "margin 7.50"}},
+            {"put": {"key": "open/k", "value": ""}},
+        ],
     }});
     let lines = format!("put {two} b\nput {one} margin 4.25\nput {other} c\n{both}\ndel {other}\n");
     let (code, _, said) = shell.run("submit --as alice -", &lines);

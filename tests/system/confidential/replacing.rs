@@ -36,6 +36,7 @@ impl Shell<'_> {
 }
 
 #[test]
+#[ignore = "long: the next two tests also replace and revoke keys"]
 fn spaces_and_agreements_follow_their_keys() {
     let four = Ledger::start(&FOUR);
     for line in [

@@ -38,6 +38,7 @@ fn each<'a>(list: &'a Value, property: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test]
+#[ignore = "long: the month at the desks, in a browser, has actions too"]
 async fn actions_lead_from_an_order_to_its_paid_certificate() {
     let world = World::with_rulebook(&rulebook());
     let mut desk = world.desk("alice", SETTINGS);
@@ -264,6 +265,7 @@ fields = { year = 'integer', question.refers_to = 'questions' }
 ";
 
 #[tokio::test]
+#[ignore = "long: it combines actions with other features"]
 async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
     let world = World::with_rulebook(QUESTIONS);
     let desk = world.desk("alice", "");

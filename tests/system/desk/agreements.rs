@@ -338,8 +338,11 @@ async fn two_different_people_approve_what_they_saw() {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of showing an agreement"]
 async fn terms_that_a_form_would_not_produce_are_shown_as_they_are() {
-    let world = World::new();
+    let world = World::scratch_pad();
+    world.run("bob", "submit put elsewhere x --as bob");
+    world.adopt(super::world::RULEBOOK);
     let desk = world.desk("alice", "");
     let dispatcher = desk.person("Dispatcher --group approvers").await;
     let packer = desk.program("packer --approve packs");

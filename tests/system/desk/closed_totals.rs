@@ -79,6 +79,7 @@ fn audit(world: &World, arguments: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "long: it combines totals with closings"]
 async fn a_total_is_checked_from_closed_books() {
     let world = &start();
     for order in ["A", "B"] {

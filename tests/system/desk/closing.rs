@@ -96,6 +96,7 @@ fn first_year() -> World {
 }
 
 #[tokio::test]
+#[ignore = "long: a second closing, with four companies"]
 async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
     let world = &first_year();
     let desk = world.desk("sparks", "two_people = ['defects']");

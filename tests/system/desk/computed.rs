@@ -54,6 +54,7 @@ async fn fields_of(caller: &Caller, key: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "long: the month at the desks, in a browser, has computed fields too"]
 async fn every_writer_gets_computed_fields_and_keys() {
     let world = World::with_rulebook(RULEBOOK);
     let desk = world.desk("alice", SETTINGS);

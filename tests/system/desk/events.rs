@@ -25,6 +25,7 @@ fn path_of(agreement: &Value) -> String {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of repeating a request"]
 async fn a_wrong_clock_does_not_make_the_desk_forget_a_write() {
     let Some((behind, ahead)) = WrongClock::new("-8d").zip(WrongClock::new("+40d")) else {
         return consortium_testing::skip("libfaketime is not installed");
@@ -84,6 +85,7 @@ async fn a_wrong_clock_does_not_make_the_desk_forget_a_write() {
 }
 
 #[tokio::test]
+#[ignore = "long: it combines drafts with other features"]
 async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
     let world = World::new();
     let desk = world.desk("alice", "two_people = ['packs', 'visits']\nmemory_mib = 1");
@@ -176,6 +178,7 @@ async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of requiring two people"]
 async fn a_renamed_space_still_needs_two_people() {
     let world = World::new();
     let mut desk = world.desk("alice", "two_people = ['packs']");
@@ -209,6 +212,7 @@ async fn a_renamed_space_still_needs_two_people() {
 }
 
 #[tokio::test]
+#[ignore = "long: it combines lists with closings"]
 async fn lists_name_the_closed_records_that_they_lack() {
     let world = World::new();
     let mut desk = world.desk("alice", "");
@@ -287,8 +291,12 @@ async fn a_running_desk_drops_closed_records(world: &World, erp: &Caller) -> Val
 }
 
 #[tokio::test]
+#[ignore = "long: it combines the desk with the replacement of a member"]
 async fn a_partners_new_identity_key_fails_a_check_and_stops_private_writes() {
-    let world = World::new();
+    // Only a reader can give a private field its first value.
+    let shared = r#"readers = ["host", "alice"]"#;
+    let rulebook = super::world::RULEBOOK.replace(r#"readers = ["host"]"#, shared);
+    let world = World::with_rulebook(&rulebook);
     let place = &world.place;
     let mut desk = world.desk("alice", "");
     let mut erp = desk.program("erp --write visits");

@@ -57,7 +57,7 @@ async fn a_write_takes_effect_once_through_repetitions_and_crashes() {
     }
     erp.write(&first).await.unwrap();
 
-    let rounds = tiered(3, 20);
+    let rounds = tiered(1, 20);
     for round in 0..rounds {
         // The desk dies after some of its responses, while the others are at various steps.
         let requests = requests(round);

@@ -336,7 +336,8 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     assert_eq!(tried["problem"]["field"], "guest", "{tried}");
     assert_eq!(problem(erp.write(&[passed_on]).await), "changed");
 
-    refill["erasures"] = 1.into();
+    let record = erp.get("/v1/spaces/visits/record?key=1").await;
+    refill["erasures"] = record.unwrap()["erasures"].take();
     erp.write(&[refill]).await.unwrap();
 
     world.run("alice", "submit del visits/1 --as alice");

@@ -129,6 +129,7 @@ async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of loading the lists"]
 async fn a_new_rulebook_reloads_only_the_spaces_that_it_changes() {
     let world = World::new();
     let desk = world.desk("alice", "");
@@ -163,6 +164,7 @@ async fn a_new_rulebook_reloads_only_the_spaces_that_it_changes() {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of loading the lists"]
 async fn a_space_that_is_being_listed_does_not_hold_up_the_others() {
     let world = World::new();
     let is_blocked = Arc::new(AtomicBool::new(true));

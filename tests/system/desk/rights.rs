@@ -209,6 +209,7 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
 }
 
 #[tokio::test]
+#[ignore = "long: variations of the health check"]
 async fn a_desk_that_does_not_fit_the_rulebook_says_so() {
     let world = World::new();
     world.run("alice", "client readers --remove desk --as alice");

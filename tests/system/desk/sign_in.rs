@@ -296,6 +296,7 @@ async fn people_sign_in_at_a_real_provider_and_get_their_groups_rights() {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of signing in"]
 async fn a_provider_does_not_let_one_person_pass_for_another() {
     if !has_node("signing in at a provider") {
         return;

@@ -12,7 +12,7 @@ use crate::client::liar::Liar;
 use crate::support::{Dev, Place, Running, code, err};
 use crate::wrong_clock::WrongClock;
 
-const RULEBOOK: &str = include_str!("rulebook.toml");
+pub(super) const RULEBOOK: &str = include_str!("rulebook.toml");
 
 const GROUPS: &str = r#"
 [groups]
@@ -51,17 +51,23 @@ impl World {
     }
 
     pub(super) fn with_rulebook(rulebook: &str) -> Self {
-        let place = Place::new();
-        let world = Self {
-            dev: Dev::start(&place, &["--names", "alice,bob"]),
-            place,
-        };
-
-        fs::write(world.place.path("rulebook.toml"), rulebook).unwrap();
-        world.run("alice", "desk setup --as alice");
-        world.run("alice", "rulebook propose rulebook.toml --as alice");
-        world.run("bob", "rulebook approve rulebook.toml --as bob");
+        let world = Self::scratch_pad();
+        world.adopt(rulebook);
         world
+    }
+
+    pub(super) fn scratch_pad() -> Self {
+        let place = Place::new();
+        let dev = Dev::start(&place, &["--names", "alice,bob"]);
+        Self { place, dev }
+    }
+
+    /// Adopts the first rulebook, which may name Alice's desk.
+    pub(super) fn adopt(&self, rulebook: &str) {
+        fs::write(self.place.path("rulebook.toml"), rulebook).unwrap();
+        self.run("alice", "desk setup --as alice");
+        self.run("alice", "rulebook propose rulebook.toml --as alice");
+        self.run("bob", "rulebook approve rulebook.toml --as bob");
     }
 
     pub(super) fn member_urls(&self) -> [String; 2] {

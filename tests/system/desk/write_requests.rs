@@ -108,6 +108,7 @@ async fn assert_requests(
 }
 
 #[tokio::test]
+#[ignore = "long: it counts the requests of a write"]
 async fn a_write_asks_each_question_once_and_all_in_one_round() {
     let world = World::with_rulebook(RULEBOOK);
     let members = [Arc::<Requests>::default(), Arc::default()];
@@ -151,6 +152,7 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
 }
 
 #[tokio::test]
+#[ignore = "long: it counts the requests of concurrent writes"]
 async fn concurrent_writes_share_their_requests_and_keep_their_own_results() {
     const WRITES: usize = 24;
     let world = World::with_rulebook(RULEBOOK);
@@ -228,6 +230,7 @@ async fn proofs_of_other_queries_are_not_taken_from_a_batch() {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of the health check"]
 async fn a_desk_that_can_only_read_is_unhealthy_until_it_could_write_again() {
     let world = World::with_rulebook(RULEBOOK);
     let is_blocked = Arc::new(AtomicBool::new(false));

@@ -57,12 +57,17 @@ fn private_columns_are_imported_once_and_never_reach_a_member() {
     let file = |last_price: i64| {
         let mut text = String::from("key,buyer,status,price,cost\n");
         for number in 1..100 {
-            let buyer = ["alice", "bob"][number % 2];
-            text += &format!("{number},{buyer},offered,7770001,7770002\n");
+            text += &format!("{number},alice,offered,7770001,7770002\n");
         }
         text + &format!("100,alice,offered,{last_price},7770002\n")
     };
 
+    ledger.write(
+        "prices.csv",
+        file(7_770_003).replace("\n7,alice", "\n7,bob"),
+    );
+    let pattern = "invalid_record: line 8*only a reader of price*nothing was written";
+    ledger.fails("import prices.csv --prefix prices/", 1, pattern);
     ledger.write("prices.csv", file(-7_770_003));
     let pattern = "invalid_record: line 101*a price is positive*nothing was written";
     ledger.fails("import prices.csv --prefix prices/", 1, pattern);

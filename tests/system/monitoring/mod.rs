@@ -64,6 +64,7 @@ fn has_prometheus(program: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long: the test of a frozen partner also has one that is down"]
 fn one_member_tells_which_partner_is_down_and_since_when() {
     if !has_prometheus("prometheus") {
         return;

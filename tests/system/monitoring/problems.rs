@@ -76,6 +76,7 @@ fn a_nearly_full_disk_appears_wherever_problems_are_shown() {
 }
 
 #[test]
+#[ignore = "long: a variation of a member that rejoins"]
 fn a_member_that_has_rejoined_is_not_told_to_rejoin_while_it_is_cut_off() {
     let place = found_ledger();
     let [alice, bob, carol, dave] =

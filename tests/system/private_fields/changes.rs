@@ -35,6 +35,7 @@ fn rulebook(readers: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: goes through seven changes of rulebooks and parties"]
 fn no_change_loses_or_discloses_a_private_field() {
     let shell = Shell::start();
     shell.adopt(&rulebook(BOTH));
@@ -150,7 +151,8 @@ fn a_former_party_does_not_erase_the_document_of_the_new_one(shell: &Shell) {
         );
     }
 
-    shell.says("forget invoices/7 --as alice", 0, &["pieces stay"]);
+    let said = shell.fails("forget invoices/7 --as alice", 1, "erasure_incomplete");
+    assert_contains(&said, &["pieces stay"]);
     shell.run("file get invoices/7 --out copy.txt --as carol", 0);
     assert_eq!(shell.read("copy.txt"), "the scan");
 }
@@ -290,6 +292,7 @@ fn only_a_set_of_a_private_field_stores_it_again_for_another_company() {
 }
 
 #[test]
+#[ignore = "long: a variation of replacing a key"]
 fn a_new_identity_names_the_agreements_that_it_ends() {
     let shell = Shell::with_invoices();
     let record = invoice(r#""total":9"#);
@@ -305,6 +308,7 @@ fn a_new_identity_names_the_agreements_that_it_ends() {
 }
 
 #[test]
+#[ignore = "long: a variation of changing the readers"]
 fn fields_whose_readers_are_swapped_stay_readable_until_they_are_moved() {
     let with_readers = |ask: &str, bid: &str| {
         let fields = format!(
@@ -339,6 +343,7 @@ fn fields_whose_readers_are_swapped_stay_readable_until_they_are_moved() {
 }
 
 #[test]
+#[ignore = "long: a variation of changing the fields"]
 fn a_removed_field_that_the_writer_cannot_read_is_dropped_only_on_request() {
     let shell = Shell::with_invoices();
     shell.put(1, r#""total":9,"terms":"net 30""#);
@@ -363,6 +368,7 @@ fn a_removed_field_that_the_writer_cannot_read_is_dropped_only_on_request() {
 }
 
 #[test]
+#[ignore = "long: a variation of replacing a key"]
 fn a_company_that_has_lost_its_identity_key_gets_its_fields_back_from_a_partner() {
     let shell = Shell::with_invoices();
     let place = &shell.place;

@@ -27,6 +27,7 @@ const BILLS: usize = 10;
 const TEXT_BYTES: usize = 100_000;
 
 #[tokio::test]
+#[ignore = "long: counts 32 totals over a megabyte of records"]
 async fn an_idle_ledger_warns_of_an_incomplete_total_until_an_approver_finishes_it() {
     let kinds = Vec::from_iter((0..TOTALS).map(|kind| kind.to_string()));
     let mut text = format!("{RULEBOOK}fields.kind.one_of = {kinds:?}\n");

@@ -33,6 +33,7 @@ async fn follow(ledger: &Companies, follower: &mut Follower, count: usize) -> (V
 }
 
 #[tokio::test]
+#[ignore = "long: counts the requests for many records"]
 async fn a_follower_makes_no_request_for_each_record_or_block() {
     // A rule about the old version needs a record's history, which no transaction has.
     let rulebook = RULEBOOK.replace("old == null || new.total <= old.total", "new.total > 0");

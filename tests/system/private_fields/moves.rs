@@ -27,6 +27,7 @@ const FOR_ALICE: Option<&str> = Some("readers = ['alice']");
 const FOR_BOB: Option<&str> = Some("readers = ['bob']");
 
 #[test]
+#[ignore = "long: a variation of handing a record over"]
 fn a_moved_value_neither_returns_nor_gets_lost() {
     let shell = Shell::of(&["alice", "bob"]);
     shell.adopt(&rulebook(FOR_ALICE));

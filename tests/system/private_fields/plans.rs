@@ -113,7 +113,7 @@ fn a_change_says_what_it_reveals(shell: &Shell) {
         ],
     );
     let other = "edition = 2\n[spaces.other]\nowner = 'alice'\n";
-    assert_contains(&plan(shell, other, 0), &["It can no longer be written"]);
+    assert_contains(&plan(shell, other, 0), &["It is retired"]);
 }
 
 fn a_change_of_a_private_rule_is_a_change(shell: &Shell) {

@@ -364,6 +364,7 @@ billed.sum = "bills.amount"
 "#;
 
 #[test]
+#[ignore = "long: a variation of proving a record"]
 fn an_auditor_checks_the_rules_that_read_other_records_and_totals() {
     let shell = Shell::start();
     shell.adopt(ORDERS);

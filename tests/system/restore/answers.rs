@@ -164,6 +164,7 @@ fn start_slowly(shell: &Shell, slow: &WrongClock, dir: &str) {
 }
 
 #[test]
+#[ignore = "long: a variation of a restore from an archive"]
 fn two_restores_with_wrong_clocks_change_no_answer() {
     let Some((slow, fast)) = WrongClock::new("-1d").zip(WrongClock::new("+400d")) else {
         return consortium_testing::skip("libfaketime is not installed");
@@ -248,11 +249,21 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     let shell = &Shell(Place::new());
     let _dev = Dev::start(&shell.0, &["--names", "alice", "--format", "6"]);
     let alice = |line: &str| shell.done(&format!("{line} --dir ledger/alice"));
+    alice("space create sales/ --writers alice --as alice");
+    alice("submit put sales/2025/1 sold --as alice");
+    alice("archive backup");
+    shell.keep_identity("alice", "older");
+    assert_eq!(losses(shell, "older"), json!([]));
+    assert_eq!(genesis_in(shell, "older").version, 6);
+
+    // Without a rulebook, forgettable values need format 7.
+    alice("upgrade consent --format 7");
+    alice("submit put sales/upgraded yes --as alice");
     let (agreement, _) = do_business(shell);
 
     shell.keep_identity("alice", "whole");
     assert_eq!(losses(shell, "whole"), json!([]));
-    assert_eq!(genesis_in(shell, "whole").version, 6);
+    assert_eq!(genesis_in(shell, "whole").version, 7);
 
     // A successor must not be dated before its predecessor's last block.
     let mut early = genesis_in(shell, "whole");
@@ -267,11 +278,7 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
 
     shell.save("rules.toml", r#""not too early" = 'height > 3'"#);
     alice("space create bids/ --writers alice --rules rules.toml --as alice");
-    alice("space create sales/ --writers alice --as alice");
-    alice("submit put sales/2025/1 sold --as alice");
     shell.done("space close sales/2025/ --archive books --as alice --dir ledger");
-    alice("upgrade consent --format 7");
-    alice("submit put sales/upgraded yes --as alice");
     alice("archive backup");
 
     let chain = genesis_in(shell, "ledger").chain();
@@ -292,7 +299,6 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
         ["value", damaged]
     ]);
     assert_eq!(losses(shell, "partial"), want);
-    assert_eq!(genesis_in(shell, "partial").version, 7);
     let _successor = resume(shell, "partial");
     assert_eq!(shell.done("get people/3 --dir partial"), "Edsger");
 

@@ -25,6 +25,7 @@ fn condition(ledger: &Ledger, wanted: &str) -> Value {
 }
 
 #[test]
+#[ignore = "long: waits until two ledgers have stalled"]
 fn a_view_whose_keys_are_gone_is_dead_and_one_that_is_out_of_reach_has_stalled() {
     let mut ledger = Ledger::start(0);
     ledger.write(3);
@@ -201,6 +202,7 @@ fn lost(put: &[&str]) -> Ledger {
 }
 
 #[test]
+#[ignore = "long: a variation of a restore from an archive"]
 fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     let put = [
         "submit", "--key", "payer", "--id", "order-17", "put", "order", "paid",

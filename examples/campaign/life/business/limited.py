@@ -16,7 +16,7 @@ class Limited(Feature):
         life = self.life
         if not self._key:
             company = life.pick()
-            company.operate("client", "add", NAME, "--writes-under", PREFIX).succeeded()
+            company.operate("client", "add", NAME, "--writes", PREFIX).succeeded()
             self._key = Key(company, NAME, company)
             life.await_level()
         if self._key:

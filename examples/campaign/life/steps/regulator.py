@@ -11,7 +11,7 @@ def audit(life: Life) -> None:
     space = next(it for it in life.model.spaces if it.owner is company.identity)
     genesis, offline = ["--genesis", "genesis.json"], key.machine.consortium
     consent = offline("client", "consent", key.name, *genesis).json()["line"]
-    company.operate("client", "add", name, consent, "--read-only").succeeded()
+    company.operate("client", "add", name, consent, "--writes", "none").succeeded()
     life.await_level()
     company.identity.run("space", "change", space.prefix, "--add-readers", key.name).succeeded()
     life.await_level()

@@ -1,4 +1,4 @@
-//! Replaces the short names of edition 2 with what they stand for in the language of rules.
+//! Replaces the short names in a rulebook with what they stand for in the language of rules.
 //!
 //! `gross` becomes `new.gross`, `order.payer` becomes a lookup of the order, and a total becomes a
 //! lookup of its key. Approvers compare the results, so the generated text must not change.

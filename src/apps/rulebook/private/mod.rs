@@ -46,7 +46,7 @@ impl Group {
         parties
     }
 
-    /// Returns whether edition 2 lets `signers` create the whole record `new`.
+    /// Returns whether `signers` may create the whole record `new`.
     pub(crate) fn may_begin(&self, new: &str, signers: &[String]) -> bool {
         let mut fields = raw_fields(new.as_bytes()).unwrap_or_default().into_iter();
         let has_value = fields.any(|(name, value)| self.fields.contains(&name) && value != "null");

@@ -1,4 +1,4 @@
-//! Reads what edition 2 derives for a writer: computed fields, defaults, and the readers and
+//! Reads what is derived for a writer: computed fields, defaults, and the readers and
 //! writers that follow a reference.
 
 use consortium_application::records::Who;

@@ -3,16 +3,12 @@
 use serde_json::Value;
 
 use super::item::Item;
-use crate::book::Edition;
 use crate::error::Error;
 use crate::field::Kind;
 use crate::finished::Finished;
 use crate::space::Space;
 
-pub(super) fn read(item: Item<'_>, space: &Space, edition: Edition) -> Result<Finished, Error> {
-    if edition == Edition::First {
-        return Err(item.key_error("finished needs edition = 2"));
-    }
+pub(super) fn read(item: Item<'_>, space: &Space) -> Result<Finished, Error> {
     let entries = item.table().map(|table| table.0).unwrap_or_default();
     if entries.is_empty() {
         return Err(item.must_be("fields with their values, such as { status = \"paid\" }"));

@@ -11,7 +11,6 @@ use consortium_application::records::unstable::Measure;
 use super::is_invisible;
 use super::item::{Item, Table};
 use super::totals::named_field;
-use crate::book::Edition;
 use crate::error::Error;
 use crate::field::{Field, Kind};
 use crate::kind::Form;
@@ -81,26 +80,12 @@ fn appearance(text: &str) -> String {
     text.replace(is_blank, "").to_lowercase()
 }
 
-pub(super) fn require_edition(
-    table: &Table<'_>,
-    settings: &[&str],
-    edition: Edition,
-) -> Result<(), Error> {
-    match settings.iter().find_map(|name| table.get(name)) {
-        Some(item) if edition == Edition::First => {
-            Err(item.key_error(&format!("{} needs edition = 2", item.name())))
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
 /// Adds the settings of this module to `spaces`, which `items` declare.
-pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space], edition: Edition) -> Result<(), Error> {
+pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space]) -> Result<(), Error> {
     let mut of_spaces = Siblings::new(items.iter().map(|item| item.name()));
     let mut units = BTreeMap::new();
     for (item, space) in items.iter().zip(&mut *spaces) {
         let table = item.table()?;
-        require_edition(&table, &SPACE_SETTINGS, edition)?;
         space.label = of_spaces.of(*item)?;
         space.columns = field_names(&table, "columns", space)?;
         space.amount = table.read("amount", |item| number(item, space))?;
@@ -112,7 +97,7 @@ pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space], edition: Edition) ->
         let names = space.fields.iter().map(|field| &field.name);
         let mut siblings = Siblings::new(names.chain(space.totals.iter().map(|total| &total.name)));
         for (item, field) in table.entries("fields")?.into_iter().zip(&mut space.fields) {
-            add_to_field(item, field, &mut siblings, edition)?;
+            add_to_field(item, field, &mut siblings)?;
             units.insert((space.name.clone(), field.name.clone()), field.unit.clone());
         }
         for (item, total) in table.entries("totals")?.into_iter().zip(&mut space.totals) {
@@ -132,17 +117,11 @@ pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space], edition: Edition) ->
     Ok(())
 }
 
-fn add_to_field(
-    item: Item<'_>,
-    field: &mut Field,
-    siblings: &mut Siblings,
-    edition: Edition,
-) -> Result<(), Error> {
+fn add_to_field(item: Item<'_>, field: &mut Field, siblings: &mut Siblings) -> Result<(), Error> {
     if item.value().is_str() {
         return Ok(());
     }
     let table = item.table()?;
-    require_edition(&table, &FIELD_SETTINGS, edition)?;
 
     field.label = siblings.of(item)?;
     field.unit = table.read("unit", unit)?;
@@ -169,7 +148,7 @@ fn add_to_field(
     if let Kind::Lines(cells) = &mut field.kind {
         let mut siblings = Siblings::new(cells.iter().map(|cell| &cell.name));
         for (item, cell) in table.entries("lines")?.into_iter().zip(cells) {
-            add_to_field(item, cell, &mut siblings, edition)?;
+            add_to_field(item, cell, &mut siblings)?;
         }
     }
     Ok(())

@@ -76,20 +76,14 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         return Err(items[index].key_error(&reason));
     }
 
-    let zone = match top.get("time_zone") {
-        Some(item) if edition == Edition::First => {
-            return Err(item.key_error("a time zone needs edition = 2"));
-        }
-        Some(item) => time_zone::rule(item)?,
-        None => time_zone::UTC.into(),
-    };
+    let zone = top.read("time_zone", time_zone::rule)?;
+    let zone = zone.unwrap_or_else(|| time_zone::UTC.into());
     derived::link(&items, &mut spaces, edition, &zone)?;
 
     let members = members(&top, &spaces)?;
     compile(&items, &mut spaces, &members, edition, &zone)?;
 
-    labels::require_edition(&top, &["labels"], edition)?;
-    labels::add(&items, &mut spaces, edition)?;
+    labels::add(&items, &mut spaces)?;
     for (index, item) in items.iter().enumerate() {
         let names = Names {
             spaces: &spaces,
@@ -204,7 +198,7 @@ fn compile(
     let mut step_count = 0;
     for (item, space) in items.iter().zip(spaces) {
         let table = item.table()?;
-        space.finished = table.read("finished", |item| finished::read(item, space, edition))?;
+        space.finished = table.read("finished", |item| finished::read(item, space))?;
         rules::add_rules(space, *item, &compiler, &limits)?;
         kept_totals.extend(space.kept_totals.iter().cloned());
         if kept_totals.len() > TOTALS_MAX {

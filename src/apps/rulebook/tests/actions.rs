@@ -94,18 +94,6 @@ fn a_label_or_unit_that_could_mislead_is_refused() {
 }
 
 #[test]
-fn labels_and_actions_need_edition_2() {
-    for text in [
-        "labels.a = 'Acme'",
-        "spaces.s = { owner = 'a', actions = {} }",
-        "spaces.s = { owner = 'a', fields.x.lines.y = { type = 'integer', unit = 'm' } }",
-    ] {
-        let error = Rulebook::parse(text).expect_err(text);
-        assert!(error.message.contains("needs edition = 2"), "{error}");
-    }
-}
-
-#[test]
 fn an_action_that_cannot_work_is_refused() {
     for (settings, part) in [
         ("task = true", "needs `creates`"),

@@ -285,7 +285,7 @@ fn a_rule_that_accepts_a_new_entry_is_never_refused() {
     ];
     let mut accepting_count = 0;
     let mut refused_count = 0;
-    for seed in 0..tiered(500, 50_000) {
+    for seed in 0..tiered(1000, 50_000) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let shape = ["$ == $", "$ != $", "$ || $", "$ && $"][seed as usize % 4];
         let operands = shape.replacen('$', &expression(rng, 2), 1);

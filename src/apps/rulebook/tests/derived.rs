@@ -241,7 +241,6 @@ fn a_definition_that_cannot_work_or_would_leak_is_refused() {
 #[test]
 fn edition_1_has_none_of_this() {
     for text in [
-        "time_zone = 'UTC'",
         "spaces.s = { owner = 'a', fields.x = { type = 'integer', default = 1 } }",
         "spaces.s = { owner = 'a', totals.t.count = 's' }",
         "spaces.s = { owner = 'a', fields.x = 'integer', rules.r = 'x > 0' }",

@@ -52,8 +52,4 @@ fn a_condition_that_not_every_member_could_find_true_is_refused() {
         assert_eq!(error.line, 4, "{error}");
         assert!(error.to_string().contains(why), "{error}");
     }
-
-    let first = with_space("fields.done = 'boolean'\nfinished.done = true");
-    let error = Rulebook::parse(&first).unwrap_err();
-    assert!(error.to_string().contains("edition = 2"), "{error}");
 }

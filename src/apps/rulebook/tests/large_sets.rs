@@ -22,8 +22,8 @@ fn only_a_large_set_exceeds_the_ordinary_limits() {
 
     for set in [many, long] {
         let bytes = set.to_bytes();
-        assert_eq!(RuleSet::from_bytes_in(&bytes, Revision::Second), None);
-        let large = RuleSet::from_large_bytes_in(&bytes, Revision::Second);
+        assert_eq!(RuleSet::from_bytes(&bytes, Revision::Second), None);
+        let large = RuleSet::from_large_bytes(&bytes, Revision::Second);
         assert_eq!(large, Some(set));
         assert_eq!(RuleSet::from_any_bytes(&bytes), large);
     }

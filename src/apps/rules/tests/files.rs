@@ -9,8 +9,8 @@ fn documented() -> (RuleSet, Vec<Case>) {
         .split("```toml\n")
         .skip(1)
         .map(|it| it.split("```").next().unwrap());
-    let rules = RuleSet::from_file(blocks.next().unwrap()).unwrap();
-    (rules, read_cases(blocks.next().unwrap()).unwrap())
+    let rules = RuleSet::from_file(blocks.next().unwrap(), Revision::First).unwrap();
+    (rules, read_cases(blocks.next().unwrap(), 0, 0).unwrap())
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_malformed_case_is_reported_with_its_line() {
         ("[[case]]\naccepted = true", 1, "needs a name"),
         ("[[case]]\nname = 'a'\nsigner = []", 3, "unknown field"),
     ] {
-        let error = read_cases(text).unwrap_err();
+        let error = read_cases(text, 0, 0).unwrap_err();
         assert!(
             error.line == line && error.message.contains(part),
             "{error}"
@@ -84,7 +84,7 @@ fn an_error_points_to_its_line_and_column_in_the_file() {
         ("a = 'true'\na = 'true'", (2, 1)),
         ("a = 'true'\n\"\\u001b\" = 'true'", (2, 1)),
     ] {
-        let error = RuleSet::from_file(text).unwrap_err();
+        let error = RuleSet::from_file(text, Revision::First).unwrap_err();
         assert_eq!((error.line, error.column), expected, "{text}: {error}");
     }
 }
@@ -97,15 +97,21 @@ fn a_printed_set_reads_back_unchanged() {
         ("a", r#"key == '''"""\n'''"#),
     ]);
     let file = rules.to_file();
-    assert_eq!(RuleSet::from_file(&file).as_ref(), Ok(&rules));
-    assert_eq!(RuleSet::from_file(&file.replace('\n', "\r\n")), Ok(rules));
+    assert_eq!(
+        RuleSet::from_file(&file, Revision::First).as_ref(),
+        Ok(&rules)
+    );
+    assert_eq!(
+        RuleSet::from_file(&file.replace('\n', "\r\n"), Revision::First),
+        Ok(rules)
+    );
 }
 
 #[test]
 fn a_case_takes_toml_dates_and_otherwise_the_given_clock() {
     let read = |line| {
         let text = format!("[[case]]\nname = 'a'\naccepted = true\n{line}");
-        let cases = read_cases_at(&text, 77, 1).map_err(|error| error.line)?;
+        let cases = read_cases(&text, 77, 1).map_err(|error| error.line)?;
         Ok((cases[0].example.now, cases[0].example.forgetting))
     };
     for (line, expected) in [

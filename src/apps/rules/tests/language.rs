@@ -90,7 +90,7 @@ fn what_is_outside_the_language_does_not_compile() {
         [1].all(if, true) => Syntax 9
     "#;
     for (source, expected) in table(cases).chain([("'\u{202e}'", "Unsupported 2")]) {
-        let error = Expression::compile_in(source, Revision::First).unwrap_err();
+        let error = Expression::compile(source, Revision::First).unwrap_err();
         assert_eq!(
             format!("{:?} {}", error.kind, error.column),
             expected,
@@ -108,7 +108,7 @@ fn nesting_is_bounded() {
         ("", ".a", 63),
     ] {
         let compile = |n| {
-            Expression::compile_in(
+            Expression::compile(
                 &[open.repeat(n), close.repeat(n)].join("1"),
                 Revision::First,
             )
@@ -178,7 +178,7 @@ fn each_construct_has_its_specified_cost() {
     ";
     for (source, expected) in table(cases) {
         let steps = &mut Steps::for_operation(0);
-        Expression::compile_in(source, Revision::First)
+        Expression::compile(source, Revision::First)
             .unwrap()
             .evaluate(&mut example(), steps)
             .unwrap();

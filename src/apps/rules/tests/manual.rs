@@ -8,7 +8,7 @@ use super::*;
 fn unmet(file: &str, example: &Example) -> String {
     let page = include_str!("../../../../docs/use/rules.md");
     let (_, rest) = page.split_once(&format!("```toml {file}\n")).unwrap();
-    let rules = RuleSet::from_file_in(rest.split("```").next().unwrap(), Revision::Second).unwrap();
+    let rules = RuleSet::from_file(rest.split("```").next().unwrap(), Revision::Second).unwrap();
     let results = rules.rules().iter().zip(rules.try_example(example).results);
     let unmet = results.filter(|(_, result)| result.is_err());
     Vec::from_iter(unmet.map(|(rule, _)| rule.message())).join(", ")

@@ -70,8 +70,8 @@ fn evaluate(source: &str, example: &Example) -> String {
 }
 
 fn evaluate_in(revision: Revision, source: &str, example: &Example) -> String {
-    let expression = Expression::compile_in(source, revision)
-        .unwrap_or_else(|error| panic!("{source}: {error}"));
+    let expression =
+        Expression::compile(source, revision).unwrap_or_else(|error| panic!("{source}: {error}"));
     let value = expression.evaluate(&mut example.clone(), &mut example.steps());
     value.unwrap_or_else(|reason| format!("error: {reason}"))
 }

@@ -87,7 +87,7 @@ fn a_result_does_not_depend_on_earlier_checks_or_on_storing_the_rules() {
     for seed in 0..2000 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let rules = compile(&[("a", &generate(EXPRESSIONS, "B", 4, rng))]);
-        let stored = RuleSet::from_bytes(&rules.to_bytes()).unwrap();
+        let stored = RuleSet::from_bytes(&rules.to_bytes(), Revision::First).unwrap();
         let example = random_write(rng);
         let run = |rules: &RuleSet, scratch: &mut Scratch| {
             let mut steps = example.steps();
@@ -126,7 +126,7 @@ fn logic_is_commutative_and_follows_de_morgan_even_with_errors() {
 fn a_damaged_expression_is_evaluated_or_rejected_at_a_position_inside_it() {
     for_seeds(3000, |seed, rng| {
         let source = damage(&generate(EXPRESSIONS, "V", 3, rng), rng);
-        if let Err(error) = Expression::compile_in(&source, Revision::First) {
+        if let Err(error) = Expression::compile(&source, Revision::First) {
             let line = source.split('\n').nth(error.line - 1).unwrap();
             assert!(error.column <= line.chars().count() + 1, "seed {seed}");
         } else {
@@ -185,8 +185,7 @@ fn a_value_of_the_first_revision_is_the_same_in_the_second() {
         let source = source.replace(" x ", &format!(" {} ", name.unwrap()));
         let example = random_write(rng);
         let [first, second] = [Revision::First, Revision::Second].map(|revision| {
-            let (expression, mut steps) =
-                (Expression::compile_in(&source, revision), example.steps());
+            let (expression, mut steps) = (Expression::compile(&source, revision), example.steps());
             let value = expression
                 .unwrap()
                 .evaluate(&mut example.clone(), &mut steps);
@@ -260,7 +259,7 @@ fn a_damaged_pattern_number_or_time_is_evaluated_or_rejected() {
         } else {
             format!("{text:?}")
         };
-        if Expression::compile_in(&source, Revision::Second).is_ok() {
+        if Expression::compile(&source, Revision::Second).is_ok() {
             let value = evaluate_in(Revision::Second, &source, &write(None, Some(&new), "a"));
             assert!(value != "false" || seed % 4 == 0, "seed {seed}");
         }

@@ -167,7 +167,7 @@ fn mistakes_are_found_when_a_rule_is_compiled() {
         key.substring(0, 1, 2) => too many arguments
         "#;
     for (source, expected) in table(cases) {
-        let error = Expression::compile_in(source, Revision::Second).unwrap_err();
+        let error = Expression::compile(source, Revision::Second).unwrap_err();
         assert!(error.message.contains(expected), "{source}: {error}");
     }
 }
@@ -179,7 +179,11 @@ fn the_first_revision_has_none_of_the_additions() {
                key.substring(0) key.matches('') now.getDate()";
     for source in all.split(' ') {
         let stored = second(source).to_bytes();
-        assert_eq!(RuleSet::from_bytes(&stored), None, "{source}");
+        assert_eq!(
+            RuleSet::from_bytes(&stored, Revision::First),
+            None,
+            "{source}"
+        );
         assert_eq!(RuleSet::from_any_bytes(&stored), Some(second(source)));
     }
 }

@@ -183,7 +183,7 @@ fn a_set_has_exactly_one_stored_form() {
     let stored = b"\x01\x02\x01a\x04\x00true\x02bc\x05\x00false";
     let rules = compile(&[("a", " true\n"), ("bc", "false")]);
     assert_eq!(rules.to_bytes(), stored);
-    assert_eq!(RuleSet::from_bytes(stored), Some(rules));
+    assert_eq!(RuleSet::from_bytes(stored, Revision::First), Some(rules));
     let invalid: [&[u8]; 6] = [
         b"\x02\x00",
         b"\x01\x00\x00",
@@ -193,7 +193,11 @@ fn a_set_has_exactly_one_stored_form() {
         b"\x01\x02\x01a\x04\x00true\x01a\x04\x00true",
     ];
     for bytes in invalid {
-        assert_eq!(RuleSet::from_bytes(bytes), None, "{bytes:?}");
+        assert_eq!(
+            RuleSet::from_bytes(bytes, Revision::First),
+            None,
+            "{bytes:?}"
+        );
     }
 }
 

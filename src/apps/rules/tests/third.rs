@@ -36,7 +36,7 @@ fn a_division_that_round_would_not_see_is_refused() {
         "round(7 % 2.5, 2)",
         "7 / 2.5",
     ] {
-        let error = Expression::compile_in(source, Revision::Third).unwrap_err();
+        let error = Expression::compile(source, Revision::Third).unwrap_err();
         assert_eq!(error.kind, SourceErrorKind::Unsupported, "{source}");
     }
 }
@@ -49,8 +49,8 @@ fn the_second_revision_lacks_the_new_functions() {
         "addDays('', 1)",
         "written(key)",
     ] {
-        assert!(Expression::compile_in(source, Revision::Third).is_ok());
-        assert!(Expression::compile_in(source, Revision::Second).is_err());
+        assert!(Expression::compile(source, Revision::Third).is_ok());
+        assert!(Expression::compile(source, Revision::Second).is_err());
     }
 }
 

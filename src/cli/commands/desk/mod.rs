@@ -193,7 +193,7 @@ pub(crate) fn run(common: &Common, args: &DeskArgs) -> Result<(), Failure> {
 async fn start(common: &Common, dir: &Path, key: &str) -> Result<(), Failure> {
     let key = client_key(key)?;
     let mut signals = Signals::listen()?;
-    logging::init("warn,consortium::desk=info")?;
+    logging::init("warn,consortium_desk=info")?;
 
     let server = tokio::select! {
         server = bind_when_ready(common, dir, &key) => server?,

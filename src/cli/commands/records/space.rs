@@ -11,7 +11,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use consortium_rulebook::Rulebook;
-use consortium_rules::Revision;
 use serde_json::json;
 
 use crate::api::Wait;
@@ -396,7 +395,7 @@ async fn create(
     let signing = &terms.signing;
 
     if let Some(path) = &terms.rules {
-        let rules = file::some_rules(path, Revision::NEWEST)?;
+        let rules = file::some_rules(path)?;
         let source = members(common).await?;
         let own = Access {
             prefix: &prefix,
@@ -474,7 +473,7 @@ async fn prepare_rules(
     path: &Path,
     is_dry_run: bool,
 ) -> Result<Option<Operation>, Failure> {
-    let rules = file::rules(path, Revision::NEWEST)?;
+    let rules = file::rules(path)?;
     let source = members(common).await?;
 
     let listed = source.first(Query::Spaces(Range::of(prefix.clone())));

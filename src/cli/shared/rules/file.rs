@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use consortium_rules::{Case, Revision, RuleSet, SourceError, read_cases_at};
+use consortium_rules::{Case, Revision, RuleSet, SourceError, read_cases};
 use consortium_util::text_file;
 
 use crate::blocks::lookalike;
@@ -17,14 +17,14 @@ const CONTEXT_CHARACTERS: usize = 45;
 const TABLES_MAX: usize = 250_000;
 
 /// Compiles a rule file, which may have no rules.
-pub(crate) fn rules(path: &Path, revision: Revision) -> Result<RuleSet, Failure> {
+pub(crate) fn rules(path: &Path) -> Result<RuleSet, Failure> {
     let text = toml_text(path)?;
-    RuleSet::from_file_in(&text, revision).map_err(|error| invalid(path, &text, &error))
+    RuleSet::from_file(&text, Revision::NEWEST).map_err(|error| invalid(path, &text, &error))
 }
 
 /// Compiles a rule file that must have at least one rule.
-pub(crate) fn some_rules(path: &Path, revision: Revision) -> Result<RuleSet, Failure> {
-    let rules = rules(path, revision)?;
+pub(crate) fn some_rules(path: &Path) -> Result<RuleSet, Failure> {
+    let rules = rules(path)?;
     if rules.rules().is_empty() {
         return Err(Failure::usage(
             ErrorName::InvalidRules,
@@ -38,7 +38,7 @@ pub(crate) fn some_rules(path: &Path, revision: Revision) -> Result<RuleSet, Fai
 /// Reads a file of cases, whose default time and height are `now` and `height`.
 pub(crate) fn cases(path: &Path, now: i64, height: i64) -> Result<Vec<Case>, Failure> {
     let text = toml_text(path)?;
-    read_cases_at(&text, now, height).map_err(|error| invalid(path, &text, &error))
+    read_cases(&text, now, height).map_err(|error| invalid(path, &text, &error))
 }
 
 /// Returns the example value in `argument`, or in the file that it names.
@@ -114,7 +114,7 @@ mod tests {
     fn read(bytes: &[u8]) -> Result<RuleSet, Failure> {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), bytes).expect("it is writable");
-        some_rules(file.path(), Revision::NEWEST)
+        some_rules(file.path())
     }
 
     #[test]

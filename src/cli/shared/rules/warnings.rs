@@ -7,7 +7,7 @@ use consortium_application::records::unstable::is_total_key;
 use consortium_confidential::PRIVATE;
 use consortium_procedures::effects::is_part_lookup;
 use consortium_rules::warnings::{self, Protection};
-use consortium_rules::{Read, Revision, RuleSet};
+use consortium_rules::{Read, RuleSet};
 
 use crate::application::records::{self, Who};
 use crate::cli::shell::output::say;
@@ -44,12 +44,7 @@ pub(crate) fn offline(rules: &RuleSet, is_hidden: bool) {
 }
 
 /// Prints a warning for each rule that would silently drop the cents of an amount such as `13.00`.
-/// The first revision fails on such a number instead.
 pub(crate) fn of_divisions(rules: &RuleSet) {
-    if rules.revision() < Revision::Second {
-        return;
-    }
-
     for rule in rules.rules().iter().filter(|rule| rule.divides_amount()) {
         say(format!("warning: {}", warnings::division(rule)));
     }

@@ -31,7 +31,7 @@ use crate::access::rights::Right;
 use crate::api::{self, AgreementState as State, Decided};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::review::unreadable_among;
+use crate::review::unreadable;
 use crate::spaces::Book;
 use crate::writes::journal::Failure;
 use crate::writes::plan::check_types;
@@ -250,7 +250,7 @@ impl Desk {
 
         let book = self.mirror.book();
         let spaces = Vec::from_iter(case.spaces.iter().filter_map(|name| book.named(name)));
-        let unreadable = Box::pin(unreadable_among(self, &spaces)).await;
+        let unreadable = Box::pin(unreadable(self, &spaces)).await;
         if let Some(advice) = unreadable.unwrap_or_default().pop_first() {
             problem.message = advice;
         }

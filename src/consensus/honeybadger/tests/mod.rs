@@ -45,6 +45,7 @@ fn subset_of(item: &Item) -> Vec<(MemberId, Bytes)> {
 }
 
 #[test]
+#[ignore = "long: it repeats a shorter test with further sizes"]
 fn groups_of_any_size_make_keys_and_agree_while_f_are_silent() {
     for n in [1, 2, 3, 4, 5, 7] {
         let (mut net, up) = (Net::new(PLUGIN.make, n, 1), n - (n - 1) / 3);

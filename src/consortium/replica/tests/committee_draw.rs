@@ -114,6 +114,7 @@ impl Bench {
 }
 
 #[test]
+#[ignore = "long: it is a variation of the draw, and generates another threshold key"]
 fn silent_members_cost_neither_the_key_nor_the_beacon() {
     let mut bench = sampled();
     bench.keyless.insert(5);
@@ -123,6 +124,7 @@ fn silent_members_cost_neither_the_key_nor_the_beacon() {
 }
 
 #[test]
+#[ignore = "long: it is a variation of the draw, and generates another threshold key"]
 fn without_a_key_a_sample_keeps_its_seats_for_one_more_view() {
     let mut bench = sampled();
     until_view(&mut bench, 1);

@@ -96,6 +96,7 @@ fn two_heights_hold_in_two_regencies() {
 }
 
 #[test]
+#[ignore = "long: it checks the model checker, and no behaviour of the product"]
 fn planted_bugs_that_break_the_rules_are_found() {
     let one: &[u64] = &[2];
     assert_all_found(&[

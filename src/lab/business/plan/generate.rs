@@ -379,6 +379,7 @@ impl Generator {
             | Kind::ImportQuote
             | Kind::LowerQuote
             | Kind::ForgetQuote
+            | Kind::Upgrade
             | Kind::ChangeSpace
             | Kind::PutOutside
             | Kind::ProposeFirstEdition

@@ -1,4 +1,4 @@
-//! Adds the steps that belong to no story: bills, quotes, and attempts to bypass the rulebook.
+//! Adds the steps outside the stories: bills, quotes, upgrades and attempts to bypass the rulebook.
 
 use std::collections::BTreeSet;
 
@@ -31,12 +31,15 @@ impl Step {
 }
 
 impl Plan {
-    /// Adds attempts to bypass the rulebook. Unless the plan `is_real`, one seed in four also gets
-    /// bills, and another one gets quotes.
+    /// Adds attempts to bypass the rulebook, and an upgrade for one seed in three. Unless the plan
+    /// `is_real`, one seed in four also gets bills, and another one gets quotes.
     pub(super) fn scatter(&mut self, is_real: bool) {
         let mut dice = Dice::new(self.seed);
         self.mark_rewrites(&mut dice);
         self.add_bypasses(&mut dice);
+        if self.seed.is_multiple_of(3) {
+            self.add_upgrade(&mut dice);
+        }
         if is_real {
             return;
         }
@@ -93,6 +96,16 @@ impl Plan {
             }
             self.steps.insert(index, step);
         }
+    }
+
+    /// Lets one company consent in the first half of the plan, and the others some steps later.
+    fn add_upgrade(&mut self, dice: &mut Dice) {
+        let index = self.steps.len() / dice.pick(&[2, 3, 4, 6]);
+        let mut step = Step::new(dice.pick(Company::ALL), Kind::Upgrade);
+        self.steps.insert(index, step.clone());
+
+        step.arguments.flags.insert(Flag::Everybody);
+        self.insert_later(dice, index + 1, step);
     }
 
     fn extend_first_rulebook(&mut self, flag: Flag) {

@@ -182,8 +182,10 @@ words! {
         LowerQuote = "lower-quote",
         /// Erases the contact of the last quote.
         ForgetQuote = "forget-quote",
-        /// Tries to make a `change` to a `space` without a rulebook. With `everybody`, the companies
-        /// vote for it. This step and the following ones must never succeed.
+        /// Consents to the newest format. A plan with this step begins with the format before it.
+        Upgrade = "upgrade",
+        /// Tries to make a `change` to a `space` without a rulebook. With `everybody`, the
+        /// companies vote for it. This step and the following ones must never succeed.
         ChangeSpace = "change-space",
         /// Tries to write a public value outside every space.
         PutOutside = "put-outside",

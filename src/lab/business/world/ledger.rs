@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_admin::{LedgerOptions, ports};
-use consortium_client::blocks::{Clients, Genesis};
+use consortium_client::blocks::{Clients, GENESIS_VERSION, Genesis};
 use consortium_client::crypto::SecretKey;
 use consortium_client::entries::Entries;
 use consortium_client::{Api, Client, HttpTransport, Keystore, Members, Options, TrustRoot};
@@ -47,7 +47,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) async fn found(is_real: bool, seed: u64) -> Result<Self> {
+    pub(super) async fn found(is_real: bool, seed: u64, format: u8) -> Result<Self> {
         let local = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let addresses = if is_real {
             ports::free_pairs(Company::ALL.len(), &BTreeSet::new())?
@@ -59,6 +59,7 @@ impl Ledger {
 
         let mut options = LedgerOptions::new(4, &Config::default().tables);
         options.founding.names = Company::ALL.iter().map(Company::to_string).collect();
+        options.founding.version = format;
         // As after `init --client`, the ledger admits named clients and one further key.
         let observer = Keystore::at(OBSERVER).key(OBSERVER)?.public();
         options.parameters.clients = Clients::Listed(vec![Clients::MEMBERS, observer]);
@@ -141,6 +142,16 @@ impl Ledger {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether every member executes the newest format.
+    pub(super) async fn is_upgraded(&self) -> Result<bool> {
+        for api in self.apis()? {
+            if api.upgrade(REQUEST_TIME_MAX).await?.rules.format() < GENESIS_VERSION {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns connections that bypass the proxy, for the simulator's own reads.

@@ -1,4 +1,4 @@
-//! The events of a ledger's life: rulebooks, closings, votes, new keys, restores and time.
+//! The events of a ledger's life: rulebooks, closings, votes, new keys, upgrades, restores and time.
 
 use std::fs;
 use std::time::Duration;
@@ -6,11 +6,12 @@ use std::time::Duration;
 use consortium_client::Keystore;
 use tokio::time::Instant;
 
-use super::ledger::{APP, archive, home};
+use super::ledger::{APP, POLL_PAUSE, START_TIME_MAX, archive, home};
 use super::observer::Observer;
 use super::{Outcome, World};
 use crate::Result;
 use crate::findings::{Fact, Symptom};
+use crate::machines::Patience;
 use crate::model::{Origin, Rulebook};
 use crate::plan::{Company, Flag, Kind, Program, Span, Step};
 
@@ -284,6 +285,25 @@ impl World {
             }
         }
         Ok(outcome)
+    }
+
+    pub(super) async fn upgrade(&mut self, step: &Step) -> Result<Outcome> {
+        // The successor of a restored ledger already has the newest format.
+        if self.ledger.is_upgraded().await? {
+            return Ok(Outcome::Skipped);
+        }
+        for company in step.companies() {
+            let output = self.ledger.run(company, "upgrade consent").await?;
+            output.success()?;
+        }
+
+        let patience = Patience::new(START_TIME_MAX, POLL_PAUSE);
+        while step.has(Flag::Everybody) && !self.ledger.is_upgraded().await? {
+            if !patience.pause().await {
+                return Err("all members have consented, but the format does not change".into());
+            }
+        }
+        Ok(Outcome::Done)
     }
 
     pub(super) async fn restore(&mut self, keeper: Company) -> Result<Outcome> {

@@ -27,6 +27,8 @@ mod writers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use consortium_client::api::ProblemCode;
+use consortium_client::blocks::GENESIS_VERSION;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -40,8 +42,6 @@ use crate::machines::process::Output;
 use crate::model::{Model, Rulebook};
 use crate::plan::{Company, Flag, Kind, Plan, Step};
 use crate::{Result, exceptions};
-
-use consortium_client::api::ProblemCode;
 
 /// The errors after which `docs/use/clients.md` tells a writer to check the history.
 const UNCERTAIN_CODES: [ProblemCode; 2] = [ProblemCode::IdInUse, ProblemCode::Expired];
@@ -156,7 +156,9 @@ async fn live(plan: &Plan, settings: &Settings, report: &mut Report) -> Result<(
 
 impl World {
     async fn found(plan: &Plan, settings: &Settings) -> Result<Self> {
-        let ledger = Ledger::found(settings.is_real, plan.seed).await?;
+        let will_upgrade = plan.steps.iter().any(|step| step.kind == Kind::Upgrade);
+        let format = GENESIS_VERSION - u8::from(will_upgrade);
+        let ledger = Ledger::found(settings.is_real, plan.seed, format).await?;
         let mut offices = BTreeMap::new();
         for &company in Company::ALL {
             ledger
@@ -246,6 +248,11 @@ impl World {
             Kind::DiscloseBill => self.disclose_bill(step.company).await?,
             Kind::ImportQuote => self.import_quote(step).await?,
             Kind::LowerQuote | Kind::ForgetQuote => self.change_quote(step).await?,
+            Kind::Upgrade => self.upgrade(step).await?,
+            // Before format 7, the members allow both of these.
+            Kind::ChangeSpace | Kind::ProposeFieldless if !self.ledger.is_upgraded().await? => {
+                Outcome::Skipped
+            }
             Kind::ChangeSpace => self.change_space(step).await?,
             Kind::PutOutside => self.put_outside(step).await?,
             Kind::ProposeFirstEdition | Kind::ProposeFieldless => {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use consortium_client::api::Event;
-use consortium_client::application::records::{Condition, Transaction};
+use consortium_client::api::{Event, Wait};
+use consortium_client::application::records::{Condition, Operation, Transaction};
 use consortium_client::confidential::PRIVATE;
 use consortium_client::entries::{self, Entries, Entry};
-use consortium_client::{Keystore, Members, Tail, TrustRoot};
+use consortium_client::{Client, Keystore, Members, Tail, TrustRoot};
 use futures_util::future::try_join_all;
 
 use super::World;
@@ -25,7 +25,8 @@ pub(super) struct Observer {
     pub(super) stored: Entries,
     /// Reads with each company's identity key.
     pub(super) readers: BTreeMap<Company, Entries>,
-    writer: Entries,
+    /// Skips the checks of a client, which would refuse the control value as a mistyped key.
+    writer: Client,
     events: Tail,
     /// The events that the companies have not tried to decrypt yet.
     unopened: Vec<Event>,
@@ -46,11 +47,12 @@ impl Observer {
             readers.insert(company, entries.read_as(ledger.identity(company)?));
         }
 
+        let key = Keystore::at(OBSERVER).key(OBSERVER)?;
         let one_member = Members::new(ledger.apis()?.pop(), REQUEST_TIME_MAX);
         Ok(Self {
             stored: entries.withholding().with_stored_records(),
             readers,
-            writer: ledger.client(Keystore::at(OBSERVER), OBSERVER)?,
+            writer: ledger.signer(key)?.without_lookups(),
             events: one_member.events(0),
             unopened: Vec::new(),
         })
@@ -67,8 +69,9 @@ impl Observer {
     pub(super) async fn make_block(&self) -> Result<u64> {
         // A condition needs no space, so no rulebook or vote can keep it out of the block.
         let control = Transaction::default().only_if(CONTROL.to_string(), Condition::Absent);
-        let written = self.writer.transact(control).await?;
-        Ok(written.height.ok_or("a new write has no height")?.0)
+        let operation = Operation::Transact(control).to_bytes()?;
+        let submitted = self.writer.submit(operation.into(), Wait::Durable).await?;
+        Ok(submitted.height.0)
     }
 }
 

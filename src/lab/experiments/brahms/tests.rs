@@ -31,6 +31,7 @@ fn liars_tilt_the_views_and_not_the_samples() {
 }
 
 #[test]
+#[ignore = "long: it repeats an experiment of a paper"]
 fn only_history_saves_a_newcomer_that_is_attacked() {
     let total = |has_history| (0..4).map(move |seed| isolated(100, has_history, seed));
     assert_eq!(total(true).sum::<usize>(), 0);

@@ -15,6 +15,7 @@ fn checkpoints(seed: u64, faults: &str, every: u32) -> Options {
 }
 
 #[test]
+#[ignore = "long: the tests with faults take checkpoints too"]
 fn checkpoints_prune_where_nothing_goes_wrong() {
     for seed in 0..tiered(1, 3) {
         let report = assert_clean(&checkpoints(seed, "none", 20));
@@ -47,9 +48,10 @@ fn a_large_state_is_pruned_although_its_snapshots_outlast_periods_and_views() {
 }
 
 #[test]
+#[ignore = "long: each of its worlds takes 200,000 steps"]
 fn wiped_members_fetch_a_snapshot_beside_liars() {
     let mut fetched = 0;
-    for &seed in tiered(&[5, 15][..], &[3, 5, 15, 29, 33]) {
+    for seed in [3, 5, 15, 29, 33] {
         let options = Options {
             membership: Some(12),
             rotation_blocks: 40,
@@ -63,6 +65,7 @@ fn wiped_members_fetch_a_snapshot_beside_liars() {
 }
 
 #[test]
+#[ignore = "long: each of its worlds takes 200,000 steps"]
 fn laggards_take_shorter_ways_and_villains_lead_nobody_astray() {
     let mut times = std::collections::BTreeMap::new();
     // Worlds that are short and in which somebody lags so far.
@@ -210,6 +213,7 @@ fn an_idle_chain_without_a_quorum_offers_no_fresh_block_and_that_is_found() {
 }
 
 #[test]
+#[ignore = "long: it checks the simulator, and no behaviour of the product"]
 fn planted_bugs_of_checkpoints_break_a_rule_within_a_few_worlds() {
     // Each shows in one world of seven or more, so that seeds that
     // change with the code leave some. `passed-hint` is rarer, and has a test of the replica

@@ -14,6 +14,7 @@ fn assert_clean_under_all(options: &Options) -> Vec<Report> {
 }
 
 #[test]
+#[ignore = "long: it repeats a shorter test with further sizes"]
 fn committees_of_several_sizes_break_no_rule_under_every_fault() {
     let cases = [(1, 4), (3, 7), (2, 4), (4, 10)];
     for (seed, members) in cases.into_iter().take(tiered(2, 4)) {
@@ -37,6 +38,7 @@ fn a_member_that_is_silent_or_contradicts_itself_stops_no_engine() {
 }
 
 #[test]
+#[ignore = "long: it repeats a shorter test with every engine"]
 fn members_come_and_go_and_newcomers_begin_at_checkpoints() {
     let reports = assert_clean_under_all(&Options {
         steps: 60_000,

@@ -155,6 +155,7 @@ fn assert_found_in_hand_overs(plants: &[Mutant]) {
 }
 
 #[test]
+#[ignore = "long: it checks the simulator, and no behaviour of the product"]
 fn planted_bugs_of_hand_overs_break_a_rule_within_a_few_worlds() {
     assert_found_in_hand_overs(&[Mutant::AnyCall, Mutant::FewFreshKeys, Mutant::AnyList]);
 }

@@ -34,6 +34,7 @@ fn executed(world: &World) -> u64 {
 }
 
 #[test]
+#[ignore = "long: the load tests of `fsm` and of the pool show this with less work"]
 fn three_times_the_load_that_a_ledger_can_do_changes_no_leader_and_costs_no_speed() {
     for mut world in (0..).filter_map(steady).take(tiered(1, 2)) {
         let seed = world.ground.options.seed;
@@ -63,6 +64,7 @@ fn three_times_the_load_that_a_ledger_can_do_changes_no_leader_and_costs_no_spee
 }
 
 #[test]
+#[ignore = "long: the load tests of `fsm` and of the pool show this with less work"]
 fn a_leader_far_away_orders_what_is_asked_or_is_replaced() {
     const PER_SECOND: u64 = 400;
     let has_small = |world: &World| world.ground.setting.large < 10;

@@ -325,6 +325,7 @@ fn each_member_cut_off_in_turn_stops_nobody_else() {
 
 /// TigerBeetle met a storm of view changes behind a replica that was heard and heard nothing.
 #[test]
+#[ignore = "long: it simulates several minutes for each case"]
 fn a_member_that_is_heard_and_hears_nothing_stops_nobody() {
     for deaf in 0..4 {
         let mut world = warmed(4);
@@ -347,6 +348,7 @@ fn a_member_that_is_heard_and_hears_nothing_stops_nobody() {
 }
 
 #[test]
+#[ignore = "long: it checks the simulator, and no behaviour of the product"]
 fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
     let quick = [
         Mutant::SmallQuorum,
@@ -443,6 +445,7 @@ fn work_that_one_member_alone_admitted_beside_a_leader_that_stands_still_is_comm
 
 /// L5: regencies stop, whatever share of a leader's links flaps.
 #[test]
+#[ignore = "long: it simulates several minutes for each case"]
 fn links_of_leaders_that_flap_for_minutes_change_few_regencies_and_then_none() {
     let cases = [(80, 1), (81, 2), (82, 3), (83, 3)];
     for (seed, share) in cases.into_iter().take(tiered(3, 4)) {
@@ -475,11 +478,14 @@ fn links_of_leaders_that_flap_for_minutes_change_few_regencies_and_then_none() {
 }
 
 #[test]
+#[ignore = "long: it checks the simulator, and no behaviour of the product"]
 fn planted_bugs_that_need_the_network_are_found_where_it_does_nothing_else() {
-    let common = [Mutant::LowestLock, Mutant::DecisionProvesBelow];
-    // In `./test`, the model checker of `fsm` finds these two, which takes less time.
-    let rare = [Mutant::UnprovedLock, Mutant::StopDataReused];
-    let subtle = tiered(common.to_vec(), [common, rare].concat());
+    let subtle = [
+        Mutant::LowestLock,
+        Mutant::DecisionProvesBelow,
+        Mutant::UnprovedLock,
+        Mutant::StopDataReused,
+    ];
     let options = Options {
         steps: 60_000,
         faults: Faults::none().with(Fault::Ambush),
@@ -505,6 +511,7 @@ fn views_rotate_where_nothing_goes_wrong() {
 
 #[cfg(feature = "threshold")]
 #[test]
+#[ignore = "long: the replica's tests draw a sample too, and so does `.ci/simulate`"]
 fn samples_are_drawn_where_nothing_goes_wrong() {
     let report = assert_clean(&Options {
         seed: 90,

@@ -82,6 +82,7 @@ fn nobody_lacks_blocks_because_overlays_differ() {
 }
 
 #[test]
+#[ignore = "long: it repeats a shorter test with every overlay"]
 fn newcomers_fetch_a_checkpoint_over_every_overlay() {
     let registry = overlays().expect("names differ");
     for plugin in registry.iter() {

@@ -76,6 +76,7 @@ fn a_newcomer_crosses_a_switch_and_an_outdated_one_waits_for_its_program() {
 }
 
 #[test]
+#[ignore = "long: it repeats a shorter test with every engine"]
 fn every_engine_orders_across_a_switch() {
     let committee = |engine: &str| (Some(engine.to_owned()), None);
     let group = |engine: &str| (None, Some(engine.to_owned()));

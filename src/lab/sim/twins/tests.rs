@@ -73,6 +73,7 @@ fn a_seat_that_is_only_asked_learns_that_it_lags() {
 }
 
 #[test]
+#[ignore = "long: it checks the simulator, and no behaviour of the product"]
 fn planted_bugs_of_the_ordering_rules_are_found_in_two_rounds() {
     for plant in [
         Mutant::SmallQuorum,

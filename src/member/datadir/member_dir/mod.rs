@@ -266,12 +266,6 @@ pub fn member_name(dir: &Path) -> Result<String, DirError> {
     Ok(last.map_or_else(|| "member".into(), |name| name.into_owned()))
 }
 
-/// Writes the settings file of a new member.
-pub fn write_settings(dir: &Path, config: &Config) -> Result<(), DirError> {
-    let text = config.to_toml();
-    write_file(&dir.join(CONFIG_FILE), text.as_bytes())
-}
-
 /// Returns whether the member in `dir` has a data directory, which its first start creates.
 pub fn has_started(dir: &Path) -> bool {
     Config::load(dir).is_ok_and(|config| dir.join(config.data).join("log").exists())

@@ -342,7 +342,7 @@ impl PredecessorState {
     /// # Errors
     ///
     /// Returns [`PredecessorStateError::Io`] if the file exists or cannot be written.
-    pub fn write_reporting(
+    pub fn write(
         &self,
         path: &Path,
         progress: &mut dyn FnMut(u64),

@@ -73,11 +73,9 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
         Err(PredecessorStateError::Missing { .. })
     ));
     let path = PredecessorState::path(&document);
-    carried
-        .write_reporting(&path, &mut drop)
-        .expect("it is new");
+    carried.write(&path, &mut drop).expect("it is new");
     assert!(
-        carried.write_reporting(&path, &mut drop).is_err(),
+        carried.write(&path, &mut drop).is_err(),
         "nothing is overwritten"
     );
     let read = load(&genesis).expect("it fits").expect("it is there");
@@ -202,7 +200,7 @@ fn inherited_records_that_do_not_fit_into_the_cache_are_verified() {
     let folder = tempfile::tempdir().expect("a folder");
     let document = folder.path().join("genesis.json");
     carried
-        .write_reporting(&PredecessorState::path(&document), &mut drop)
+        .write(&PredecessorState::path(&document), &mut drop)
         .expect("it is new");
     let loaded = PredecessorState::load(&genesis, &document, || Box::new(Records::new()));
     assert!(loaded.expect("it fits").is_some());

@@ -2,11 +2,10 @@
 //!
 //! A database is never rewritten as a whole, so a member may still hold any of these:
 //!
-//! | Superseded layout | What happens to it |
-//! |---|---|
-//! | The application's entries as single rows of the table `state` | The next merge turns them into a sorted run. |
-//! | Rows of results in the general encoding | They are read as they are, until they are pruned. |
-//! | Long results in full among the rows of their block | They are found through [`InlineResults`]. |
+//! - The application's entries as single rows of the table `state`. The next merge turns them into
+//!   a sorted run.
+//! - Rows of results in the general encoding. They are read as they are, until they are pruned.
+//! - Long results in full among the rows of their block. They are found through [`InlineResults`].
 //!
 //! The entries of a paged application need no code here. If they are not an image in the current
 //! layout, startup loads them as it would any other, and `saved_state` saves a whole image.

@@ -108,7 +108,7 @@ impl SnapshotStore {
         data: &Path,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<Self, SnapshotStoreError> {
-        let packs = Packs::open_while(&data.join(SNAPSHOTS), should_continue)?;
+        let packs = Packs::open(&data.join(SNAPSHOTS), should_continue)?;
         Self::with(data, packs, false)
     }
 

@@ -28,7 +28,7 @@ use rustls::{
 };
 
 use super::frame::{
-    FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, header, parse,
+    FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, header, number_frame, parse,
 };
 use super::presence::REPORT_BYTES_MAX;
 use super::*;
@@ -206,11 +206,10 @@ fn raw_dial(at: SocketAddr, config: Arc<ClientConfig>) -> RawClient {
 /// Dials as member `name` would and waits for the welcome.
 fn raw_member(name: u8, to: u8, at: SocketAddr, lane: Lane) -> RawClient {
     let identity = tls::Identity::new(&secret(name), chain(1)).expect("an ed25519 key");
-    let mut config = identity.client(secret(to).public(), lane);
-    // As a member of an earlier release, which tells nothing of itself.
-    let offered = Arc::get_mut(&mut config).expect("it is ours alone");
-    offered.alpn_protocols = offered.alpn_protocols.pop().into_iter().collect();
-    let mut client = raw_dial(at, config);
+    let mut client = raw_dial(at, identity.client(secret(to).public(), lane));
+    let process_id = number_frame(Kind::ProcessId, lane, 1);
+    client.write_all(&process_id).expect("it is written");
+
     let mut welcome = [0; HEADER_BYTES];
     client.read_exact(&mut welcome).expect("a welcome");
     assert_eq!(parse(welcome, lane), Ok((Kind::Welcome, 0)));
@@ -298,6 +297,20 @@ fn members_of_another_chain_are_refused_with_that_reason() {
             s.failed[&Refusal::WrongChain] > 0 && s.refused[&Refusal::WrongChain] > 0
         });
         assert!(member.net.connected().is_empty());
+    }
+}
+
+/// Members of the previous release offer these names too, so changing one would split a ledger.
+#[test]
+fn the_protocol_names_stay_the_same() {
+    let identity = tls::Identity::new(&secret(1), chain(1)).expect("an ed25519 key");
+    let identity = identity.offering(Some("swim"), true).closing_unneeded(true);
+    let offers = ["/swim/datagrams/on-demand", "/swim/datagrams", "/swim", ""];
+
+    for (lane, name) in [(Lane::Votes, "votes+reports"), (Lane::Bulk, "bulk")] {
+        let start = format!("consortium/1/{}/{name}/tells", chain(1));
+        let expected = offers.map(|offer| format!("{start}{offer}").into_bytes());
+        assert_eq!(identity.protocols(lane), expected);
     }
 }
 
@@ -740,9 +753,13 @@ fn heartbeats_keep_an_idle_connection_open() {
     for _ in 0..3 {
         let ping = header(Kind::Ping, Lane::Bulk, 0);
         client.write_all(&ping).expect("it is written");
-        let mut pong = [0; HEADER_BYTES];
-        client.read_exact(&mut pong).expect("a pong");
-        assert_eq!(parse(pong, Lane::Bulk), Ok((Kind::Pong, 0)));
+        for expected in [Kind::Pong, Kind::Clock] {
+            let mut head = [0; HEADER_BYTES];
+            client.read_exact(&mut head).expect("a header");
+            let (kind, length) = parse(head, Lane::Bulk).expect("a valid header");
+            assert_eq!(kind, expected);
+            client.read_exact(&mut vec![0; length]).expect("a payload");
+        }
     }
     assert_eq!(a.net.stats().peers[&id(2)].bulk.faults, 0);
 }

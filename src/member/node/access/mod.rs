@@ -112,7 +112,7 @@ impl TlsFiles {
 
 /// Returns the API's host as far as it is known before the member has read the ledger.
 fn first_host(dir: &Path, settings: &Config) -> Option<String> {
-    let genesis = consortium_datadir::read_genesis(dir, &settings).ok()?;
+    let genesis = consortium_datadir::read_genesis(dir, settings).ok()?;
     let me = consortium_datadir::keys::member(dir).ok()?;
 
     let founder = genesis
@@ -231,7 +231,7 @@ impl Exposure {
         format!("{scheme}://{}", self.address)
     }
 
-    /// Applies the setting `api_open`. If the setting is absent, an exposed API gives only a warning.
+    /// Applies the setting `api_open`. If it is absent, an exposed API gives only a warning.
     fn check_protection(
         &self,
         dir: &Path,

@@ -35,7 +35,7 @@ pub fn with_health(mut report: JobReport, health: Assessment) -> JobReport {
 
 /// Adds to `report` whatever was wrong in the `last` one, and has not been shown to be over.
 pub(super) fn carry_over(report: &mut JobReport, last: JobReport) {
-    // A job is not stalled between two daily runs, and the oldest files have no time.
+    // A job is not stalled between two daily runs, and an emptied file has no time.
     if last.state == JobState::Finished || last.time_us == 0 {
         return;
     }

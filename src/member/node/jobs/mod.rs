@@ -45,10 +45,8 @@ pub(crate) struct Job {
 
 /// The content of a job's file. A file without `job` counts as a job that has stopped.
 #[derive(Default, Deserialize)]
-#[serde(default)]
 struct Stored {
     job: Option<JobReport>,
-    database: Option<String>,
 }
 
 fn path_of(dir: &Path, id: &str) -> PathBuf {
@@ -141,7 +139,7 @@ impl Job {
         let report = stored.job.unwrap_or_else(|| {
             let mut report = JobReport::default();
             report.command = command.into();
-            report.name = stored.database.unwrap_or_else(|| name.into());
+            report.name = name.into();
             report
         });
 

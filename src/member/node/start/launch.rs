@@ -174,9 +174,7 @@ pub async fn run(
         .map_err(named)?;
     let api_address = listener.local_addr().map_err(named)?;
 
-    let settings = options.config.clone();
-    let idle = settings.api_idle();
-    let exposure = Exposure::at_start(&options.dir, &settings).map_err(ConfigError::from)?;
+    let exposure = Exposure::at_start(&options.dir, &options.config).map_err(ConfigError::from)?;
     let launch = Launch::new(&options)?;
     outlive_hangups();
 
@@ -184,7 +182,7 @@ pub async fn run(
         tracing::warn!("{warning}");
     }
 
-    let server = HttpServer::spawn(listener, launch.entrance(), idle);
+    let server = HttpServer::spawn(listener, launch.entrance(), options.config.api_idle());
 
     let node = launch.start(options, signalled()).await;
     if let Ok(Some(node)) = &node {

@@ -432,6 +432,7 @@ async fn ends_well(folder: &Path, nodes: Vec<Node>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: a variation of a start from a checkpoint"]
 async fn who_was_away_for_long_takes_the_checkpoint_where_blocks_are_the_longer_way() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut nodes, last) = far_behind(folder.path(), 3).await;

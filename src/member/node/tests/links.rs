@@ -74,18 +74,19 @@ async fn write_through(node: &Node, sequence: u64, nodes: &[Node]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "twelve more members, which differ from those with brahms only in the overlay"]
+#[ignore = "long: twelve more members, which differ from those with brahms only in the overlay"]
 async fn members_with_few_links_follow_submit_and_join_the_committee_with_hyparview() {
     follow_submit_and_join("hyparview").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: twelve members, and the network's tests also open links on demand"]
 async fn members_with_few_links_follow_submit_and_join_the_committee_with_brahms() {
     follow_submit_and_join("brahms").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "twelve more members, which differ from those with brahms only in the sampler"]
+#[ignore = "long: twelve more members, which differ from those with brahms only in the sampler"]
 async fn members_with_few_links_follow_submit_and_join_the_committee_with_basalt() {
     // The links would lag behind a sample that changes.
     follow_submit_and_join("basalt:slot_life_rounds=1000000").await;

@@ -197,6 +197,7 @@ async fn a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: a variation of a removed member"]
 async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admitted_again() {
     let (mut ledger, last) = Ledger::start(Parameters::default(), "full-gossip").await;
     let (member, chain) = (last.handle().me(), last.handle().genesis().chain());
@@ -235,6 +236,7 @@ async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: a variation of a removed member"]
 async fn a_member_learns_of_its_removal_although_the_blocks_were_pruned() {
     let (mut ledger, last) = Ledger::start(parameters(), "full-gossip").await;
     let member = last.handle().me();

@@ -181,6 +181,7 @@ fn generation(number: usize) -> Generation {
 }
 
 #[test]
+#[ignore = "long: writes much, and compares with a run without renewals"]
 fn files_stay_short_and_without_renewals_they_do_not() {
     const BYTES_MAX: u64 = 2 << 20;
     for (floor_bytes, is_short) in [(64 << 10, true), (u64::MAX, false)] {
@@ -403,6 +404,7 @@ fn closing_waits_for_the_lock_even_if_the_tables_have_stopped() {
 }
 
 #[test]
+#[ignore = "long: a variation of the model of renewals"]
 fn a_long_value_is_read_whole_and_flushes_go_on_while_tables_are_renewed() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut world = World::new(folder.path(), 7);
@@ -498,6 +500,7 @@ fn a_copy_needs_room() {
 /// Rows that are mostly key, each batch above what is copied for a small one: the copy still gets
 /// to their end.
 #[test]
+#[ignore = "long: a variation of the model of renewals"]
 fn a_renewal_overtakes_long_keys_that_are_added_above_it() {
     const ROWS: u32 = 20_000;
     let folder = tempfile::tempdir().expect("a folder");

@@ -427,13 +427,12 @@ fn check_no_ballot<E>(state: &State) -> Result<(), Error<E>> {
 }
 
 fn check_no_approvals<E>(state: &State) -> Result<(), Error<E>> {
-    let (Some((space, asked_by)), Some(owner)) = (&state.approvals, &state.owner) else {
+    let Some((space, asked_by)) = &state.approvals else {
         return Ok(());
     };
 
     Err(Error::ApprovalsOpen {
         space: space.clone(),
-        owner: owner.clone(),
         asked_by: asked_by.clone(),
     })
 }

@@ -41,11 +41,7 @@ pub enum Error<E> {
     BallotOpen(OpenBallot),
     /// The ledger does not show what they have asked for.
     #[error("joint owners may have asked for the closing")]
-    ApprovalsOpen {
-        space: Bytes,
-        owner: Who,
-        asked_by: Vec<String>,
-    },
+    ApprovalsOpen { space: Bytes, asked_by: Vec<String> },
     #[error("a space with hidden keys can be closed only as a whole")]
     HiddenName { space: Bytes },
     /// The prefix has the documents of `records`, which is a prefix or a key.

@@ -54,7 +54,7 @@ pub async fn at(entries: &Entries, at: &str) -> Result<usize, Error> {
     }
 }
 
-/// Like [`at`], for a document. It also works if the members cannot list its closed pieces.
+/// Erases the pieces of a document, even if they are closed and the members cannot list them.
 pub async fn document(entries: &Entries, document: &Document) -> Result<usize, Error> {
     match at(entries, document.at().ok_or(Error::NotAtMembers)?).await {
         Err(Error::NoPiece {
@@ -69,7 +69,7 @@ pub async fn document(entries: &Entries, document: &Document) -> Result<usize, E
     }
 }
 
-/// Like [`document`], but refuses one that other records than `key` may have too.
+/// Erases a document, unless other records than `key` may have it too.
 pub async fn of_record(entries: &Entries, key: &[u8], found: &Document) -> Result<usize, Error> {
     if found.at().is_some() && !found.was_uploaded_for(key) {
         return Err(Error::Shared);

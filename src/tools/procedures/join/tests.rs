@@ -103,7 +103,7 @@ async fn an_interrupted_newcomer_asks_once_and_gets_its_seat() {
     let config = setup::new_settings(&dir, "dave", "").unwrap();
     let address = config.listen_p2p.to_string();
     let key = keys::generate(&dir, "dave", &address).unwrap().identity;
-    member_dir::write_settings(&dir, &config).unwrap();
+    std::fs::write(dir.join("member.toml"), config.to_toml()).unwrap();
 
     let newcomer = Newcomer {
         key,

@@ -67,7 +67,7 @@ impl Archive {
         Ok(self.books.clone())
     }
 
-    /// Like [`Archive::open`], but creates a directory that does not exist.
+    /// Returns the archive's books, and creates its directory if necessary.
     pub(super) fn create(&mut self) -> Result<Arc<Books>, String> {
         if let Some(books) = self.open()? {
             return Ok(books);

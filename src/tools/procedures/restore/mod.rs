@@ -450,7 +450,7 @@ impl<'a, E> Restore<'a, E> {
         let total = state.bytes();
         let mut done = 0;
         report(Event::Writing { done, total });
-        let written = state.write_reporting(&PredecessorState::path(out), &mut |bytes| {
+        let written = state.write(&PredecessorState::path(out), &mut |bytes| {
             done = total.min(done + bytes);
             report(Event::Writing { done, total });
         });

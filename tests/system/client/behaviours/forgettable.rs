@@ -17,17 +17,15 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_two_or_more()
-        .quick_with(&[])
-        .check(rows![
-            the_stated_size_limits_are_the_real_ones,
-            a_short_value_is_charged_by_its_size_class,
-            an_interrupted_forgettable_write_can_be_repeated,
-            a_secret_value_is_agreed_disclosed_and_erased,
-            an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce,
-            a_retry_without_its_nonce_does_not_replace_a_value_with_nothing,
-            unsigned_readers_and_reading_keys_stop_a_client,
-        ]);
+    Topic::of_two_or_more().quick_with(&[]).check(rows![
+        the_stated_size_limits_are_the_real_ones,
+        a_short_value_is_charged_by_its_size_class,
+        an_interrupted_forgettable_write_can_be_repeated,
+        a_secret_value_is_agreed_disclosed_and_erased,
+        an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce,
+        a_retry_without_its_nonce_does_not_replace_a_value_with_nothing,
+        unsigned_readers_and_reading_keys_stop_a_client,
+    ]);
 }
 
 #[test]

@@ -197,9 +197,9 @@ impl Step<'_, '_> {
             Revision::First
         };
         let rules = if self.has(Feature::Rulebooks) {
-            RuleSet::from_large_bytes_in(rule_set, revision)
+            RuleSet::from_large_bytes(rule_set, revision)
         } else {
-            RuleSet::from_bytes_in(rule_set, revision)
+            RuleSet::from_bytes(rule_set, revision)
         };
         let rules = rules.ok_or_else(invalid)?;
         self.check_erasure_rules(space, &rules)?;

@@ -130,16 +130,19 @@ fn a_proposal_must_declare_what_could_publish_a_private_field() {
 fn only_a_rulebook_changes_the_spaces_of_a_ledger_that_has_one() {
     let results = terms("results/", "alice", &["bob"]);
     let encoded = |operation: Value| Operation::from_bytes(&bytes(&operation)).expect("valid");
+    let rule_set = ruled(results.clone(), &["new == old"]).rule_set;
+    let mut with_rules = NewSpace::new("other/", Rules::default());
+    with_rules.rule_set = Some(rule_set.clone());
     let changes = [
         encoded(change("results/", json!({"add_writers": ["alice"]}))),
         encoded(change("results/", json!({"owner": "bob"}))),
         encoded(space("other/", &["alice"])),
         Operation::ClaimSpace("other/".into(), Rules::default()),
-        Operation::CreateSpaceWith(Box::new(NewSpace::new("other/", Rules::default()))),
+        Operation::CreateSpaceWith(Box::new(with_rules)),
         Operation::SetRules {
             prefix: "results/".into(),
             replaces: 0,
-            rule_set: ruled(results.clone(), &["new == old"]).rule_set,
+            rule_set,
         },
         Operation::RemoveSpace("results/".into()),
         Operation::ClearSpace("results/".into()),

@@ -82,9 +82,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 for_partner(format!("ballot reject {}", ballot.id))
             ],
         ),
-        Error::ApprovalsOpen {
-            space, asked_by, ..
-        } => {
+        Error::ApprovalsOpen { space, asked_by } => {
             let space = terminal::bytes(&space);
             let asked_by = terminal::line(&asked_by.join(", "));
             let what = format!(

@@ -54,9 +54,6 @@ pub(crate) struct CloseArgs {
     /// Accept a copy that lacks forgettable values which no member has.
     #[arg(long)]
     allow_missing_values: bool,
-    /// Has no effect, because a closing always includes the records' documents.
-    #[arg(long = "with-documents", hide = true)]
-    _with_documents: bool,
     /// Put the closing to a ballot, instead of signing as the owner.
     #[arg(long)]
     vote: bool,

@@ -151,7 +151,7 @@ fn twenty_hostile_members_among_a_hundred_isolate_nobody_with_basalt() {
 }
 
 #[test]
-fn only_members_of_earlier_releases_sample_just_their_links_and_both_kinds_work_together() {
+fn only_members_that_ignore_their_sampler_sample_just_their_links_and_both_kinds_cooperate() {
     const MEMBERS: usize = 36;
     for sampler in SAMPLERS {
         let (mut world, _) = found(sampler, MEMBERS, 0);

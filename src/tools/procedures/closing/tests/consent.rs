@@ -140,7 +140,6 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
     };
     let open = Error::ApprovalsOpen {
         space: "packs/".into(),
-        owner: owner.clone(),
         asked_by: names[..1].to_vec(),
     };
     assert_decides(cancelling(&approved, &[]), Err(open));
