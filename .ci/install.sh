@@ -83,10 +83,25 @@ install_nextest() {
         cargo install --locked --debug --force --root "$servers/nextest" "cargo-nextest@$version"
 }
 
+# Installs Node.js if it is missing or too old, as Debian's is.
+install_node() {
+    PATH=$servers/node/bin:$PATH
+    node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null && return
+    local version=26.15.1
+    local machine
+    machine=$(uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/')
+    echo "Installing Node.js into $servers/node."
+    install curl curl ca-certificates
+    install_packages libatomic1
+    mkdir -p "$servers/node"
+    curl --proto '=https' -LsSf "https://nodejs.org/dist/v$version/node-v$version-linux-$machine.tar.gz" |
+        tar -xzf - --strip-components 1 -C "$servers/node"
+}
+
 # Installs the dependencies of the Python client, its linter and its type checker.
 install_python_tools() {
     install python3 python3
-    python_with python mypy blake3==1.0.12 cryptography==51.0.1 ruff==0.17.8 mypy==2.5.0 \
+    python_with python mypy blake3==1.0.12 cryptography==51.0.1 ruff==0.17.9 mypy==2.5.0 \
         build==1.6.1 'setuptools>=77'
 }
 
@@ -100,12 +115,12 @@ install_webhook_libraries() {
 # Adds the JWT library whose tokens the members must accept.
 install_jwt_library() {
     "$servers/python/bin/python" -c 'import jwt' 2>/dev/null && return
-    "$servers/python/bin/pip" install --quiet --disable-pip-version-check PyJWT==2.15.1
+    "$servers/python/bin/pip" install --quiet --disable-pip-version-check PyJWT==2.16.0
 }
 
 # Installs ESLint, the TypeScript compiler, and the packages that build the offline verifier.
 install_javascript_tools() {
-    install npm npm
+    install_node
     local tools=$servers/lint
     cmp -s .ci/scripts/package.json "$tools/package.json" && return
     echo "Installing ESLint, TypeScript and esbuild into $tools."
@@ -117,7 +132,7 @@ install_javascript_tools() {
 
 # Installs mdBook and Chromium, the link checker as $lychee, and a script for diagrams in $mermaid.
 install_manual_tools() {
-    local mdbook_version=0.5.2 lychee_version=0.24.2 mermaid_version=11.17.2
+    local mdbook_version=0.5.2 lychee_version=0.24.2 mermaid_version=13.0.0
     local mdbook=$servers/mdbook-$mdbook_version
     mermaid=$servers/mermaid-$mermaid_version
     # shellcheck disable=SC2034 # The caller uses this.
@@ -142,7 +157,7 @@ install_manual_tools() {
     # The script already contains Mermaid's dependencies, so they are not installed.
     if [ ! -d "$mermaid" ]; then
         echo "Installing Mermaid into $mermaid."
-        install npm npm
+        install_node
         rm -rf "$mermaid.new" && mkdir -p "$mermaid.new"
         (cd "$mermaid.new" && npm pack --silent "mermaid@$mermaid_version" >/dev/null &&
             tar -xzf mermaid-*.tgz --transform 's|.*/||' package/LICENSE package/dist/mermaid.min.js &&

@@ -6,7 +6,7 @@
 # deploy/steps/image builds an image with the same layout and settings without a container engine.
 # Keep the two in step.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 ARG CONSORTIUM_BUILD_COMMIT
 COPY . /src
 RUN cargo install --locked --path /src --root /usr/local

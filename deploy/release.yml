@@ -16,7 +16,7 @@ jobs:
     # The program must be linked against Debian 12's C library in order to run there. The checks
     # create namespaces and mounts, which needs a privileged container.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4

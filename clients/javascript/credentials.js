@@ -94,8 +94,6 @@ export function memberUrls(addresses, { credentials = [], headers, fetch } = {})
 export async function fetchFrom(member, path, init) {
   const { headers, fetch = globalThis.fetch } = ROUTES.get(member) ?? {};
   const all = { ...headers, ...init.headers };
-  // With `redirect: "error"`, Node.js 20 ignores `init.signal` after a garbage collection, so that
-  // neither a timeout nor the caller could end a response.
   const { href } = new URL(path, member);
   const response = await fetch(href, { ...init, headers: all, redirect: "manual" });
   if (response.type === "opaqueredirect" || (response.status >= 300 && response.status < 400)) {

@@ -57,15 +57,7 @@ const BASE = /** @type {Point} */ (decode(uint(256, reduced(4n * power(5n, P - 2
 
 /** Node.js has a verifier that needs no `await`. Bundlers skip a name in a variable. */
 const NODE = "node:crypto";
-/** @type {typeof import("node:crypto") | undefined} */
-let platform = globalThis.process?.getBuiltinModule?.(NODE);
-if (!platform && globalThis.process?.versions?.node) {
-  // Before Node.js 20.16, the code in this file verifies until the module has loaded.
-  import(NODE).then(
-    (module) => (platform = module),
-    () => {},
-  );
-}
+const platform = globalThis.process?.getBuiltinModule?.(NODE);
 /** The most public keys that are kept in the platform's form. A full cache is emptied. */
 const KEYS_MAX = 1024;
 /** @type {Map<string, import("node:crypto").KeyObject>} */

@@ -9,8 +9,6 @@ import { bytes, join, unhex } from "./bytes.js";
 /** @typedef {{secret: CryptoKey, point: Uint8Array}} KeyPair */
 /** @typedef {{id: number, keyBytes: number}} Cipher */
 
-/** The module with Web Cryptography in Node.js 18. As a variable, it is hidden from bundlers. */
-const NODE = "node:crypto";
 /** The bytes before an X25519 private key in PKCS #8 (RFC 8410). */
 const PKCS8 = unhex("302e020100300506032b656e04220420");
 const BASE_POINT = Uint8Array.from({ length: 32 }, (_, index) => (index === 0 ? 9 : 0));
@@ -19,9 +17,8 @@ const KEM = join([bytes("KEM"), Uint8Array.of(0, 0x20)]);
 /** @type {Cipher} */
 const AES_256_GCM = { id: 2, keyBytes: 32 };
 
-/** @returns {Promise<SubtleCrypto>} */
-async function platform() {
-  const { subtle } = globalThis.crypto ?? (await import(NODE)).webcrypto;
+function platform() {
+  const { subtle } = crypto;
   if (subtle) return subtle;
   throw new TypeError("a browser can encrypt only on a page from HTTPS or from localhost");
 }
@@ -31,7 +28,7 @@ const own = (data) => new Uint8Array(data);
 
 /** Returns HMAC-SHA-256. @param {Uint8Array} key @param {Uint8Array} message */
 export async function hmac(key, message) {
-  const subtle = await platform();
+  const subtle = platform();
   const algorithm = { name: "HMAC", hash: "SHA-256" };
   const imported = await subtle.importKey("raw", own(key), algorithm, false, ["sign"]);
   return new Uint8Array(await subtle.sign("HMAC", imported, own(message)));
@@ -44,7 +41,7 @@ export async function hmac(key, message) {
  * @param {Uint8Array} data
  */
 export async function aesGcm(direction, { key, nonce, associated }, data) {
-  const subtle = await platform();
+  const subtle = platform();
   const imported = await subtle.importKey("raw", own(key), "AES-GCM", false, [direction]);
   const algorithm = { name: "AES-GCM", iv: own(nonce), additionalData: own(associated) };
   return new Uint8Array(await subtle[direction](algorithm, imported, own(data)));
@@ -62,7 +59,7 @@ export function nullIfRejected(error) {
 
 /** Throws for a point of low order. @param {CryptoKey} secret @param {Uint8Array} point */
 async function x25519(secret, point) {
-  const subtle = await platform();
+  const subtle = platform();
   const imported = await subtle.importKey("raw", own(point), "X25519", false, []);
   return new Uint8Array(await subtle.deriveBits({ name: "X25519", public: imported }, secret, 256));
 }
@@ -89,7 +86,7 @@ async function expand(suite, key, label, info, length = 32) {
 export async function deriveKeyPair(material) {
   const scalar = await expand(KEM, await extract(KEM, "dkp_prk", material), "sk", EMPTY);
   const encoded = own(join([PKCS8, scalar]));
-  const subtle = await platform();
+  const subtle = platform();
   const secret = await subtle.importKey("pkcs8", encoded, "X25519", false, ["deriveBits"]);
   return { secret, point: await x25519(secret, BASE_POINT) };
 }

@@ -70,15 +70,10 @@ function encode(value, name, parents) {
 
 /** Parses valid JSON, and returns each number as a `JsonNumber`. @param {string} json */
 export function parseWithJsonNumbers(json) {
-  // Node.js 18 does not show a reviver the text of a number, so each is replaced by an index.
-  /** @type {JsonNumber[]} */
-  const numbers = [];
-  const indexed = json.replace(STRING_OR_NUMBER, (token) => {
-    if (token.startsWith('"')) return token;
-    numbers.push(new JsonNumber(token));
-    return `${numbers.length - 1}`;
-  });
-  return JSON.parse(indexed, (_name, item) => (typeof item === "number" ? numbers[item] : item));
+  /** @type {(name: string, item: unknown, context?: {source: string}) => unknown} */
+  const revive = (_name, item, context) =>
+    typeof item === "number" ? new JsonNumber(/** @type {string} */ (context?.source)) : item;
+  return JSON.parse(json, revive);
 }
 
 /** Returns whether `JSON.parse` may round a number of valid JSON. @param {string} json */

@@ -9,15 +9,9 @@ import { hex, join, unhex } from "./bytes.js";
 const PKCS8 = "302e020100300506032b657004220420";
 const HEAD = "consortium client key 1";
 
-/** Where Node 18 has Web Cryptography; by a name, so that no bundler looks for it. */
-const NODE = "node:crypto";
-
-/** @returns {Promise<Crypto>} */
-const platform = async () => globalThis.crypto ?? (await import(NODE)).webcrypto;
-
 /** @param {number} count */
 export async function randomBytes(count) {
-  return (await platform()).getRandomValues(new Uint8Array(count));
+  return crypto.getRandomValues(new Uint8Array(count));
 }
 
 export class Key {
@@ -42,7 +36,7 @@ export class Key {
     checkNoSurplus("Key.fromText(text)", surplus);
     const [, digits] = new RegExp(`^\\s*${HEAD}\\s+secret ([0-9a-f]{64})\\s*$`).exec(file) ?? [];
     if (!digits) throw new TypeError(`this is not a client key file, which starts with "${HEAD}"`);
-    const { subtle } = await platform();
+    const { subtle } = crypto;
     if (!subtle)
       throw new TypeError(
         "a browser can sign only on a page that is served over HTTPS or from localhost",
@@ -55,14 +49,14 @@ export class Key {
 
   /** The text of its file. It is the secret: let nobody else read it. */
   async toText() {
-    const { subtle } = await platform();
+    const { subtle } = crypto;
     const { d } = await subtle.exportKey("jwk", this.#secret);
     return `${HEAD}\nsecret ${hexOf(d)}\n`;
   }
 
   /** @param {Uint8Array<ArrayBuffer>} message */
   async sign(message) {
-    const { subtle } = await platform();
+    const { subtle } = crypto;
     return new Uint8Array(await subtle.sign("Ed25519", this.#secret, message));
   }
 }

@@ -39,7 +39,7 @@ export function tlsFetch(options) {
   // Node.js would silently ignore a `ca` that is not PEM, for example the name of a file.
   if (ca) explaining("ca must contain a certificate in PEM format", () => new X509Certificate(ca));
   const pair = "certificate and key must be a certificate and its unencrypted key in PEM format";
-  // Like our other clients, trust an intermediate CA. Node.js supports that from version 20.18.
+  // Like our other clients, trust an intermediate CA.
   const context = { ca, cert, key, allowPartialTrustChain: true };
   const agent = new Agent({
     secureContext: explaining(pair, () => createSecureContext(context)),
@@ -102,6 +102,6 @@ function explaining(what, make) {
   try {
     return make();
   } catch (error) {
-    throw new TypeError(`${what}: ${/** @type {Error} */ (error).message}`);
+    throw new TypeError(`${what}: ${/** @type {Error} */ (error).message}`, { cause: error });
   }
 }

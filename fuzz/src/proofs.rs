@@ -17,7 +17,7 @@ use consortium::application::records::{self, Moment, Query, Range, Records};
 use consortium::application::{Application, Block};
 use consortium::blocks::proof::{Proof, Proved, ProvedRoot};
 use consortium::blocks::receipts::{
-    MemoryNodes, ReceiptTree, leaf_hash, verify_consistency, verify_inclusion, verify_several,
+    MemoryNodes, ReceiptTree, leaf_hash, verify_inclusion, verify_several,
 };
 use consortium::blocks::{Genesis, Step, ViewChain};
 use consortium::crypto::{Digest, PublicKey, SecretKey, Verifier};
@@ -282,12 +282,11 @@ fn prove_query(query: &Query) -> Vec<u8> {
     TRUTH.records.query(&request).expect("a valid query")
 }
 
-/// Returns whether `path` verifies as either of two Merkle proofs for the log of `size` receipts:
-/// an inclusion proof for receipt `index`, or a consistency proof with the first `index` receipts.
+/// Returns whether `path` verifies as the Merkle proof of receipt `index` among `size` receipts.
 fn check_receipts(index: u8, size: u8, path: &[u8]) -> bool {
     let (tree, leaf) = (&TRUTH.receipts, leaf_hash(&[index]));
     let (index, size) = (u64::from(index), u64::from(size));
-    let (Ok(old_root), Ok(root)) = (tree.root_at(index), tree.root_at(size)) else {
+    let Ok(root) = tree.root_at(size) else {
         return false;
     };
     let path: Vec<Digest> = path.as_chunks().0.iter().copied().map(Digest).collect();
@@ -298,11 +297,7 @@ fn check_receipts(index: u8, size: u8, path: &[u8]) -> bool {
     if verify_several(&root, size, &[(index, leaf)], &path) {
         assert_eq!(tree.inclusion_of(&[index], size).as_ref(), Ok(&path));
     }
-    let is_consistent = verify_consistency((index, &old_root), (size, &root), &path);
-    if is_consistent {
-        assert_eq!(tree.consistency_proof(index, size).as_ref(), Ok(&path));
-    }
-    is_included || is_consistent
+    is_included
 }
 
 fn seeds() -> Vec<Vec<u8>> {
@@ -341,11 +336,11 @@ fn seeds() -> Vec<Vec<u8>> {
         add(&[QUERY], &prove_query(&query));
     }
     let tree = &TRUTH.receipts;
-    for path in [tree.inclusion_proof(5, 77), tree.consistency_proof(5, 77)] {
-        let path = path.expect("the log has 77 receipts");
-        let bytes: Vec<u8> = path.iter().flat_map(|node| node.0).collect();
-        add(&[RECEIPTS, 5, 77], &bytes);
-    }
+    let path = tree
+        .inclusion_proof(5, 77)
+        .expect("the log has 77 receipts");
+    let bytes: Vec<u8> = path.iter().flat_map(|node| node.0).collect();
+    add(&[RECEIPTS, 5, 77], &bytes);
     seeds
 }
 

@@ -6,7 +6,6 @@
 //! choose which members to ask.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use consortium_bootstrap::{Contact, Hint, PEERS_MAX};
@@ -131,7 +130,7 @@ impl Machine for NewcomerOverlay {
     type Heard = Bytes;
     type Timer = Timer;
     type Command = Command;
-    type Record = Infallible;
+    type Record = !;
     type Event = Hint;
 
     fn handle(&mut self, now: Time, input: Input<Self>, out: &mut Outbox<Self>) {

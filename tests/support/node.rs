@@ -19,8 +19,8 @@ pub(crate) fn has(args: &[&str], what: &str, need: &str) -> bool {
 }
 
 pub(crate) fn has_node(what: &str) -> bool {
-    let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
-    has(&["node", "-e", is_recent], what, "Node 18 or later")
+    let is_recent = "process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)";
+    has(&["node", "-e", is_recent], what, "Node.js 26 or later")
 }
 
 /// Runs the tests in `file`. If `wraps` is not empty, that command starts Node.js.

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 /// The default deadline, which is far above what a busy machine needs.
-pub const LIMIT: Duration = Duration::from_secs(45);
+pub const LIMIT: Duration = Duration::from_secs(120);
 
 /// The first pause is short, because most conditions hold almost at once.
 const PAUSE_MIN: Duration = Duration::from_millis(5);

@@ -485,6 +485,7 @@ fn tls_providers(s: &Source) -> Vec<String> {
     }
 
     let mut calls = s.sequences_outside_tests(&["default_provider"]);
+    calls.extend(s.sequences_outside_tests(&["classical_provider"]));
     for config in ["ClientConfig", "ServerConfig"] {
         calls.extend(s.sequences_outside_tests(&[config, "::", "builder"]));
     }

@@ -10,15 +10,14 @@ import { exec } from "./support.js";
 
 const path = (relative) => fileURLToPath(new URL(relative, import.meta.url));
 const TOOLS = path("../../../target/servers/lint/node_modules");
-const ts = createRequire(import.meta.url)(`${TOOLS}/typescript`);
+// TypeScript 7 has no stable programming interface, so its makers publish that of version 6.
+const ts = createRequire(import.meta.url)(`${TOOLS}/@typescript/typescript6`);
 const { exports: entryPoints } = JSON.parse(readFileSync(path("../package.json"), "utf8"));
 
 test("a typical program compiles with tsc --strict", async () => {
   const flags = "--noEmit --strict --target es2022 --module nodenext --types node".split(" ");
   const words = [...flags, "--typeRoots", `${TOOLS}/@types`, path("typical.ts")];
-  // The compiler ends before optimising its code has paid off, and its own library needs no check.
-  const tsc = ["--no-opt", `${TOOLS}/.bin/tsc`, "--skipDefaultLibCheck"];
-  const { stdout, code } = await exec("node", [...tsc, ...words]).catch((error) => error);
+  const { stdout, code } = await exec(`${TOOLS}/.bin/tsc`, words).catch((error) => error);
   assert.equal(stdout, "");
   assert.equal(code, undefined);
 });

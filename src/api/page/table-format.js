@@ -24,7 +24,7 @@ export const LEFT_OUT = Symbol("left out");
 const [NAME_BYTES_MAX, COLUMNS_MAX, FORMAT] = [63, 1600, 2];
 const [TEXT, BINARY, OMITTED] = [0, 1, 2];
 
-/** @type {(value: unknown) => value is string} */
+/** @param {unknown} value @returns {value is string} */
 const isName = (value) => typeof value === "string" && value !== "";
 
 /** Returns whether a table can have this name. @param {string} name */

@@ -14,7 +14,6 @@
 //! - When the server ends a stream, it first sends an `error` event that says why, unless it closes
 //!   the whole connection. Tested by `a_stream_that_the_host_ends_says_why_and_gives_no_new_id`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Extension;
@@ -142,7 +141,7 @@ async fn open(
         ended: false,
         slot,
     };
-    let chunks = stream::unfold(reader, OpenStream::next_chunk).map(Ok::<_, Infallible>);
+    let chunks = stream::unfold(reader, OpenStream::next_chunk).map(Ok::<_, !>);
     Ok((HEADERS, Body::from_stream(chunks)).into_response())
 }
 

@@ -9,7 +9,6 @@
 //! caller that reads slowly cannot lock other callers out.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::{Body, HttpBody, to_bytes};
@@ -105,7 +104,7 @@ impl ResponseBudget {
         let pieces = std::iter::from_fn(move || {
             let _held_by_the_body = &reservation;
             let piece = rest.split_to(rest.len().min(PIECE_BYTES));
-            (!piece.is_empty()).then_some(Ok::<_, Infallible>(piece))
+            (!piece.is_empty()).then_some(Ok::<_, !>(piece))
         });
         let body = Body::from_stream(stream::iter(pieces));
         Ok(Response::from_parts(parts, body))

@@ -126,7 +126,7 @@ pub(super) async fn submit(
 
             let answers = wait(state, limit, answer).await?;
             pass.remember(&answers.transactions);
-            let submitted = one(answers.into())?;
+            let submitted = one(answers)?;
             Ok(Json(member.with_chance(submitted)).into_response())
         }
     }

@@ -1,6 +1,5 @@
 //! Checks the construction against RFC 9180, the vectors that all clients share, and random damage.
 
-use std::convert::Infallible;
 use std::sync::LazyLock;
 
 use hpke::kem::X25519HkdfSha256 as X25519;
@@ -59,17 +58,17 @@ fn spaces() -> impl Iterator<Item = (&'static Value, EpochKeys)> {
 struct Fixed([u8; 32]);
 
 impl TryRng for Fixed {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         panic!("HPKE asks only for bytes")
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         panic!("HPKE asks only for bytes")
     }
 
-    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), !> {
         out.copy_from_slice(&self.0);
         Ok(())
     }

@@ -220,8 +220,8 @@ pub(super) fn simulated_signature(world: &Digest, key: &PublicKey, bytes: &[u8])
     }
 
     let mut signature = [0; 64];
-    for (place, word) in signature.chunks_exact_mut(8).zip(state) {
-        place.copy_from_slice(&word.to_le_bytes());
+    for (place, word) in signature.as_chunks_mut().0.iter_mut().zip(state) {
+        *place = word.to_le_bytes();
     }
     Signature(signature)
 }

@@ -3,7 +3,6 @@
 //! The checks are those of rustls, except that a server may also present a trusted certificate as
 //! its own. The files are read again when they change.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -196,7 +195,7 @@ impl Trust {
         let mut paths = Vec::from(SYSTEM_DIRS.map(PathBuf::from));
         paths.extend(std::env::var_os(ROOTS_VARIABLE).map(PathBuf::from));
         paths.extend(extra_roots_path());
-        let Ok(source) = Renewed::new(paths, || Ok::<_, Infallible>(Anchors::of(system_roots())));
+        let Ok(source) = Renewed::new(paths, || Ok::<_, !>(Anchors::of(system_roots())));
         Self {
             sources: vec![Arc::new(source)],
             names: system_names(),

@@ -71,7 +71,7 @@ impl Proxies {
                      http://USER:PASSWORD@HOST:PORT, with the user and the password percent-encoded"
                 ));
             }
-            Ok(Matcher::builder().all(address).no(exempt).build())
+            Ok(Matcher::builder().all(address).no(exempt).build_lossy())
         };
         let http = matcher("HTTP_PROXY", "localhost,127.0.0.1,::1")?;
         let https = matcher("HTTPS_PROXY", "")?;
@@ -119,7 +119,7 @@ pub(crate) fn is_https(address: &Uri) -> bool {
 }
 
 fn is_proxy_address(address: &str) -> bool {
-    let matcher = Matcher::builder().all(address).build();
+    let matcher = Matcher::builder().all(address).build_lossy();
     let Some(proxy) = matcher.intercept(&Uri::from_static("http://any/")) else {
         return false;
     };

@@ -7,7 +7,7 @@
 
 use ml_kem::ml_kem_768::{Ciphertext, DecapsulationKey, EncapsulationKey};
 use ml_kem::{B32, Decapsulate, Key, KeyExport, Seed, SharedKey};
-use rustls::crypto::ring::{self, kx_group::X25519};
+use rustls::crypto::ring::kx_group::X25519;
 use rustls::crypto::{ActiveKeyExchange, CompletedKeyExchange, SharedSecret, SupportedKxGroup};
 use rustls::ffdhe_groups::FfdheGroup;
 use rustls::{Error, NamedGroup, PeerMisbehaved, ProtocolVersion};
@@ -125,7 +125,7 @@ fn combine(post_quantum: Zeroizing<SharedKey>, classical: &SharedSecret) -> Shar
 }
 
 fn fill_random(bytes: &mut [u8]) -> Result<(), Error> {
-    Ok(ring::default_provider().secure_random.fill(bytes)?)
+    Ok(crate::classical_provider().secure_random.fill(bytes)?)
 }
 
 #[cfg(test)]

@@ -29,12 +29,21 @@ pub fn is_hybrid() -> Result<bool, String> {
     }
 }
 
+/// Returns the `ring` provider as it is, without a post-quantum key exchange.
+#[expect(
+    deprecated,
+    reason = "`provider` adds the post-quantum group that it lacks"
+)]
+pub fn classical_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// Returns the provider from which every TLS configuration must be built.
 ///
 /// A peer that lacks the hybrid group gets X25519 without another round trip, because the first
 /// message offers a key for both.
 pub fn provider() -> CryptoProvider {
-    let mut provider = ring::default_provider();
+    let mut provider = classical_provider();
     if is_hybrid().unwrap_or(true) {
         provider.kx_groups.insert(0, &hybrid::X25519MlKem768);
     }

@@ -25,7 +25,7 @@ use consortium_crypto::{Digest, Domain, Hasher, PublicKey, sha256};
 pub use self::group::{GROUP_HEADERS_MAX, GroupProof, GroupProofError, Told};
 pub use self::several::verify_several;
 pub use self::tree::{Frontier, MemoryNodes, Nodes, ReceiptTree};
-pub use self::verify::{verify_consistency, verify_inclusion};
+pub use self::verify::verify_inclusion;
 
 /// The format version, which is the first byte of an encoded receipt.
 pub const RECEIPT_VERSION: u8 = 1;
@@ -36,9 +36,6 @@ pub const RECEIPT_BYTES: usize = 125;
 
 /// The maximum number of digests in an inclusion proof, for a tree of up to 2⁶⁴ − 1 leaves.
 pub const INCLUSION_PATH_MAX: usize = 64;
-
-/// The maximum number of digests in a consistency proof.
-pub const CONSISTENCY_PATH_MAX: usize = 65;
 
 /// The position and result of one executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

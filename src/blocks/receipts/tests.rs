@@ -74,25 +74,6 @@ fn naive_path(index: usize, leaves: &[Digest]) -> Vec<Digest> {
     path
 }
 
-fn naive_consistency(old: usize, leaves: &[Digest], known: bool) -> Vec<Digest> {
-    if old == leaves.len() {
-        return if known {
-            Vec::new()
-        } else {
-            vec![naive(leaves)]
-        };
-    }
-    let middle = split(leaves.len() as u64) as usize;
-    let (left, right) = leaves.split_at(middle);
-    let (mut path, sibling) = if old <= middle {
-        (naive_consistency(old, left, known), naive(right))
-    } else {
-        (naive_consistency(old - middle, right, false), naive(left))
-    };
-    path.push(sibling);
-    path
-}
-
 /// Every proof that differs from `path` in one bit of one byte, or in length by one digest.
 fn alterations(path: &[Digest]) -> impl Iterator<Item = Vec<Digest>> + '_ {
     let flipped = (0..path.len() * 32).map(|place| {
@@ -133,15 +114,6 @@ fn proofs_are_the_published_ones() {
         tree.inclusion_proof(0, 8),
         Ok(inclusion.map(digest).to_vec())
     );
-    let consistency = [
-        "0ebc5d3437fbe2db158b9f126a1d118e308181031d0a949f8dededebc558ef6a",
-        "ca854ea128ed050b41b35ffc1b87b8eb2bde461e9e3b5596ece6b9d5975a0ae0",
-        "d37ee418976dd95753c1c73862b9398fa2a2cf9b4ff0fdfe8b30cd95209614b7",
-    ];
-    assert_eq!(
-        tree.consistency_proof(6, 8),
-        Ok(consistency.map(digest).to_vec())
-    );
 }
 
 #[test]
@@ -158,12 +130,6 @@ fn every_tree_up_to_seventy_leaves_agrees_with_the_definition() {
             assert_eq!(path, naive_path(index as usize, part));
             assert!(path.len() <= INCLUSION_PATH_MAX);
             assert!(verify_inclusion(&root, size, index, leaf, &path));
-        }
-        for old in 1..=size {
-            let path = full.consistency_proof(old, size).expect("in range");
-            assert_eq!(path, naive_consistency(old as usize, part, true));
-            let old_root = naive(&part[..old as usize]);
-            assert!(verify_consistency((old, &old_root), (size, &root), &path));
         }
     }
 }
@@ -184,32 +150,12 @@ fn any_altered_byte_of_a_proof_fails() {
                 assert!(!verify_inclusion(&root, size, other, leaf, &path));
             }
         }
-        for old in 1..=size {
-            let old_root = full.root_at(old).expect("in range");
-            let path = full.consistency_proof(old, size).expect("in range");
-            for altered in alterations(&path) {
-                assert!(!verify_consistency(
-                    (old, &old_root),
-                    (size, &root),
-                    &altered
-                ));
-            }
-            for other in (1..old).map(|old| full.root_at(old).expect("in range")) {
-                assert!(!verify_consistency((old, &other), (size, &root), &path));
-            }
-        }
     }
 }
 
 #[test]
-fn the_empty_tree_begins_every_tree_and_proves_no_leaf() {
-    let full = tree(&leaves(3));
-    let root = full.frontier().root();
-    assert!(verify_consistency((0, &empty_root()), (3, &root), &[]));
-    assert!(!verify_consistency((0, &root), (3, &root), &[]));
-    assert!(!verify_consistency((3, &root), (2, &root), &[]));
+fn the_empty_tree_proves_no_leaf() {
     assert!(!verify_inclusion(&empty_root(), 0, 0, &empty_root(), &[]));
-    assert_eq!(full.consistency_proof(0, 3), Ok(Vec::new()));
 }
 
 #[test]
@@ -218,7 +164,6 @@ fn what_is_beyond_the_tree_is_an_error() {
     let range = |asked, size| ReceiptError::Range { asked, size };
     assert_eq!(full.root_at(4), Err(range(4, 3)));
     assert_eq!(full.inclusion_proof(2, 2), Err(range(2, 2)));
-    assert_eq!(full.consistency_proof(3, 2), Err(range(3, 2)));
 }
 
 #[test]
@@ -247,14 +192,6 @@ fn a_tree_resumed_from_its_frontier_proves_what_came_later() {
                 &path
             ));
         }
-        let path = resumed
-            .consistency_proof(cut, 40)
-            .expect("the edge was kept");
-        assert!(verify_consistency(
-            (cut, &naive(&leaves[..cut as usize])),
-            (40, &root),
-            &path
-        ));
         if cut > 1 {
             let path = resumed.inclusion_proof(0, 40);
             assert!(
@@ -353,14 +290,6 @@ fn a_receipt_has_these_bytes() {
         Receipt::from_bytes(&other),
         Err(ReceiptError::Version { got: 2 })
     );
-}
-
-#[test]
-fn trees_of_equal_size_are_consistent_only_with_equal_roots_and_no_path() {
-    let root = naive(&leaves(3));
-    assert!(verify_consistency((3, &root), (3, &root), &[]));
-    assert!(!verify_consistency((3, &root), (3, &fill(1)), &[]));
-    assert!(!verify_consistency((3, &root), (3, &root), &[root]));
 }
 
 #[test]

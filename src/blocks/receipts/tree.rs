@@ -286,47 +286,6 @@ impl<N: Nodes> ReceiptTree<N> {
         Ok(path)
     }
 
-    /// Returns a proof that the tree of `old` leaves is a prefix of the tree of `new` leaves. The
-    /// proof is empty if `old` is 0 or equals `new`.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`ReceiptTree::root_at`], and also if `old` exceeds `new`.
-    pub fn consistency_proof(&self, old: u64, new: u64) -> Result<Vec<Digest>, ReceiptError> {
-        self.bound(new)?;
-        if old > new {
-            return Err(ReceiptError::Range {
-                asked: old,
-                size: new,
-            });
-        }
-
-        let mut path = Vec::new();
-        if old == 0 {
-            return Ok(path);
-        }
-
-        let mut from = 0;
-        let mut to = new;
-        while to != old {
-            let middle = from + split(to - from);
-            if old <= middle {
-                path.push(self.subtree(middle, to)?);
-                to = middle;
-            } else {
-                path.push(self.subtree(from, middle)?);
-                from = middle;
-            }
-        }
-
-        // A subtree that starts at 0 is the old tree itself, whose root the verifier already has.
-        if from > 0 {
-            path.push(self.subtree(from, to)?);
-        }
-        path.reverse();
-        Ok(path)
-    }
-
     pub(super) fn bound(&self, size: u64) -> Result<(), ReceiptError> {
         if size > self.frontier.size {
             return Err(ReceiptError::Range {

@@ -38,8 +38,8 @@ fn a_fork_by_forgotten_keys_is_seen_and_never_taken() {
             for honest in 1..4 {
                 let mut world = World::new(seed, &truth, 4);
                 // The liars have all seats of their fork; whoever is honest is one of them too.
-                for server in honest..4 {
-                    world.servers[server].ledger = lie.clone();
+                for server in &mut world.servers[honest..4] {
+                    server.ledger = lie.clone();
                 }
                 let new = world.join();
                 world.run(30, |world| {
@@ -49,9 +49,8 @@ fn a_fork_by_forgotten_keys_is_seen_and_never_taken() {
                 let newcomer = &world.newcomers[new];
                 let place = format!("fork at {at}, {honest} honest, seed {seed}");
                 assert!(!takes_the_fork(&world, new, &lie), "{place}");
-                for server in 0..honest {
-                    let who = world.servers[server].id;
-                    assert!(!banned(newcomer).contains(&who), "{place}");
+                for server in &world.servers[..honest] {
+                    assert!(!banned(newcomer).contains(&server.id), "{place}");
                 }
                 let forked = newcomer.events.iter().find_map(|event| {
                     let Event::Forked { view, .. } = event else {

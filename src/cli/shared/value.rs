@@ -345,7 +345,7 @@ async fn certified(
 ) -> Result<Printed, Failure> {
     let trust = targets.trust()?;
     let members = targets.asks();
-    let read = || members.certified_by(key, trust);
+    let read = || members.certified(key, trust);
     let (progress, found) = Progress::ask_and_read(targets, read).await?;
 
     // If the ledger has no blocks yet, every key is absent. Do not ask for a proof of that, because

@@ -17,7 +17,7 @@ use consortium_application::records::{
     Answer, ConfidentialSpace, Operation, Query, Transaction, Version, Who,
 };
 use consortium_committee::Height;
-use consortium_confidential::{EpochKeys, Opened};
+use consortium_confidential::EpochKeys;
 use consortium_crypto::PublicKey;
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
@@ -185,12 +185,6 @@ impl Keyring {
         Ok(spaces)
     }
 
-    /// Accepts the space at `prefix` as it is now, after [`ConfidentialError::Changed`]. Ask its
-    /// owner first whether the change was intended.
-    pub async fn trust(&self, prefix: &[u8]) -> Result<(), ConfidentialError> {
-        self.trusted(prefix).await.map(drop)
-    }
-
     /// Returns the key under which the ledger stores `key`.
     pub async fn stored_key(&self, key: &[u8]) -> Result<Bytes, ConfidentialError> {
         self.0.opener.stored_key(key).await
@@ -232,17 +226,6 @@ impl Keyring {
         answer: &mut Answer,
     ) -> Result<Vec<Unreadable>, ConfidentialError> {
         self.0.opener.open_answer(answer).await
-    }
-
-    /// Decrypts the envelope that `signer` wrote to `stored_key`. All three must come from a
-    /// verified answer or event.
-    pub async fn open(
-        &self,
-        stored_key: &[u8],
-        signer: &PublicKey,
-        envelope: &[u8],
-    ) -> Result<Opened, ConfidentialError> {
-        self.0.opener.open(stored_key, signer, envelope).await
     }
 
     /// Returns the secrets of one epoch of the space that contains the public `key`.

@@ -128,25 +128,9 @@ impl Keyring {
     ///
     /// Fails like [`Keyring::submit`].
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<Submitted, ConfidentialError> {
-        self.write(kv::Operation::Put { key, value }).await
-    }
-
-    /// Like [`Keyring::put`], but only if the value of `key` is `old`, where `None` means that the
-    /// key is absent. Otherwise the result is `mismatch` with the digest of the stored value, as
-    /// for any key. The ledger's record and its proof have `unmet` if `old` was confidential.
-    pub async fn cas(
-        &self,
-        key: &[u8],
-        old: Option<&[u8]>,
-        new: &[u8],
-    ) -> Result<Submitted, ConfidentialError> {
-        let cas = kv::Operation::CompareAndSet { key, old, new };
-        self.write(cas).await
-    }
-
-    /// Deletes `key`, and waits until that is durable.
-    pub async fn delete(&self, key: &[u8]) -> Result<Submitted, ConfidentialError> {
-        self.write(kv::Operation::Delete { key }).await
+        let bytes = kv::Operation::Put { key, value }.to_bytes();
+        let bytes = bytes.map_err(<ConfidentialError>::invalid)?;
+        self.submit(bytes.into(), None, Wait::Durable).await
     }
 
     /// Applies all changes atomically, and waits until the result is durable. They can be in
@@ -154,11 +138,6 @@ impl Keyring {
     pub async fn transact(&self, all: Transaction) -> Result<Submitted, ConfidentialError> {
         let bytes = Operation::Transact(all).to_bytes();
         let bytes = bytes.map_err(<ConfidentialError>::invalid)?;
-        self.submit(bytes.into(), None, Wait::Durable).await
-    }
-
-    async fn write(&self, operation: kv::Operation<'_>) -> Result<Submitted, ConfidentialError> {
-        let bytes = operation.to_bytes().map_err(<ConfidentialError>::invalid)?;
         self.submit(bytes.into(), None, Wait::Durable).await
     }
 

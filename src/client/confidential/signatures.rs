@@ -223,8 +223,9 @@ impl Keyring {
         ));
     }
 
-    /// Like [`Keyring::trust`], but returns what it has accepted.
-    pub async fn trusted(&self, prefix: &[u8]) -> Result<ConfidentialSpace, ConfidentialError> {
+    /// Accepts and returns the space at `prefix` as it is now, after
+    /// [`ConfidentialError::Changed`]. Ask its owner first whether the change was intended.
+    pub async fn trust(&self, prefix: &[u8]) -> Result<ConfidentialSpace, ConfidentialError> {
         let seen = self.current(prefix).await?;
         let list = List::of(&seen.space);
         let signer = self.signer_of(&seen).await?;

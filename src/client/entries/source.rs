@@ -128,7 +128,7 @@ impl Live {
 
     async fn value(&self, key: &[u8]) -> Result<CertifiedValue, Error> {
         let members = self.members()?;
-        let read = |_| members.certified_by(key, &self.pages.rules);
+        let read = |_| members.certified(key, &self.pages.rules);
         Ok(self.pages.recent(read).await?)
     }
 

@@ -263,7 +263,7 @@ impl Feed {
     /// Moves to the newest certified state, after enough members have responded with `pruned`.
     async fn skip_pruned(&mut self, pruned: AskError) -> Result<(), AskError> {
         let rules = self.rules.clone().with_short_proofs();
-        let any = self.members.certified_by(&[0], &rules).await?;
+        let any = self.members.certified(&[0], &rules).await?;
         let header = any.header();
         let sequence = self.position.sequence;
         if header.receipts.size <= sequence {

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_blocks::Genesis;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
@@ -110,7 +109,7 @@ impl Prover {
 }
 
 impl Members {
-    /// Returns the current value of `key` in the ledger of `genesis`. See
+    /// Returns the current value of `key` in the ledger of `rules`. See
     /// [`CertifiedValue::stale_for`] for what happens if no quorum confirms that it is current.
     ///
     /// # Errors
@@ -118,20 +117,6 @@ impl Members {
     /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if a proof is invalid and no
     /// member gives a valid one.
     pub async fn certified(
-        &self,
-        key: &[u8],
-        genesis: &Genesis,
-    ) -> Result<CertifiedValue, AskError> {
-        let rules = TrustRoot::of(genesis).map_err(malformed)?;
-        self.certified_by(key, &rules).await
-    }
-
-    /// Like [`Members::certified`], but fetches only the committee changes that `rules` lacks.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Members::certified`].
-    pub async fn certified_by(
         &self,
         key: &[u8],
         rules: &TrustRoot,

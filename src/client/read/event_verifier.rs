@@ -198,7 +198,12 @@ impl EventVerifier {
             }
             // The invalid proof can only have come from the member that streamed the event.
             AskError::Malformed(reason) if self.apis.len() == 1 => Rejected::False(reason),
-            error => Rejected::Unsupported(format!("no member proves event {sequence}: {error}")),
+            error @ (AskError::Broken(_)
+            | AskError::Silent
+            | AskError::Problem(_)
+            | AskError::Malformed(_)) => {
+                Rejected::Unsupported(format!("no member proves event {sequence}: {error}"))
+            }
         }
     }
 

@@ -159,7 +159,7 @@ impl Member {
     }
 
     async fn read(&self, rules: &TrustRoot) -> Result<CertifiedValue, AskError> {
-        self.alone().certified_by(KEY, rules).await
+        self.alone().certified(KEY, rules).await
     }
 
     fn alone(&self) -> Members {

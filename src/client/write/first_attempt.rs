@@ -15,7 +15,6 @@
 //! - A retry gets [`ClientError::Conflict`] only if the id provably has another operation, and
 //!   otherwise the code `id_in_use`. Tested by `a_retry_that_cannot_be_compared_is_refused_safely`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -301,7 +300,7 @@ impl Shared {
 
         let look_up = Box::pin(async {
             let found = link.hedge.first(self.options.limit, prove).await;
-            Ok::<_, Infallible>(found.ok().map(|(_, proved)| proved))
+            Ok::<_, !>(found.ok().map(|(_, proved)| proved))
         });
         let Ok(proved) = ask_once(Question::Attempt(id.to_owned()), look_up).await;
         proved
@@ -312,7 +311,7 @@ impl Shared {
 /// attempt can have succeeded. If one was rejected, the write may end in [`ClientError::Conflict`],
 /// and must then be repeated.
 pub async fn assume_new_id(id: &str) {
-    let absent = Box::pin(async { Ok::<Option<ProvedAttempt>, Infallible>(None) });
+    let absent = Box::pin(async { Ok::<Option<ProvedAttempt>, !>(None) });
     let Ok(_attempt) = ask_once(Question::Attempt(id.to_owned()), absent).await;
 }
 

@@ -1,7 +1,5 @@
 //! The source that reads the client's feed of changes.
 
-use std::convert::Infallible;
-
 use consortium_application::records::Who;
 use consortium_client::entries::{Hidden, HiddenField};
 use consortium_client::feed::{Change, Feed, Kind};
@@ -11,7 +9,7 @@ use crate::event::Event;
 use crate::source::{Outlet, Step};
 use crate::{Plan, Selection};
 
-pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) -> Infallible {
+pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) -> ! {
     let mut feed = feed.without_unrelated_votes();
     let mut entries = plan.members.entries(plan.trust);
     if let Some(secret) = plan.reader.clone() {

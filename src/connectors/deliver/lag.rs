@@ -4,7 +4,6 @@
 //! separately how many transactions they have executed.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use consortium_client::{Members, TrustRoot, other_ledger};
@@ -75,7 +74,7 @@ async fn executed(members: &Members, trust: &TrustRoot) -> Option<u64> {
     members.newest(answers.await.into_iter().flatten(), |sequence| *sequence)
 }
 
-pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infallible {
+pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> ! {
     loop {
         let end = executed(plan.members, plan.trust).await;
         let standing = {

@@ -4,8 +4,6 @@
 //! ledger's events itself. Like the feed, it reads all of them, so that no member can omit one.
 //! The position advances by whole transactions.
 
-use std::convert::Infallible;
-
 use consortium_api::{self as api, Chosen, ProblemCode};
 use consortium_application::records::{Operation, Query, TABLES, Transaction};
 use consortium_blocks::time;
@@ -28,7 +26,7 @@ struct Rows<'a> {
     ranks_used: u64,
 }
 
-pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) -> Infallible {
+pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) -> ! {
     let mut rows = Rows {
         plan,
         audiences: Audiences::new(plan),

@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use consortium_blocks::time;
@@ -116,7 +115,7 @@ impl<'a> Sender<'a> {
                 }
             }
         };
-        let Err(error): Result<Infallible, StoreError> = work.await;
+        let Err(error): Result<!, StoreError> = work.await;
         error
     }
 

@@ -98,12 +98,12 @@ fn open_to_append(path: &Path) -> io::Result<File> {
 /// Appends a line durably. If a crash has cut off the last line, that one is ended first.
 fn append_line(path: &Path, line: &[u8]) -> io::Result<()> {
     let mut file = open_to_append(path)?;
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if let Some(offset) = file.metadata()?.len().checked_sub(1) {
         File::open(path)?.read_exact_at(&mut last, offset)?;
     }
 
-    let start: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
+    let start: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
     file.write_all(&[start, line, b"\n"].concat())?;
     file.sync_all()?;
     sync_parent(path)

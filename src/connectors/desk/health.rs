@@ -1,7 +1,6 @@
 //! Checks that the desk can do its work, and counts what it has done.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::fmt::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -141,7 +140,7 @@ impl Health {
     }
 
     /// Asks the members regularly, because a silent stream looks the same as an idle ledger.
-    pub(crate) async fn keep_probing(&self, desk: &Desk) -> Infallible {
+    pub(crate) async fn keep_probing(&self, desk: &Desk) -> ! {
         let mut seen = 0;
         // The ledger's time in the previous current state, and when that state was requested.
         let mut previous: Option<(u64, Instant)> = None;
@@ -181,7 +180,7 @@ impl Health {
     }
 
     /// Logs each mismatch between the desk and the rulebook when it appears.
-    pub(crate) async fn keep_reviewing(&self, desk: &Desk) -> Infallible {
+    pub(crate) async fn keep_reviewing(&self, desk: &Desk) -> ! {
         let mut logged = BTreeSet::new();
         loop {
             let book = desk.mirror.book();

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use consortium_crypto::{Digest, SecretKey, sha256};
-use redb::{Database, Durability, ReadableDatabase, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -353,7 +353,7 @@ fn commit(database: &Database, edits: &[Edit], swept_until_s: u64) -> Result<(),
     }
 
     let until = swept_until_s.to_be_bytes();
-    let expired = expiries.extract_from_if(..&until[..], |_, ()| true)?;
+    let expired = expiries.extract_if(..&until[..], |_, ()| true)?;
     for row in expired.take(SWEPT_ITEMS + edits.len()) {
         items.remove(&row?.0.value()[until.len()..])?;
     }

@@ -4,7 +4,6 @@
 //! operator, and says what to do next. The codes are those in the appendix "PostgreSQL Error Codes"
 //! of the PostgreSQL manual.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::fmt::Display;
 use std::time::Duration;
@@ -238,7 +237,7 @@ impl From<entries::Error> for Halt {
 /// Runs `round` again after every transient error, with backoff, and returns the first fatal error.
 pub(super) async fn persist(
     report: &dyn Report,
-    mut round: impl AsyncFnMut() -> Result<Infallible, Halt>,
+    mut round: impl AsyncFnMut() -> Result<!, Halt>,
 ) -> Halt {
     let mut backoff = Backoff::new(PAUSE_LEAST, PAUSE_MOST);
     loop {

@@ -1,7 +1,6 @@
 //! Measures a ledger: fills its state, applies the load, and repeats the load beside a flood.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -217,7 +216,7 @@ impl<'a> LedgerTarget<'a> {
     }
 
     /// Collects the heights of the checkpoint blocks that the members report.
-    async fn watch_checkpoints(&self, heights: &mut BTreeSet<Height>) -> Infallible {
+    async fn watch_checkpoints(&self, heights: &mut BTreeSet<Height>) -> ! {
         let mut member = 0;
         loop {
             match self.apis[member].status(STATUS_TIMEOUT).await {

@@ -4,7 +4,6 @@
 //! In an open loop, latency counts from the time for which a write was scheduled, so that a stalled
 //! service cannot hide its delay by slowing the sender (coordinated omission).
 
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,7 +202,7 @@ fn count_by_second(times: &[Instant], start: Instant, length: Duration) -> Vec<u
     counts
 }
 
-async fn report_progress(mut progress: Progress<'_>, length: Duration) -> Infallible {
+async fn report_progress(mut progress: Progress<'_>, length: Duration) -> ! {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let start = Instant::now();
     loop {

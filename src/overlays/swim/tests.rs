@@ -47,7 +47,7 @@ fn said(i: usize, incarnation: u64, tags: &[u8]) -> Record {
     statement.signature = seal(i).sign_statement(&statement.signed_bytes());
     Record {
         member: id(i),
-        statement: Some(statement).filter(|_| incarnation > 0),
+        statement: (incarnation > 0).then_some(statement),
         accusers: Vec::new(),
     }
 }

@@ -8,7 +8,6 @@
 //!   than announced. Tested by `reading_ahead_is_bounded_and_changes_no_result`.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -137,7 +136,7 @@ impl ReadAhead {
         let is_down = AtomicBool::new(false);
         let Ok(results) = in_parallel(&window, |object| {
             if is_down.load(Ordering::Relaxed) {
-                return Ok::<_, Infallible>(None);
+                return Ok::<_, !>(None);
             }
 
             let result = objects.get(&object.name, object.bytes);

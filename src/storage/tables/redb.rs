@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use ::redb::{
-    Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, StorageError,
-    TableDefinition,
+    Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageBackend,
+    StorageError, TableDefinition,
 };
 use consortium_util::fs::sync_dir;
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::{fmt, io};
 
+use redb::backends::FileBackend;
 use redb::{Database, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use super::Row;
@@ -40,7 +41,7 @@ impl TemporaryTable {
 
         let database = Database::builder()
             .set_cache_size(CACHE_BYTES)
-            .create_file(file);
+            .create_with_backend(FileBackend::new(file));
         Ok(Self {
             write: None,
             database: database.map_err(io::Error::other)?,

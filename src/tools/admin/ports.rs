@@ -52,8 +52,11 @@ pub fn free_pairs(
         return Err(AdminError::NoPorts { count: 2 * count });
     }
 
-    let pairs = addresses.chunks_exact(2).map(|pair| (pair[0], pair[1]));
-    Ok(pairs.collect())
+    let (pairs, _) = addresses.as_chunks();
+    Ok(pairs
+        .iter()
+        .map(|&[first, second]| (first, second))
+        .collect())
 }
 
 /// Claims `port`, and returns whether it was neither claimed nor in use.

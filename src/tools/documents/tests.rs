@@ -1,21 +1,20 @@
 //! Stores documents in memory, and damages them there.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use super::*;
 
 type Memory = BTreeMap<String, Vec<u8>>;
 
 impl Store for Memory {
-    type Error = Infallible;
+    type Error = !;
 
-    fn put(&mut self, name: &str, bytes: Vec<u8>) -> Result<(), Infallible> {
+    fn put(&mut self, name: &str, bytes: Vec<u8>) -> Result<(), !> {
         assert!(self.insert(name.into(), bytes).is_none());
         Ok(())
     }
 
-    fn get(&mut self, name: &str, _: usize) -> Result<Option<Vec<u8>>, Infallible> {
+    fn get(&mut self, name: &str, _: usize) -> Result<Option<Vec<u8>>, !> {
         Ok(BTreeMap::get(self, name).cloned())
     }
 }

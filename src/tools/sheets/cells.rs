@@ -422,10 +422,7 @@ mod tests {
         let rows = Vec::from_iter(texts.iter().map(|it| vec![it.as_bytes(); 2]));
         for locale in [Locale::COMMAS, Locale::SEMICOLONS] {
             let file = file(locale, &rows);
-            for cell in [b',', b';', b'\t']
-                .into_iter()
-                .flat_map(|it| cells(&file, it))
-            {
+            for cell in b",;\t".iter().flat_map(|&it| cells(&file, it)) {
                 assert!(!cell.trim_start().starts_with('='), "{locale:?}: {cell:?}");
             }
             let cells = cells(&file, locale.separator);

@@ -328,7 +328,7 @@ impl Column {
         Ok(date.to_text(offset.unwrap_or_default()))
     }
 
-    fn date<'a>(&self, cell: &'a str) -> Result<Date, Problem> {
+    fn date(&self, cell: &str) -> Result<Date, Problem> {
         // Only a locale can say that a date with points starts with the month.
         let has_points = cell.trim_start_matches(char::is_numeric).starts_with('.');
         let has_local_order = self

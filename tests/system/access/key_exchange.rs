@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use consortium::client::{Api, Credentials, Roots};
 use consortium_testing::until;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConnection, HandshakeKind, NamedGroup, RootCertStore};
@@ -51,7 +51,7 @@ fn the_api_prefers_the_hybrid_group_and_serves_older_clients() {
 
     let current = negotiate(&place, consortium_tls::provider());
     assert_eq!(current, NamedGroup::X25519MLKEM768);
-    let older = negotiate(&place, ring::default_provider());
+    let older = negotiate(&place, consortium_tls::classical_provider());
     assert_eq!(older, NamedGroup::X25519);
 }
 

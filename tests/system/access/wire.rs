@@ -26,7 +26,7 @@ pub(super) fn trusting(
     let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
     let mut roots = RootCertStore::empty();
     roots.add(der(ca)).expect("a certificate");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(consortium_tls::classical_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions);
     let builder = builder.expect("versions").with_root_certificates(roots);
     Arc::new(match own {

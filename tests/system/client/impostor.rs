@@ -30,7 +30,7 @@ impl Impostor {
     pub(crate) fn start(sign: impl Fn(Greeting) -> String + Send + Sync + 'static) -> Arc<Self> {
         let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
         let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(consortium_tls::classical_provider());
         let tls = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")

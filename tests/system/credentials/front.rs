@@ -9,7 +9,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -97,7 +96,7 @@ pub(super) fn tls(
     version: &'static SupportedProtocolVersion,
     wants_client: bool,
 ) -> Option<TlsAcceptor> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(consortium_tls::classical_provider());
     let certificate = |name| CertificateDer::from_pem_file(file(name)).expect("a certificate");
     let mut verifier = WebPkiClientVerifier::no_client_auth();
     if wants_client {

@@ -1,10 +1,5 @@
 //! The desk, as its callers see it over HTTP. `tests/browser/desk.mjs` tests its page.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "the helpers fail the test that calls them"
-)]
-
 mod actions;
 mod agreements;
 mod bills;

@@ -14,7 +14,6 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use reqwest::Client;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
@@ -32,11 +31,12 @@ const BODY_MAX: usize = 1 << 20;
 fn tls() -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_slice(include_bytes!("front.pem"));
     let key = PrivateKeyDer::from_pem_slice(include_bytes!("front.key"));
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("versions of ring")
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate.expect("PEM")], key.expect("PEM"));
+    let config =
+        ServerConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("versions of ring")
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate.expect("PEM")], key.expect("PEM"));
     TlsAcceptor::from(Arc::new(config.expect("a key and its certificate")))
 }
 

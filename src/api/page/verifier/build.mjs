@@ -16,7 +16,7 @@ const ROOT = join(HERE, "../../../..");
 const CLIENT = join(ROOT, "clients/javascript");
 const TOOLS = join(ROOT, "target/servers/lint/node_modules");
 
-/** @type {import("esbuild")} */
+/** @type {typeof import("esbuild")} */
 const esbuild = createRequire(`${TOOLS}/`)("esbuild");
 
 /**

@@ -63,7 +63,7 @@ impl Hashes {
         entries: impl Iterator<Item = (&'a [u8; 32], &'a [u8; 32])>,
     ) -> u32 {
         // The branches whose high side is incomplete, each with its bit and its low side.
-        let mut open = SmallVec::<[(u8, u32); 8]>::new();
+        let mut open = SmallVec::<(u8, u32), 8>::new();
         let mut top = 0;
 
         let mut entries = entries.peekable();
@@ -164,7 +164,7 @@ impl Hashes {
             let length = if level == 0 { LEAF_BYTES } else { BRANCH_BYTES };
             let input = |index: &u32| &self.jobs[*index as usize].input[..length];
             let inputs = indexes.iter().map(input);
-            let hashes = Digest::of_many(Domain::Map, &SmallVec::<[_; 256]>::from_iter(inputs));
+            let hashes = Digest::of_many(Domain::Map, &SmallVec::<_, 256>::from_iter(inputs));
 
             for (index, hash) in indexes.iter().zip(hashes) {
                 let Job { parent, side, .. } = self.jobs[*index as usize];

@@ -141,7 +141,7 @@ impl Cache {
         let pause = &self.evictions.pause_bytes;
         // The update fails if there is no pause to shorten.
         let is_paused = pause
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, shorten)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, shorten)
             .is_ok();
 
         if !is_paused

@@ -311,7 +311,7 @@ impl<'e> ParentEditor<'e> {
         // Usually no child is split or joined, so that the new node can share the old bounds.
         if inner.below().len() <= CHILDREN_MAX && changed.iter().all(|new| new.origin.low.is_none())
         {
-            let mut children = SmallVec::<[&Node; CHILDREN_MAX]>::from_iter(inner.below());
+            let mut children = SmallVec::<&Node, CHILDREN_MAX>::from_iter(inner.below());
             for new in changed {
                 children[new.origin.position.index] = &new.node;
             }
@@ -375,7 +375,7 @@ impl<'e> ParentEditor<'e> {
 }
 
 /// The children of a rewritten node, which can be too many for one page.
-type Children<'a> = SmallVec<[Placed<'a>; 2 * CHILDREN_MAX]>;
+type Children<'a> = SmallVec<Placed<'a>, { 2 * CHILDREN_MAX }>;
 
 fn fit_one([left, right]: [&Node; 2]) -> bool {
     if let [Node::Inner(left), Node::Inner(right)] = [left, right] {

@@ -157,7 +157,7 @@ impl Tree {
         mut keys: impl Iterator<Item = &'a [u8]>,
         leaves: &mut Vec<Located>,
     ) {
-        let mut walks = SmallVec::<[(&Node, &[u8]); KEYS_AT_ONCE]>::new();
+        let mut walks = SmallVec::<(&Node, &[u8]), KEYS_AT_ONCE>::new();
         loop {
             let next = keys.by_ref().take(KEYS_AT_ONCE);
             walks.extend(next.map(|key| (&self.root, key)));

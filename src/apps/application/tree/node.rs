@@ -36,7 +36,7 @@ pub(super) const DROPPED: u8 = 2;
 
 /// The children of an inner node. Only a node from a forged proof or snapshot has too many to be
 /// stored inline.
-pub(super) type Below = SmallVec<[Node; CHILDREN_MAX]>;
+pub(super) type Below = SmallVec<Node, CHILDREN_MAX>;
 
 /// An immutable, reference-counted subtree.
 #[derive(Clone, Debug)]

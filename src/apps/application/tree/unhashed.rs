@@ -16,7 +16,7 @@ use super::page::NewPage;
 /// The number of nodes that are hashed together.
 const NODES_AT_ONCE: usize = 32;
 
-type Inputs<'a> = SmallVec<[&'a [u8]; NODES_AT_ONCE]>;
+type Inputs<'a> = SmallVec<&'a [u8], NODES_AT_ONCE>;
 
 /// New leaves, in the order in which they were added.
 pub(super) struct NewLeaves<'a> {

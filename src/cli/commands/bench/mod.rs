@@ -8,7 +8,6 @@ mod other_program;
 mod tables;
 mod tls;
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -243,7 +242,7 @@ async fn adopt_payments_rulebook(targets: &Targets, cluster: &Cluster) -> Result
         let identity = votes::identity(&member.dir)?;
         let approval = Approval::new(&records, &home, identity, &plan, proposal)?;
 
-        let mut ignore = |event: Infallible| match event {};
+        let mut ignore = |event: !| match event {};
         match consortium_procedures::run(approval, &mut ignore).await? {
             Outcome::Waiting { id, .. } | Outcome::Deferred { id, .. } => proposal = Some(id),
             Outcome::InEffect { .. } => break,

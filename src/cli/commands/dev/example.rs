@@ -3,7 +3,6 @@
 //! The setup runs the commands that the companies would type, as child processes. Each company has
 //! a directory `desks/COMPANY` with its desk and, in `home`, its desk's key.
 
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -68,7 +67,7 @@ impl Example {
         Ok(example)
     }
 
-    pub(super) async fn serve(&self) -> Infallible {
+    pub(super) async fn serve(&self) -> ! {
         let running = self.servers.iter().map(|server| Box::pin(server.run()));
         select_all(running).await.0
     }

@@ -171,7 +171,7 @@ impl<'a> Report<'a> {
             failure.next = "".into();
         }
         self.advice = advice;
-        failure.report(self.common);
+        let _ = failure.report(self.common);
     }
 
     fn explain_problem(&self, problem: Problem) -> Failure {

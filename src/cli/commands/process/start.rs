@@ -4,7 +4,6 @@
 //! until a signal arrives, it fails, or its parent exits. A member that has fallen too far behind
 //! is restarted within the process, so that it bootstraps from a checkpoint.
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal, Read};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -227,10 +226,10 @@ impl Runner<'_> {
 
 /// Shows the progress of startup as a bar on a terminal, or as JSON lines if requested. In other
 /// cases the member logs the progress.
-async fn show(common: &Common, progress: &consortium_node::Progress) -> Infallible {
+async fn show(common: &Common, progress: &consortium_node::Progress) -> ! {
     let is_bar = common.progress == Progress::Auto && std::io::stderr().is_terminal();
     if !is_bar && common.progress != Progress::Json {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
 
     progress.show();

@@ -117,7 +117,7 @@ pub(crate) async fn run(common: &Common, command: &ReadersCommand) -> Result<(),
             let prefix = key_of(prefix, *hex)?;
             let keyring = keyring_of(&reader.targets, signing.secret(common)?).await?;
             // Another request could get another answer, so this shows exactly what was accepted.
-            print_space(common, &keyring.trusted(&prefix).await?)
+            print_space(common, &keyring.trust(&prefix).await?)
         }
     }
 }

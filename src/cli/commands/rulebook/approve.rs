@@ -1,6 +1,5 @@
 //! `rulebook propose`, `approve` and `reject`.
 
-use std::convert::Infallible;
 use std::path::Path;
 
 use consortium_procedures::home::Home;
@@ -111,7 +110,7 @@ async fn sign(
     readers.extend(possible_readers(&plan.book).into_iter().map(Who::Member));
     announce_local(common, targets, &readers).await?;
 
-    let mut ignore = |event: Infallible| match event {};
+    let mut ignore = |event: !| match event {};
     let outcome = consortium_procedures::run(approval, &mut ignore).await?;
     print_outcome(common, &outcome, Some(plan))
 }

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
@@ -98,7 +97,7 @@ impl<'a> Reporter<'a> {
     }
 
     /// Reports to the member periodically.
-    pub(super) async fn keep_reporting(&self) -> Infallible {
+    pub(super) async fn keep_reporting(&self) -> ! {
         self.update(|_| {});
         self.job.start();
         match &self.remote {

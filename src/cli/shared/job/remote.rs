@@ -7,7 +7,6 @@
 //! passed to a newcomer while its own member was down, and would never pass back.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +56,7 @@ impl Remote {
         }
     }
 
-    pub(crate) async fn keep_reporting(&self, job: &Job) -> Infallible {
+    pub(crate) async fn keep_reporting(&self, job: &Job) -> ! {
         let warning = async {
             sleep(WARN_AFTER).await;
             while self.failure.borrow().is_none() {

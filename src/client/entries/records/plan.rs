@@ -49,8 +49,6 @@ pub(super) struct Plan {
     pub(super) needs_dry_run: Option<Bytes>,
     /// The changes of whole records, which the private rules must allow.
     pub(super) effects: Vec<Effect>,
-    /// The whole records that it writes, with their final keys.
-    pub(super) records: Vec<(Bytes, Bytes)>,
 }
 
 impl Plan {
@@ -110,7 +108,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
     let mut guards = Vec::new();
     let mut effects = Vec::new();
     let mut needs_dry_run = None;
-    let mut records = Vec::new();
+    let mut records = 0;
     let mut new_keys = Vec::new();
     for (key, value) in std::mem::take(&mut all.changes) {
         let (Some(whole), Some(current)) = (&value, facts.records.get(&key)) else {
@@ -139,7 +137,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
             if is_new || !request.creates(&key, space) {
                 guards.push((key.clone(), Condition::Version(current.version)));
             }
-            records.push((key.clone(), json.clone()));
+            records += 1;
             all.changes.push((key, Some(json)));
             continue;
         }
@@ -159,7 +157,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
             continue;
         }
 
-        records.push((key.clone(), json));
+        records += 1;
         guards.push((key.clone(), Condition::Version(current.version)));
         guards.extend(planner.erasure_guard(&key, current, &split)?);
         parts.extend(split.parts);
@@ -175,13 +173,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
     insert_guards(&mut all, new_keys);
     let guards = insert_guards(&mut all, guards);
     let form = with_sets(request.form.clone(), sets);
-    check_room(
-        &form,
-        &all,
-        records.len(),
-        parts.len(),
-        request.own_sets.len(),
-    )?;
+    check_room(&form, &all, records, parts.len(), request.own_sets.len())?;
     Ok(Plan {
         form,
         transaction: all,
@@ -189,7 +181,6 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
         guards,
         needs_dry_run,
         effects,
-        records,
     })
 }
 

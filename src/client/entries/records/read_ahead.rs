@@ -5,7 +5,6 @@
 //! found private fields, and asks at once. A wrong guess costs a request and decides nothing.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -61,7 +60,7 @@ pub fn read_ahead(entries: &Entries, terms: &Update, id: Option<&str>) {
 
 /// Tells the dry runs of the current write that it will have `id`, so that it can use their plan.
 pub async fn plan_for_id(id: &str) {
-    let seed = async { Ok::<_, Infallible>(seed_of(id)) };
+    let seed = async { Ok::<_, !>(seed_of(id)) };
     let Ok(_seed) = ask_once(Question::Seed, seed.boxed()).await;
 }
 

@@ -122,25 +122,6 @@ impl Entries {
         Ok(sharing_facts(plan.boxed()).await?.readers())
     }
 
-    /// Returns the key and the whole value of each record with private or derived fields that an
-    /// encoded write or proposal would store now. Nothing is signed or sent.
-    ///
-    /// # Errors
-    /// Fails like [`Entries::dry_run`].
-    pub async fn complete(&self, operation: Bytes) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let steps = async {
-            let checked = Box::pin(self.check_for_trial(operation)).await?;
-            if !checked.needs_plan() {
-                return Ok(Vec::new());
-            }
-
-            let marked = &checked.with_private_fields;
-            let plan = self.plan_write(checked.operation(), marked, Digest::ZERO, None);
-            Ok(plan.boxed().await?.records)
-        };
-        sharing_facts(steps.boxed()).await
-    }
-
     /// Plans `operation`, whose spaces in `marked` have private fields, and checks their private
     /// rules. The same `seed` and the `earlier` attempt give the same plan again.
     async fn plan_write(

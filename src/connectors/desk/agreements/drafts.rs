@@ -5,7 +5,6 @@
 //! therefore takes effect while the ledger remembers that id, and the other is closed before then.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -154,7 +153,7 @@ impl Desk {
     }
 
     /// Settles the drafts that were sent before a crash or by another desk.
-    pub(crate) async fn keep_settling_drafts(&self) -> Infallible {
+    pub(crate) async fn keep_settling_drafts(&self) -> ! {
         loop {
             // The store logs its own failures.
             for (id, _) in self.store.all::<Draft>(Shelf::Draft).unwrap_or_default() {

@@ -5,7 +5,6 @@
 //! be undone, so a draft stays merely hidden unless the erasure is certain.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use consortium_application::records::{Operation, Transaction};
@@ -23,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 impl Desk {
     /// Examines the drafts at the start, and again after each erasure.
-    pub(crate) async fn keep_purging_drafts(&self) -> Infallible {
+    pub(crate) async fn keep_purging_drafts(&self) -> ! {
         let mut erasures = self.mirror.subscribe_to_erasures();
         loop {
             let outcome = Box::pin(self.purge_drafts()).await;

@@ -13,7 +13,6 @@ mod routes;
 mod sign_in;
 mod sign_out;
 
-use std::convert::Infallible;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +111,7 @@ impl Server {
     }
 
     /// Serves until the future is dropped, which is as safe as a crash.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> ! {
         let desk = Arc::clone(&self.app.desk);
         let mut follower = JoinSet::new();
         follower.spawn(async move { desk.mirror.keep_current(&desk).await });
@@ -136,7 +135,7 @@ impl Server {
         &self.app.desk
     }
 
-    async fn accept(&self) -> Infallible {
+    async fn accept(&self) -> ! {
         let router = routes::router(Arc::clone(&self.app));
         let mut open = JoinSet::new();
         loop {
@@ -161,7 +160,7 @@ impl Server {
         }
     }
 
-    async fn keep_up(&self) -> Infallible {
+    async fn keep_up(&self) -> ! {
         let app = &self.app;
         loop {
             match app.desk.config.tls.as_ref().map(read_tls) {

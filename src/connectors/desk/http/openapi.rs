@@ -7,11 +7,10 @@ use axum::handler::Handler;
 use axum::http::Method;
 use axum::routing::{MethodRouter, on};
 use axum::{Json, Router};
-use schemars::r#gen::SchemaSettings;
-use schemars::schema::{InstanceType, Schema, SchemaObject};
-use schemars::visit::{Visitor, visit_schema_object};
-use schemars::{JsonSchema, Map, SchemaGenerator};
-use serde_json::{Value, json};
+use schemars::generate::SchemaSettings;
+use schemars::transform::{ReplaceConstValue, Transform, transform_subschemas};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde_json::{Map, Value, json};
 
 use super::app::App;
 use super::parameters::Parameter;
@@ -121,7 +120,7 @@ impl Route {
         let mut parameters = Vec::new();
         for parameter in self.parameters {
             let mut schema = (parameter.schema)(generator);
-            Simplifier::default().visit_schema(&mut schema);
+            Simplifier::default().transform(&mut schema);
             parameters.push(json!({
                 "name": parameter.name,
                 "in": parameter.location,
@@ -150,8 +149,7 @@ impl Route {
 }
 
 pub(super) fn describe(routes: impl Iterator<Item = Route>) -> Value {
-    let settings = SchemaSettings::openapi3().with(|settings| settings.option_nullable = false);
-    let mut generator = settings.into_generator();
+    let mut generator = SchemaSettings::openapi3().into_generator();
 
     let mut paths = json!({});
     for route in routes {
@@ -159,17 +157,18 @@ pub(super) fn describe(routes: impl Iterator<Item = Route>) -> Value {
     }
     let problem = Json::<Problem>::content(&mut generator);
 
-    let is_inlined = |(name, schema): &(String, Schema)| {
-        let is_enum = matches!(schema, Schema::Object(object) if object.enum_values.is_some());
-        is_enum && *name != AgreementState::schema_name()
+    let is_inlined = |(name, schema): &(String, Value)| {
+        schema.get("enum").is_some() && *name != AgreementState::schema_name()
     };
     let (inlined, mut schemas) = generator
-        .take_definitions()
+        .take_definitions(false)
         .into_iter()
         .partition(is_inlined);
     let mut simplifier = Simplifier { inlined };
     for schema in schemas.values_mut() {
-        simplifier.visit_schema(schema);
+        let schema: &mut Schema = schema.try_into().expect("a definition is a schema");
+        simplifier.transform(schema);
+        ReplaceConstValue::default().transform(schema);
     }
 
     json!({
@@ -192,33 +191,52 @@ pub(super) fn describe(routes: impl Iterator<Item = Route>) -> Value {
 /// a set in place of a list, or the name of an enum.
 #[derive(Default)]
 struct Simplifier {
-    inlined: Map<String, Schema>,
+    inlined: Map<String, Value>,
 }
 
-impl Visitor for Simplifier {
-    fn visit_schema_object(&mut self, schema: &mut SchemaObject) {
-        if let Some(reference) = &schema.reference
+impl Transform for Simplifier {
+    fn transform(&mut self, schema: &mut Schema) {
+        let Some(keywords) = schema.as_object_mut() else {
+            return;
+        };
+        remove_null(keywords);
+
+        if let Some(Value::String(reference)) = keywords.get("$ref")
             && let Some((_, name)) = reference.rsplit_once('/')
-            && let Some(Schema::Object(inlined)) = self.inlined.get(name)
+            && let Some(Value::Object(inlined)) = self.inlined.get(name)
         {
-            *schema = SchemaObject {
-                metadata: schema.metadata.take(),
-                ..inlined.clone()
-            };
+            keywords.remove("$ref");
+            keywords.insert("type".into(), inlined["type"].clone());
+            keywords.insert("enum".into(), inlined["enum"].clone());
         }
 
-        if schema.instance_type == Some(InstanceType::Integer.into()) {
-            schema.format = Some("int64".into());
-            schema.number = None;
+        if keywords.get("type").is_some_and(|name| name == "integer") {
+            keywords.insert("format".into(), "int64".into());
+            keywords.remove("minimum");
+            keywords.remove("maximum");
         }
-        if let Some(array) = &mut schema.array {
-            array.unique_items = None;
+        keywords.remove("uniqueItems");
+        if keywords.contains_key("properties") {
+            keywords.remove("additionalProperties");
         }
-        if let Some(object) = &mut schema.object
-            && !object.properties.is_empty()
-        {
-            object.additional_properties = None;
-        }
-        visit_schema_object(self, schema);
+        transform_subschemas(self, schema);
+    }
+}
+
+/// Turns the schema of an `Option` into that of its value, because the API omits what is absent.
+fn remove_null(keywords: &mut Map<String, Value>) {
+    if let Some(Value::Array(types)) = keywords.get("type")
+        && let [name, _null] = &types[..]
+    {
+        keywords.insert("type".into(), name.clone());
+    }
+
+    if let Some(Value::Array(alternatives)) = keywords.get("anyOf")
+        && let [Value::Object(value), null] = &alternatives[..]
+        && null["type"] == "null"
+    {
+        let value = value.clone();
+        keywords.remove("anyOf");
+        keywords.extend(value);
     }
 }

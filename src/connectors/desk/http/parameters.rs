@@ -1,7 +1,6 @@
 //! Describes the parameters in the paths, queries and headers of requests.
 
-use schemars::schema::Schema;
-use schemars::{JsonSchema, SchemaGenerator};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::api::Existing;
 

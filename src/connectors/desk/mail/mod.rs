@@ -11,7 +11,6 @@ mod smtp;
 mod subscriptions;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,9 +52,9 @@ struct Mailer<'a> {
     reading_time: Duration,
 }
 
-pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str) -> Infallible {
+pub(crate) async fn keep_sending(desk: &Arc<Desk>, health: &Health, origin: &str) -> ! {
     let Some(config) = &desk.config.mail else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     let mut mailer = Mailer {
         desk,

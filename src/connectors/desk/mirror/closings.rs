@@ -5,7 +5,6 @@
 //! records are unchanged, and a program that has stored them should keep them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,7 +70,7 @@ impl Closings {
         Ok(found)
     }
 
-    pub(super) async fn follow(mut self, mirror: &Mirror, client: &Client) -> Infallible {
+    pub(super) async fn follow(mut self, mirror: &Mirror, client: &Client) -> ! {
         mirror.write().frozen = std::mem::take(&mut self.frozen);
         let mut retried_at = Instant::now();
         let mut round = 0;

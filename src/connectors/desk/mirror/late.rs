@@ -9,7 +9,6 @@
 //!   the row that it was for. Enforced by `complete`.
 
 use std::cmp::Reverse;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -31,7 +30,7 @@ const READS_MAX: usize = 256;
 const FAILED_CHECKS_MAX: usize = 4;
 
 impl Mirror {
-    pub(crate) async fn keep_fetching_late(&self, client: &Client) -> Infallible {
+    pub(crate) async fn keep_fetching_late(&self, client: &Client) -> ! {
         // After waiting in vain, a reader does not wait for a while. The follower still should.
         let entries = client.entries();
         let mut last_checked = Bytes::new();

@@ -11,7 +11,6 @@
 //!   space misses nothing. Enforced by `cursor_for`.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::mem;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -205,7 +204,7 @@ impl LocalCopy {
 }
 
 impl Mirror {
-    pub(super) async fn keep_loading(&self, entries: &Entries) -> Infallible {
+    pub(super) async fn keep_loading(&self, entries: &Entries) -> ! {
         let mut running = FuturesUnordered::new();
         loop {
             let begun = self.write().begin_loads();

@@ -20,7 +20,6 @@ pub(crate) mod section;
 pub(crate) mod steps;
 pub(crate) mod table;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
@@ -183,7 +182,7 @@ impl Mirror {
         copy.is_loaded(name) && copy.tables[name].is_complete()
     }
 
-    pub(crate) async fn keep_current(&self, desk: &Arc<Desk>) -> Infallible {
+    pub(crate) async fn keep_current(&self, desk: &Arc<Desk>) -> ! {
         let client = &desk.client;
         let entries = &desk.entries;
         let start = self.read().next_sequence;
@@ -247,7 +246,7 @@ impl Mirror {
         }
     }
 
-    async fn follow(&self, mut steps: Steps, client: &Client, entries: &Entries) -> Infallible {
+    async fn follow(&self, mut steps: Steps, client: &Client, entries: &Entries) -> ! {
         loop {
             self.until(|copy| !copy.has_full_load()).await;
             let mut step = match steps.next(&self.book()).await {

@@ -6,7 +6,6 @@
 //! - No saved row is shown before the copy has all transactions, reloads and closings up to the
 //!   desk's start. Tested by `a_restarted_desk_shows_nothing_that_has_ended_meanwhile`.
 
-use std::convert::Infallible;
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +93,7 @@ impl Restored {
     }
 }
 
-pub(super) async fn keep_saving(desk: &Arc<Desk>) -> Infallible {
+pub(super) async fn keep_saving(desk: &Arc<Desk>) -> ! {
     // The old file is better than one that lacks the spaces which are still being listed.
     let mirror = &desk.mirror;
     mirror

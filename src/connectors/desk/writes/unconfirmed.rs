@@ -3,7 +3,6 @@
 //! A load balancer sends an unhealthy desk no further write that could show its recovery. After a
 //! failure, the desk therefore sends empty transactions until the ledger has confirmed one.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use consortium_application::records::Transaction;
@@ -38,7 +37,7 @@ impl Unconfirmed {
 }
 
 impl Desk {
-    pub(crate) async fn keep_confirming_writes(&self) -> Infallible {
+    pub(crate) async fn keep_confirming_writes(&self) -> ! {
         let mut since = self.unconfirmed.0.subscribe();
         loop {
             since.wait_for(Option::is_some).await.ok();

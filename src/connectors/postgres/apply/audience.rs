@@ -13,7 +13,6 @@
 //!   Enforced by `tend_audiences`.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::mem;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -87,7 +86,7 @@ impl Subscription {
 
 /// Announces our reading key if the ledger does not have it, so that others can share tables for
 /// it. This never returns.
-pub(super) async fn announce(plan: &Plan<'_>) -> Infallible {
+pub(super) async fn announce(plan: &Plan<'_>) -> ! {
     while let Some(keyring) = &plan.ledger.keyring
         && let Err(Halt::Passing(_)) = keyring.announce().await.map_err(Halt::from)
     {

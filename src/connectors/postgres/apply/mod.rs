@@ -43,7 +43,6 @@ mod writer;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use consortium_api::{Chosen, EventFilter, ProblemCode};
@@ -116,7 +115,7 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
     })
 }
 
-async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible, Halt> {
+async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<!, Halt> {
     if Bug::ReconnectIsProgress.is_planted() {
         for task in [Task::Copy, Task::Send]
             .into_iter()
@@ -142,7 +141,7 @@ async fn keep_up(
     plan: &Plan<'_>,
     writer: &mut Writer<'_>,
     mut is_fill_due: bool,
-) -> Result<Infallible, Halt> {
+) -> Result<!, Halt> {
     loop {
         if is_fill_due {
             fill::fill(plan, writer).await?;
@@ -182,10 +181,7 @@ async fn keep_up(
 
 /// Applies events until the event stream fails, and then commits the events received so far. The
 /// stream's error is returned as `Ok(Err(_))`.
-async fn follow(
-    events: &mut Tail,
-    writer: &mut Writer<'_>,
-) -> Result<Result<Infallible, AskError>, Halt> {
+async fn follow(events: &mut Tail, writer: &mut Writer<'_>) -> Result<Result<!, AskError>, Halt> {
     let mut first = None;
     let mut read_ahead = None;
     loop {

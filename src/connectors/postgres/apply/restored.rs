@@ -3,7 +3,6 @@
 //! The writer keeps its state in memory. If it continued after `pg_restore --clean`, it would save
 //! its own position beside the older rows, and the events in between would never be applied.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -39,7 +38,7 @@ impl Version {
     }
 
     /// Repeats [`Version::require`] until it fails.
-    pub(super) async fn watch(&self, client: &Client) -> Result<Infallible, Halt> {
+    pub(super) async fn watch(&self, client: &Client) -> Result<!, Halt> {
         loop {
             sleep(POLL).await;
             self.require(client).await?;

@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use consortium_application::records::{Query, Range, TABLES};
@@ -59,7 +58,7 @@ impl Applied {
 }
 
 /// Reports the lag periodically.
-pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infallible {
+pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> ! {
     loop {
         sleep(LOOK_EVERY).await;
         // Ignore errors, because the applying task already reports an unavailable ledger.

@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::mem;
 use std::time::Duration;
 
@@ -179,7 +178,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Fails once somebody else has replaced the stored position.
-    pub(super) async fn watch_position(&self) -> Result<Infallible, Halt> {
+    pub(super) async fn watch_position(&self) -> Result<!, Halt> {
         self.version.watch(&self.client).await
     }
 

@@ -14,7 +14,6 @@
 //! - No change is read before its commit is complete (see `visibility`). Asserted in `on_message`.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
@@ -133,7 +132,7 @@ impl<'a> Follower<'a> {
         })
     }
 
-    pub(super) async fn follow(&mut self) -> Result<Infallible, Halt> {
+    pub(super) async fn follow(&mut self) -> Result<!, Halt> {
         let mut stream = self.open_stream().await?;
         if self.outbox.position.copying {
             self.compare_all().await?;

@@ -58,7 +58,6 @@ mod window;
 mod witness;
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -198,7 +197,7 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
 }
 
 /// Confirms the position while there is nothing to send. A write would cost the ledger a block.
-async fn read_back(plan: &Plan<'_>, exchange: &Exchange) -> Infallible {
+async fn read_back(plan: &Plan<'_>, exchange: &Exchange) -> ! {
     loop {
         sleep(READ_BACK_EVERY).await;
         if let Some(idle_lsn) = exchange.idle_lsn.take()
@@ -233,7 +232,7 @@ pub async fn end(
 /// If the database shuts down, `watch` fails and ends the round. That closes the replication
 /// connection, for which the server would otherwise wait, even if `follow` is blocked on the
 /// ledger.
-async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
+async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<!, Halt> {
     let source = SourceSession::of(plan).await?;
     source.check_proxy().await?;
     source.claim().await?;

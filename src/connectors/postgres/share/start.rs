@@ -4,7 +4,6 @@
 //! position until every table has been compared, so readers see the result as one transaction.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::rc::Rc;
 
 use consortium_tables::{Place, Position, Schema, TABLES_MAX};
@@ -29,7 +28,7 @@ pub(super) async fn share(
     plan: &Plan<'_>,
     source: SourceSession,
     exchange: &Exchange,
-) -> Result<Infallible, Halt> {
+) -> Result<!, Halt> {
     let mut inventory = if plan.is_for_audience() {
         Some(Inventory::read(plan).await?)
     } else {

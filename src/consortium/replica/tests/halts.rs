@@ -82,8 +82,8 @@ fn assert_halted(bench: &mut Bench, next: u64) {
     bench.pass(3_000);
     assert!(bench.replicas[0].ledger().height() > height);
     assert_eq!(bench.promises(3), promised, "it signs nothing");
-    for n in 0..4 {
-        assert_eq!(bench.replicas[n].overview().losses.lost, [id(3)], "at {n}");
+    for (n, replica) in bench.replicas.iter().enumerate().take(4) {
+        assert_eq!(replica.overview().losses.lost, [id(3)], "at {n}");
     }
 }
 

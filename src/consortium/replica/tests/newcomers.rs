@@ -255,7 +255,7 @@ fn a_way_is_shorter_from_two_files_and_twice_the_snapshot_on() {
     // Ten blocks to a file; what lies below 11 is not here.
     let file = |height: Height| {
         let file = (height >= Height(11)).then_some(height.0 / 10);
-        Ok::<_, std::convert::Infallible>(file)
+        Ok::<_, !>(file)
     };
     for (from, bytes, is_shorter) in [
         (30, 99, true),

@@ -46,7 +46,7 @@ fn a_snapshot_of_fixed_inputs_is_frozen_and_reads_back() {
     let mut segments: Vec<(Leaf, Bytes)> = Vec::new();
     let cut = whole.cut(4096, |leaf, segment| {
         segments.push((*leaf, segment));
-        Ok::<(), std::convert::Infallible>(())
+        Ok::<(), !>(())
     });
     let (manifest, taken) = cut.expect("nothing fails");
 

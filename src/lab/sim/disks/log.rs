@@ -12,7 +12,6 @@
 //!   Enforced by `open`.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use consortium_blocks::{Body, Header, Step};
@@ -373,7 +372,7 @@ impl Archive for Disk {
     fn shorter(&self, from: Height) -> Option<Height> {
         let file_bytes = self.history?.file_bytes;
         let taken = self.snapshot_store.catalog().certified().next()?.taken;
-        let file = |height| Ok::<_, Infallible>(self.file_of(height, file_bytes));
+        let file = |height| Ok::<_, !>(self.file_of(height, file_bytes));
         let Ok(shorter) = serve::shorter(from, &taken, file_bytes, file);
         shorter
     }
@@ -387,21 +386,21 @@ impl Archive for Disk {
 }
 
 impl StoredChain for Disk {
-    type Error = Infallible;
+    type Error = !;
 
-    fn block_at(&self, height: Height) -> Result<Option<Block>, Infallible> {
+    fn block_at(&self, height: Height) -> Result<Option<Block>, !> {
         Ok(Archive::block(self, height))
     }
 
-    fn certificate_from(&self, height: Height) -> Result<Option<Certificate>, Infallible> {
+    fn certificate_from(&self, height: Height) -> Result<Option<Certificate>, !> {
         Ok(self.certificate_at_or_after(height))
     }
 
-    fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, Infallible> {
+    fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, !> {
         Ok(self.batch(digest))
     }
 
-    fn first_block(&self) -> Result<Option<Height>, Infallible> {
+    fn first_block(&self) -> Result<Option<Height>, !> {
         Ok(self
             .blocks
             .range(self.first()..)
@@ -411,14 +410,14 @@ impl StoredChain for Disk {
 }
 
 impl Stock for Disk {
-    type Error = Infallible;
+    type Error = !;
 
     fn newest_view(&self) -> ViewId {
         let newest = self.snapshot_store.steps().next_back();
         newest.map_or(ViewId(0), |step| step.body.next)
     }
 
-    fn step(&self, view: ViewId) -> Result<Option<Step>, Infallible> {
+    fn step(&self, view: ViewId) -> Result<Option<Step>, !> {
         Ok(self.snapshot_store.step(view).cloned())
     }
 

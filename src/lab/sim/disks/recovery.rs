@@ -1,7 +1,6 @@
 //! Runs the real recovery from `host` on a simulated disk.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use consortium_application::records::Records;
@@ -201,7 +200,7 @@ impl Disk {
         } = opened;
 
         if database.saved == 0 {
-            let read = |position: usize| Ok::<_, Infallible>(self.records()[position - 1].clone());
+            let read = |position: usize| Ok::<_, !>(self.records()[position - 1].clone());
             let Ok(finished) = scan.discard_up_to(ledger.height(), read);
             open.retain(|digest| !finished.contains(digest));
         }

@@ -4,7 +4,6 @@
 //! immediately.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use consortium_committee::{Height, Kind, MemberId, Regency, Seat, SeatKey, View, ViewId, Voter};
@@ -52,7 +51,7 @@ pub(super) struct Stage {
     /// The ACCEPTs that are held back for the next round.
     accepts: VecDeque<Wire>,
     /// The clock and the timers. Messages take no virtual time, and wait in `wires` instead.
-    timeline: Timeline<Timer, Infallible>,
+    timeline: Timeline<Timer, !>,
     may_lead: bool,
     broken: Option<String>,
 }

@@ -1,6 +1,5 @@
 //! Recovery starts from the state that needs the least work and leaves no blocks missing.
 
-use std::convert::Infallible;
 use std::ops::RangeInclusive;
 
 use consortium_blocks::{Body, Genesis};
@@ -20,7 +19,7 @@ struct Disk {
 
 impl Storage for Disk {
     type Position = u64;
-    type Error = Infallible;
+    type Error = !;
 
     fn database(&self) -> Database<u64> {
         Database {
@@ -29,7 +28,7 @@ impl Storage for Disk {
         }
     }
 
-    fn clear_database(&mut self) -> Result<(), Infallible> {
+    fn clear_database(&mut self) -> Result<(), !> {
         self.calls.push("clear");
         Ok(())
     }
@@ -38,18 +37,18 @@ impl Storage for Disk {
         self.snapshot.map(Height)
     }
 
-    fn restore_snapshot(&mut self, above: Height) -> Result<(), Infallible> {
+    fn restore_snapshot(&mut self, above: Height) -> Result<(), !> {
         assert!(self.newest_snapshot() > Some(above));
         self.calls.push("restore");
         self.database = self.snapshot;
         Ok(())
     }
 
-    fn view_changes(&self, _: Height, _: Height) -> Result<Vec<Certificate>, Infallible> {
+    fn view_changes(&self, _: Height, _: Height) -> Result<Vec<Certificate>, !> {
         Ok(Vec::new())
     }
 
-    fn read_log(&mut self, scan: &mut LogScan<u64>) -> Result<bool, Infallible> {
+    fn read_log(&mut self, scan: &mut LogScan<u64>) -> Result<bool, !> {
         self.calls.push("read");
         let genesis = Genesis::from_json(include_str!("../../../../tests/golden/genesis.json"));
         let mut header = genesis.expect("a valid genesis file").header();

@@ -1,7 +1,6 @@
 //! A replay hands the replica every batch that it needs in order to continue.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use consortium_application::records::Records;
@@ -23,21 +22,21 @@ struct Stored {
 }
 
 impl StoredChain for Stored {
-    type Error = Infallible;
+    type Error = !;
 
-    fn block_at(&self, height: Height) -> Result<Option<Block>, Infallible> {
+    fn block_at(&self, height: Height) -> Result<Option<Block>, !> {
         Ok((height == Height(1)).then(|| self.block.clone()))
     }
 
-    fn certificate_from(&self, _: Height) -> Result<Option<Certificate>, Infallible> {
+    fn certificate_from(&self, _: Height) -> Result<Option<Certificate>, !> {
         Ok(None)
     }
 
-    fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, Infallible> {
+    fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, !> {
         Ok((*digest == self.batch.digest).then(|| self.batch.bytes.clone()))
     }
 
-    fn first_block(&self) -> Result<Option<Height>, Infallible> {
+    fn first_block(&self) -> Result<Option<Height>, !> {
         Ok(Some(Height(1)))
     }
 }

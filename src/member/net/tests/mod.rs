@@ -20,7 +20,6 @@ use consortium_crypto::{Domain, SecretKey};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, ServerConfig, ServerConnection,
@@ -907,13 +906,14 @@ fn a_self_made_certificate_does_not_get_in() {
     let (a, at_a) = alone(|_| {});
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
     let (certificate, key) = self_made();
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider has suites")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Gullible))
-        .with_client_auth_cert(certificate, key.into())
-        .expect("key and certificate match");
+    let mut config =
+        ClientConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has suites")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Gullible))
+            .with_client_auth_cert(certificate, key.into())
+            .expect("key and certificate match");
     config.alpn_protocols = identity.protocols(Lane::Votes);
     let mut client = raw_dial(at_a, Arc::new(config));
     read_out(&mut client);
@@ -926,12 +926,13 @@ fn a_listener_with_a_self_made_certificate_is_refused() {
     let a = Member::start(options(1, a, vec![peer(2, at_b)]));
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
     let (certificate, key) = self_made();
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider has suites")
-        .with_no_client_auth()
-        .with_single_cert(certificate, key.into())
-        .expect("key and certificate match");
+    let mut config =
+        ServerConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has suites")
+            .with_no_client_auth()
+            .with_single_cert(certificate, key.into())
+            .expect("key and certificate match");
     config.alpn_protocols = Lane::ALL.map(|lane| identity.protocols(lane)).concat();
     let (socket, _) = b.accept().expect("a dialer comes");
     let session = ServerConnection::new(Arc::new(config)).expect("the configuration is sound");
@@ -949,7 +950,7 @@ fn links_prefer_the_hybrid_key_exchange_and_fall_back_without_another_round_trip
     let ((a, _), (b, at_b)) = (socket(), socket());
     let _a = Member::start(options(1, a, vec![peer(2, at_b)]));
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
-    let older = identity.with_provider(ring::default_provider());
+    let older = identity.with_provider(consortium_tls::classical_provider());
     let (mut socket, _) = b.accept().expect("a dialer comes");
     let mut listener = ServerConnection::new(older.server(|_| true)).unwrap();
     listener.complete_io(&mut socket).unwrap();
@@ -962,12 +963,13 @@ fn links_prefer_the_hybrid_key_exchange_and_fall_back_without_another_round_trip
 #[test]
 fn members_reject_tls_1_2_although_the_api_accepts_it() {
     let (_member, address) = alone(|_| {});
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_protocol_versions(&[&rustls::version::TLS12])
-        .expect("the provider supports TLS 1.2")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Gullible))
-        .with_no_client_auth();
+    let config =
+        ClientConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_protocol_versions(&[&rustls::version::TLS12])
+            .expect("the provider supports TLS 1.2")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Gullible))
+            .with_no_client_auth();
     let mut client = raw_dial(address, Arc::new(config));
     let error = client.read(&mut [0]).expect_err("the handshake fails");
     assert!(error.to_string().contains("ProtocolVersion"), "{error}");

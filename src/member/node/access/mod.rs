@@ -282,9 +282,11 @@ mod tests {
             ("0.0.0.0:7200", Some(true), Some(0)),
             ("0.0.0.0:7200", None, Some(1)),
         ] {
-            let mut settings = Config::default();
-            settings.api_open = api_open;
-            settings.listen_api = address.parse().expect("an address");
+            let settings = Config {
+                api_open,
+                listen_api: address.parse().expect("an address"),
+                ..Config::default()
+            };
             let checked = Exposure::check(dir.path(), &settings);
             let found = checked.ok().map(|exposure| exposure.warnings.len());
             assert_eq!(found, warnings, "{address} with {api_open:?}");

@@ -384,7 +384,7 @@ fn a_certificate_that_does_not_hold_is_looked_at_once() {
     let bytes = |text: &str| hex::decode(text).expect("it is hex");
     let certificate = CertificateDer::from(bytes(SELF_MADE.0));
     let key = PrivatePkcs8KeyDer::from(bytes(SELF_MADE.1));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(consortium_tls::classical_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("the ring provider has suites of TLS 1.3")

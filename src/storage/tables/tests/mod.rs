@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use ::redb::StorageBackend;
+use ::redb::{BackendError, StorageBackend};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -453,15 +452,15 @@ impl Lossy {
 }
 
 impl StorageBackend for Lossy {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(*self.length.lock().expect("no test panics with it"))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_at(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut length = self.length.lock().expect("no test panics with it");
         if len > *length {
             self.file
@@ -471,12 +470,16 @@ impl StorageBackend for Lossy {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        if self.lies { Ok(()) } else { self.file.sync() }
+    fn sync_data(&self) -> Result<(), BackendError> {
+        if self.lies {
+            Ok(())
+        } else {
+            Ok(self.file.sync()?)
+        }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_at(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file.write_at(offset, data)?)
     }
 }
 

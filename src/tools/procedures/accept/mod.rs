@@ -12,7 +12,6 @@
 //!   `a_key_is_accepted_only_for_its_own_name`.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,8 +30,8 @@ use crate::repair::{Cause, Error, Event, NewKey, Remainder, Repair, Repairs, Sco
 use crate::rights::as_owner;
 use crate::survey::{self, Blocked, Owned};
 
-type History = procedure::History<Step, Infallible>;
-type Next = procedure::Next<Step, Infallible, Acceptance>;
+type History = procedure::History<Step, !>;
+type Next = procedure::Next<Step, !, Acceptance>;
 
 #[derive(Clone)]
 pub struct State {
@@ -266,7 +265,7 @@ impl<'a> Accept<'a> {
 impl Procedure for Accept<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Acceptance;
     type Error = Error;

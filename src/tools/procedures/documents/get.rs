@@ -1,6 +1,5 @@
 //! Reads a document's value with a proof, fetches and checks its bytes, and saves a proof of it.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -65,10 +64,7 @@ pub struct State {
     pub(super) wants_proof: bool,
 }
 
-pub(super) fn next_step(
-    state: &State,
-    history: &History<Step, Infallible>,
-) -> Next<Step, Infallible, Outcome> {
+pub(super) fn next_step(state: &State, history: &History<Step, !>) -> Next<Step, !, Outcome> {
     let is_stored = state.found.document.id().is_some();
     let mut steps = Vec::new();
 
@@ -259,14 +255,14 @@ async fn is_private(entries: &Entries, entry: &Entry, path: &str) -> Result<bool
 impl Procedure for Get<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Outcome;
     type Error = Error;
 
     async fn observe(
         &mut self,
-        _: &History<Step, Infallible>,
+        _: &History<Step, !>,
         _: Reporter<'_, Event>,
     ) -> Result<State, Error> {
         Ok(State {
@@ -279,8 +275,8 @@ impl Procedure for Get<'_> {
 
     fn next_step(
         state: &State,
-        history: &History<Step, Infallible>,
-    ) -> Result<Next<Step, Infallible, Outcome>, Error> {
+        history: &History<Step, !>,
+    ) -> Result<Next<Step, !, Outcome>, Error> {
         Ok(next_step(state, history))
     }
 

@@ -8,7 +8,6 @@
 //! - No entry refers to bytes that have not been uploaded. Enforced by `next_step`. Tested by
 //!   `interrupted_runs_record_and_fetch_a_document_in_every_kind_of_space`.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -88,10 +87,7 @@ pub struct State {
     pub(super) outcome: Option<Outcome>,
 }
 
-pub(super) fn next_step(
-    state: &State,
-    history: &History<Step, Infallible>,
-) -> Next<Step, Infallible, Outcome> {
+pub(super) fn next_step(state: &State, history: &History<Step, !>) -> Next<Step, !, Outcome> {
     if !history.has_taken(&Step::Check) {
         return Next::Step(Step::Check);
     }
@@ -135,14 +131,14 @@ impl<'a> Put<'a> {
 impl Procedure for Put<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Outcome;
     type Error = Error;
 
     async fn observe(
         &mut self,
-        _: &History<Step, Infallible>,
+        _: &History<Step, !>,
         _: Reporter<'_, Event>,
     ) -> Result<State, Error> {
         Ok(self.state.clone())
@@ -150,8 +146,8 @@ impl Procedure for Put<'_> {
 
     fn next_step(
         state: &State,
-        history: &History<Step, Infallible>,
-    ) -> Result<Next<Step, Infallible, Outcome>, Error> {
+        history: &History<Step, !>,
+    ) -> Result<Next<Step, !, Outcome>, Error> {
         Ok(next_step(state, history))
     }
 

@@ -27,7 +27,6 @@ mod update;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 use std::time::Duration;
@@ -227,10 +226,7 @@ impl State {
     }
 }
 
-fn next_step(
-    state: &State,
-    history: &History<Step, Infallible>,
-) -> Result<Next<Step, Infallible, Counts>, Error> {
+fn next_step(state: &State, history: &History<Step, !>) -> Result<Next<Step, !, Counts>, Error> {
     if state.problems > 0 && history.has_taken(&Step::Write) {
         return Err(Error::RejectedAfterTrial);
     }
@@ -366,14 +362,14 @@ impl<'a> Import<'a> {
 impl Procedure for Import<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Counts;
     type Error = Error;
 
     async fn observe(
         &mut self,
-        _: &History<Step, Infallible>,
+        _: &History<Step, !>,
         _: Reporter<'_, Event>,
     ) -> Result<State, Error> {
         Ok(self.state)
@@ -381,8 +377,8 @@ impl Procedure for Import<'_> {
 
     fn next_step(
         state: &State,
-        history: &History<Step, Infallible>,
-    ) -> Result<Next<Step, Infallible, Counts>, Error> {
+        history: &History<Step, !>,
+    ) -> Result<Next<Step, !, Counts>, Error> {
         next_step(state, history)
     }
 

@@ -1,7 +1,6 @@
 //! Tests the loop with a procedure that follows a script, on a virtual clock.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::pending;
 
 use super::*;
@@ -20,13 +19,13 @@ impl Procedure for Script {
     type Wait = &'static str;
     type Event = String;
     type Outcome = &'static str;
-    type Error = Infallible;
+    type Error = !;
 
     async fn observe(
         &mut self,
         _: &History<Self::Step, Self::Wait>,
         _: Reporter<'_, String>,
-    ) -> Result<Decision, Infallible> {
+    ) -> Result<Decision, !> {
         let Some(decision) = self.decisions.pop_front() else {
             return pending().await;
         };
@@ -39,18 +38,14 @@ impl Procedure for Script {
     fn next_step(
         state: &Decision,
         history: &History<Self::Step, Self::Wait>,
-    ) -> Result<Decision, Infallible> {
+    ) -> Result<Decision, !> {
         if history.has_timed_out(&"optional") {
             return Ok(Next::Done("without it"));
         }
         Ok(state.clone())
     }
 
-    async fn execute(
-        &mut self,
-        step: &Self::Step,
-        report: Reporter<'_, String>,
-    ) -> Result<(), Infallible> {
+    async fn execute(&mut self, step: &Self::Step, report: Reporter<'_, String>) -> Result<(), !> {
         report(format!("took {step}"));
         Ok(())
     }
@@ -80,7 +75,7 @@ impl Observer<Script> for Log {
     }
 }
 
-type Ending = Result<&'static str, RunError<Infallible>>;
+type Ending = Result<&'static str, RunError<!>>;
 
 async fn played(decisions: &[Decision], repeats: bool) -> (Ending, Vec<String>) {
     let decisions = decisions.iter().cloned().collect();

@@ -12,7 +12,6 @@
 
 mod quorum;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -39,8 +38,8 @@ use crate::votes::{self, Change, VoteError};
 /// The highest port that needs a privilege, and that a member therefore does not serve itself.
 const PRIVILEGED_PORT_MAX: u16 = 1023;
 
-type History = procedure::History<Step, Infallible>;
-type Next = procedure::Next<Step, Infallible, Outcome>;
+type History = procedure::History<Step, !>;
+type Next = procedure::Next<Step, !, Outcome>;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -349,7 +348,7 @@ impl<'a> Rejoin<'a> {
 impl Procedure for Rejoin<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Outcome;
     type Error = Error;

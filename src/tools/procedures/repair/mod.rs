@@ -11,7 +11,6 @@
 mod owed;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,8 +29,8 @@ use crate::procedure::{self, Procedure, Reporter, RunError};
 use crate::rejection::{self, Rejection};
 use crate::survey::{self, Blocked, Lost, Owned, Remedy};
 
-type History = procedure::History<Step, Infallible>;
-type Next = procedure::Next<Step, Infallible, Repairs>;
+type History = procedure::History<Step, !>;
+type Next = procedure::Next<Step, !, Repairs>;
 
 /// A name, and the key that the user has confirmed for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -390,7 +389,7 @@ impl<'a> Repair<'a> {
 
         let keyring = self.keyring(manager).await?;
         // The owner confirmed exactly these keys before the interruption.
-        let space = keyring.trusted(&owned.prefix).await?;
+        let space = keyring.trust(&owned.prefix).await?;
 
         for (key, &first) in &note.first_epochs {
             if first > 0
@@ -445,7 +444,7 @@ pub(crate) async fn judge(keyring: &Keyring, submitted: &Submitted) -> Result<()
 impl Procedure for Repair<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Repairs;
     type Error = Error;

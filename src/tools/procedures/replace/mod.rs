@@ -15,7 +15,6 @@
 mod plan;
 mod steps;
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -434,7 +433,7 @@ impl<'a> ReplaceClient<'a> {
 impl Procedure for ReplaceClient<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Outcome;
     type Error = Error;

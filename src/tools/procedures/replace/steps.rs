@@ -1,14 +1,12 @@
 //! Decides the next step of a replacement.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 
 use super::{Error, Outcome};
 use crate::procedure;
 
-pub(super) type History = procedure::History<Step, Infallible>;
-pub(super) type Next = procedure::Next<Step, Infallible, Outcome>;
+pub(super) type History = procedure::History<Step, !>;
+pub(super) type Next = procedure::Next<Step, !, Outcome>;
 
 #[derive(Clone, Debug)]
 pub enum State {

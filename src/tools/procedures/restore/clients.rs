@@ -7,7 +7,6 @@
 //! client that has been revoked since.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -225,16 +224,12 @@ impl<'a> RestoreClients<'a> {
 impl Procedure for RestoreClients<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
-    type Event = Infallible;
+    type Wait = !;
+    type Event = !;
     type Outcome = Outcome;
     type Error = Error;
 
-    async fn observe(
-        &mut self,
-        _: &History<Step, Infallible>,
-        _: Reporter<'_, Infallible>,
-    ) -> Result<State, Error> {
+    async fn observe(&mut self, _: &History<Step, !>, _: Reporter<'_, !>) -> Result<State, Error> {
         let listed = self.list.former.0.iter().filter_map(|(signer, client)| {
             let name = client_of(self.member, signer)?;
             Some(Listed {
@@ -253,8 +248,8 @@ impl Procedure for RestoreClients<'_> {
 
     fn next_step(
         state: &State,
-        history: &History<Step, Infallible>,
-    ) -> Result<Next<Step, Infallible, Outcome>, Error> {
+        history: &History<Step, !>,
+    ) -> Result<Next<Step, !, Outcome>, Error> {
         let mut outcome = state.progress.clone();
         for client in &state.listed {
             let name = client.name.clone();
@@ -275,7 +270,7 @@ impl Procedure for RestoreClients<'_> {
         Ok(Next::Done(outcome))
     }
 
-    async fn execute(&mut self, step: &Step, _: Reporter<'_, Infallible>) -> Result<(), Error> {
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, !>) -> Result<(), Error> {
         let (Step::SetLimit(name) | Step::Name(name) | Step::RemoveFromList(name)) = step;
         let signer = format!("{}/{name}", self.member);
         match step {

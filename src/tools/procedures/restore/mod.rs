@@ -499,7 +499,7 @@ impl<'a, E> Restore<'a, E> {
 impl<E> Procedure for Restore<'_, E> {
     type State = State;
     type Step = Step;
-    type Wait = std::convert::Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Restored;
     type Error = Error<E>;

@@ -1,7 +1,5 @@
 //! Tests of restoring, which interrupt it after every step.
 
-use std::convert::Infallible;
-
 use consortium_blocks::{GENESIS_VERSION, Parameters, WriteLimit};
 use consortium_client::Api;
 use consortium_datadir::Config;
@@ -89,7 +87,7 @@ fn nothing_is_written_before_the_source_and_the_founders_are_accepted() {
         let mut state = drafted();
         change(&mut state);
         let history = History::of(STEPS[..taken].to_vec(), Vec::new());
-        let found = format!("{:?}", Restore::<Infallible>::next_step(&state, &history));
+        let found = format!("{:?}", Restore::<!>::next_step(&state, &history));
         assert!(found.starts_with(want), "{want}: {found}");
     }
 }

@@ -5,7 +5,6 @@
 //! a member repeats one command whenever something waits for it.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,8 +25,8 @@ use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::{rejection, survey};
 
-type History = procedure::History<Step, Infallible>;
-type Next = procedure::Next<Step, Infallible, Outcome>;
+type History = procedure::History<Step, !>;
+type Next = procedure::Next<Step, !, Outcome>;
 
 /// One member's part in putting a plan into effect.
 pub struct Approval<'a> {
@@ -235,12 +234,12 @@ pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error>
 impl Procedure for Approval<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
-    type Event = Infallible;
+    type Wait = !;
+    type Event = !;
     type Outcome = Outcome;
     type Error = Error;
 
-    async fn observe(&mut self, _: &History, _: Reporter<'_, Infallible>) -> Result<State, Error> {
+    async fn observe(&mut self, _: &History, _: Reporter<'_, !>) -> Result<State, Error> {
         let records = Records::open(self.ledger).await?;
         let plan = self.plan;
 
@@ -295,7 +294,7 @@ impl Procedure for Approval<'_> {
         next_step(state, history)
     }
 
-    async fn execute(&mut self, step: &Step, _: Reporter<'_, Infallible>) -> Result<(), Error> {
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, !>) -> Result<(), Error> {
         match step {
             Step::AnnounceReadingKey => _ = self.keyring().await?.announce().await?,
             Step::Propose => {

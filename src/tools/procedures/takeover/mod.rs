@@ -6,7 +6,6 @@
 
 mod directory;
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,8 +26,8 @@ use crate::procedure::{self, Procedure, Reporter};
 use crate::votes::{self, VoteError};
 use crate::{handover, scopes, setup};
 
-type History = procedure::History<Step, Infallible>;
-type Next = procedure::Next<Step, Infallible, ()>;
+type History = procedure::History<Step, !>;
+type Next = procedure::Next<Step, !, ()>;
 
 #[derive(Clone, Debug)]
 pub struct State {
@@ -179,16 +178,12 @@ impl<'a> Claim<'a> {
 impl Procedure for Claim<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
-    type Event = Infallible;
+    type Wait = !;
+    type Event = !;
     type Outcome = ();
     type Error = Error;
 
-    async fn observe(
-        &mut self,
-        _: &History,
-        _: Reporter<'_, Infallible>,
-    ) -> Result<State, Self::Error> {
+    async fn observe(&mut self, _: &History, _: Reporter<'_, !>) -> Result<State, Self::Error> {
         self.state.has_plan = is_pending(self.dir);
         Ok(self.state.clone())
     }
@@ -197,11 +192,7 @@ impl Procedure for Claim<'_> {
         Ok(next_step(state, history))
     }
 
-    async fn execute(
-        &mut self,
-        step: &Step,
-        _: Reporter<'_, Infallible>,
-    ) -> Result<(), Self::Error> {
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, !>) -> Result<(), Self::Error> {
         let ledger = self.ledger;
         match step {
             Step::SaveContacts => setup::save_contacts(self.dir, self.chain, &self.state.list)?,

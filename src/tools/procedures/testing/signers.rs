@@ -1,6 +1,5 @@
 //! The keys with which tests close a prefix.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 
 use consortium_crypto::SecretKey;
@@ -12,17 +11,17 @@ use crate::votes;
 pub(crate) struct Local(pub(crate) Vec<Member>);
 
 impl Signers for Local {
-    type Error = Infallible;
+    type Error = !;
 
-    fn owner(&self, _: &str) -> Result<SecretKey, Infallible> {
+    fn owner(&self, _: &str) -> Result<SecretKey, !> {
         self.submitter()
     }
 
-    fn voters(&self) -> Result<Vec<PathBuf>, Infallible> {
+    fn voters(&self) -> Result<Vec<PathBuf>, !> {
         Ok(self.0.iter().map(|member| member.dir.clone()).collect())
     }
 
-    fn submitter(&self) -> Result<SecretKey, Infallible> {
+    fn submitter(&self) -> Result<SecretKey, !> {
         Ok(votes::identity(&self.0[0].dir).unwrap())
     }
 }

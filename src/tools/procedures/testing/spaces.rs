@@ -1,7 +1,5 @@
 //! Samples of confidential spaces, and a company with a client that reads and owns real ones.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use consortium_api::{SignerEntry, Signers};
 use consortium_application::records::{NewSpace, Rules, Who};
@@ -123,7 +121,7 @@ impl Company {
         assert!(!plan.changes_spaces(), "{:?}", plan.sections);
 
         let approval = Approval::new(&records, &self.home, self.identity.clone(), &plan, None);
-        let outcome = crate::run(approval.unwrap(), &mut drop::<Infallible>).await;
+        let outcome = crate::run(approval.unwrap(), &mut drop::<!>).await;
         assert_eq!(outcome.unwrap(), Outcome::InEffect { number: 1 });
     }
 

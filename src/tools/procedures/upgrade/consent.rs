@@ -7,7 +7,6 @@
 //! - A consent cannot be withdrawn, so none is recorded unless all of the operator's members
 //!   support the rules. Enforced by `consenting`.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -197,15 +196,11 @@ impl Procedure for Consent<'_> {
     type State = State;
     type Step = Step;
     type Wait = Wait;
-    type Event = Infallible;
+    type Event = !;
     type Outcome = Report;
     type Error = Error;
 
-    async fn observe(
-        &mut self,
-        history: &History,
-        _: Reporter<'_, Infallible>,
-    ) -> Result<State, Error> {
+    async fn observe(&mut self, history: &History, _: Reporter<'_, !>) -> Result<State, Error> {
         let state = &mut self.state;
         for member in &mut state.own {
             // An invalid file is no consent, and is replaced.
@@ -225,7 +220,7 @@ impl Procedure for Consent<'_> {
         next_step(state, history)
     }
 
-    async fn execute(&mut self, step: &Step, _: Reporter<'_, Infallible>) -> Result<(), Error> {
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, !>) -> Result<(), Error> {
         let Step::Record { dir } = step;
         Ok(write_consent(dir, self.state.wanted)?)
     }

@@ -2,7 +2,6 @@
 //!
 //! A member may report invalid consents, so each member's list is tried until one is accepted.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -126,15 +125,11 @@ impl Procedure for Switch<'_> {
     type State = State;
     type Step = Step;
     type Wait = Wait;
-    type Event = Infallible;
+    type Event = !;
     type Outcome = Report;
     type Error = Error;
 
-    async fn observe(
-        &mut self,
-        history: &History,
-        _: Reporter<'_, Infallible>,
-    ) -> Result<State, Error> {
+    async fn observe(&mut self, history: &History, _: Reporter<'_, !>) -> Result<State, Error> {
         if history.is_waiting_for(&Wait::Effect) {
             self.state.latest = Responses::read(self.ledger).await?.statuses;
         }
@@ -145,7 +140,7 @@ impl Procedure for Switch<'_> {
         next_step(state, history)
     }
 
-    async fn execute(&mut self, step: &Step, _: Reporter<'_, Infallible>) -> Result<(), Error> {
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, !>) -> Result<(), Error> {
         let Step::Submit { upgrade, consents } = step;
         let operation = Payload::Switch(*upgrade, consents.clone()).to_operation();
         let decode = |submitted: &Submitted| {

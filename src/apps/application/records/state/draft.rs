@@ -10,7 +10,6 @@
 //!   pages, and the tree's root under the empty key. It contains nothing else. Tested by
 //!   `outside_of_spaces_outcomes_values_and_proofs_are_those_of_kv`.
 
-use std::convert::Infallible;
 use std::io;
 use std::mem;
 use std::ops::Range;
@@ -214,7 +213,7 @@ impl Draft {
 
     /// Like [`Draft::metered_head`], for a key whose work is counted elsewhere.
     pub(crate) fn cached_head(&mut self, key: &[u8]) -> Option<Head> {
-        let Ok(head) = self.metered_head(key, &|_, _| false, |_, _| Ok::<_, Infallible>(()));
+        let Ok(head) = self.metered_head(key, &|_, _| false, |_, _| Ok::<_, !>(()));
         head
     }
 

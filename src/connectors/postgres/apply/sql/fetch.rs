@@ -9,7 +9,6 @@
 //! - A value is stored only in rows that still have its reference. Erasing a row removes the
 //!   reference, so a download that was under way cannot undo a `forget`. Enforced by `store`.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,11 +42,7 @@ const ATTEMPTS_UNTIL_GONE: i32 = 6;
 const ATTEMPTS_FOR_FIELDS: i32 = 17;
 const GONE: &str = "the members no longer have the forgettable value";
 
-pub(super) async fn run(
-    plan: &Plan<'_>,
-    signals: &Signals,
-    client: &Client,
-) -> Result<Infallible, Halt> {
+pub(super) async fn run(plan: &Plan<'_>, signals: &Signals, client: &Client) -> Result<!, Halt> {
     let due = "SELECT number, space, stored_key, reference, attempts FROM consortium.wanted
         WHERE due_at <= now() ORDER BY due_at LIMIT 256";
     let wait = "SELECT extract(epoch FROM min(due_at) - now())::float8 FROM consortium.wanted";

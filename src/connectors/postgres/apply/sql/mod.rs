@@ -33,7 +33,6 @@ mod terms;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -265,7 +264,7 @@ pub(super) fn expect_tasks(plan: &Plan<'_>, sql: Option<&Sql<'_>>) {
 }
 
 /// Runs the tasks that work beside the writer. Their errors never stop the copies.
-pub(super) async fn work(plan: &Plan<'_>, signals: &Signals) -> Infallible {
+pub(super) async fn work(plan: &Plan<'_>, signals: &Signals) -> ! {
     tokio::select! {
         never = outbox::send(plan, signals), if plan.sql.has_outbox => never,
         never = upkeep::run(plan, signals) => never,

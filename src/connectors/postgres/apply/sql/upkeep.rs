@@ -1,7 +1,6 @@
 //! The session beside the writer that fetches and uploads forgettable values, deletes old rows, and
 //! tells the member what needs the operator.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use consortium_health::{Reading, Task};
@@ -28,9 +27,9 @@ const REVIEW_EVERY: Duration = Duration::from_secs(3);
 
 /// Runs `round` again after every error, which it passes to `on_error`.
 pub(super) async fn repeat(
-    mut round: impl AsyncFnMut() -> Result<Infallible, Halt>,
+    mut round: impl AsyncFnMut() -> Result<!, Halt>,
     on_error: impl Fn(String),
-) -> Infallible {
+) -> ! {
     let mut backoff = RETRY;
     loop {
         let start = Instant::now();
@@ -44,7 +43,7 @@ pub(super) async fn repeat(
     }
 }
 
-pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
+pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> ! {
     let round = async || {
         let client = session(&plan.address, Access::Write).await?;
         let settings = "SET consortium.applies = on; SET synchronous_commit = off";
@@ -69,7 +68,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
 
 /// Reports the tables that are not copied, the rights that cannot be revoked, and the requests that
 /// are stuck, waiting, unknown or undelivered.
-async fn watch(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<Infallible, Halt> {
+async fn watch(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<!, Halt> {
     let first = |state| {
         format!(
             "(SELECT requested_at FROM consortium.requests WHERE state = '{state}'
@@ -169,7 +168,7 @@ fn record_oldest_request(plan: &Plan<'_>, age_seconds: Option<f64>) {
 
 /// Deletes old requests, and the agreements that came to nothing, of which a partner can make any
 /// number.
-async fn clean(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<Infallible, Halt> {
+async fn clean(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<!, Halt> {
     let agreements = "DELETE FROM consortium.agreements WHERE state <> 'executed'
         AND CASE WHEN state = 'rejected' THEN time ELSE deadline END < now() - interval '30 days'";
     // The ledger would take a request with a reused id for a duplicate until the expiry.

@@ -58,8 +58,6 @@ impl Pair {
             for of in places.iter().chain([&size]).filter(|of| *of > at) {
                 let want = self.memory.inclusion_proof(*at, *of);
                 assert_eq!(self.tiles.inclusion_proof(*at, *of), want, "{at} of {of}");
-                let want = self.memory.consistency_proof(*at, *of);
-                assert_eq!(self.tiles.consistency_proof(*at, *of), want, "{at} to {of}");
             }
             assert_eq!(self.tiles.root_at(*at), self.memory.root_at(*at), "{at}");
         }
@@ -76,11 +74,6 @@ impl Pair {
             assert_eq!(proof.is_err(), is_gone, "{at} of {size}, {kept} kept");
             match proof {
                 Ok(path) => assert_eq!(Ok(path), self.memory.inclusion_proof(at, size)),
-                Err(error) => assert!(matches!(error, ReceiptError::Missing { .. }), "{error}"),
-            }
-            let proof = self.tiles.consistency_proof(at, size);
-            match proof {
-                Ok(path) => assert_eq!(Ok(path), self.memory.consistency_proof(at, size)),
                 Err(ReceiptError::Missing { .. }) => refused += 1,
                 Err(error) => panic!("{error}"),
             }

@@ -22,7 +22,7 @@ fn prune(world: &World, commits: usize, receipts: u64) -> bool {
     let left = AtomicUsize::new(commits);
     let commit = move |tables: &dyn Tables, batch| {
         let take = |left: usize| left.checked_sub(1);
-        match left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
+        match left.try_update(Ordering::Relaxed, Ordering::Relaxed, take) {
             Ok(_) => tables.commit(batch),
             Err(_) => Err(TableError::Poisoned {
                 cause: "killed".into(),

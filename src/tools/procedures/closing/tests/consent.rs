@@ -43,7 +43,7 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
     let decide = |change: &dyn Fn(&mut State), taken: &[Step]| {
         let mut state = usual.clone();
         change(&mut state);
-        decision::next_step::<Infallible>(&state, &History::of(taken.to_vec(), Vec::new()))
+        decision::next_step::<!>(&state, &History::of(taken.to_vec(), Vec::new()))
     };
     let step = |step| Ok(Next::Step(step));
     let done = |outcome| Ok(Next::Done(outcome));

@@ -2,8 +2,6 @@
 
 mod consent;
 
-use std::convert::Infallible;
-
 use consortium_application::records::{Operation, Query, Range, Rules, SpaceChange, Who, stand_in};
 use consortium_blocks::GENESIS_VERSION;
 use consortium_client::entries::{Content, Entries};
@@ -22,7 +20,7 @@ struct Runs {
     /// because they depend on the work in each block.
     steps: Vec<Step>,
     events: Vec<Event>,
-    result: Result<Outcome, Error<Infallible>>,
+    result: Result<Outcome, Error<!>>,
 }
 
 impl Runs {
@@ -236,7 +234,7 @@ async fn each_state_of_a_closing_has_one_next_step() {
     let decide_after = |change: &dyn Fn(&mut State), taken: &[Step]| {
         let mut state = usual.clone();
         change(&mut state);
-        decision::next_step::<Infallible>(&state, &History::of(taken.to_vec(), Vec::new()))
+        decision::next_step::<!>(&state, &History::of(taken.to_vec(), Vec::new()))
     };
     let decide = |change: &dyn Fn(&mut State), taken: &[Step]| {
         decide_after(

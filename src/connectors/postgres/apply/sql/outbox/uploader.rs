@@ -6,7 +6,6 @@
 //! An erasure of private fields is settled here too, because its event does not show whether other
 //! companies must erase further versions.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,7 +40,7 @@ pub(in crate::apply::sql) async fn upload(
     plan: &Plan<'_>,
     signals: &Signals,
     client: &Client,
-) -> Result<Infallible, Halt> {
+) -> Result<!, Halt> {
     let ledger = &plan.ledger;
     let keyring = plan.ledger.keyring()?;
     let entries = &entries(plan, keyring);

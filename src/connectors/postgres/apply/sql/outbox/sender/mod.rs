@@ -15,7 +15,6 @@ mod prepare;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::mem;
 use std::time::Duration;
 
@@ -98,7 +97,7 @@ struct Group {
 }
 
 /// Sends requests for ever.
-pub(in crate::apply::sql) async fn send(plan: &Plan<'_>, signals: &Signals) -> Infallible {
+pub(in crate::apply::sql) async fn send(plan: &Plan<'_>, signals: &Signals) -> ! {
     let round = async || {
         let mut sender = Sender::open(plan).await?;
         sender.pass_fence().await?;
