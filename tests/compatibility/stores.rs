@@ -245,9 +245,7 @@ fn status(place: &Place) -> Value {
 /// The program of `tests/compatibility/accounts.rs`. It is an example of this package, which
 /// `cargo test` builds; cargo called from here would build half of the tree anew.
 fn accounts() -> PathBuf {
-    let here = std::env::current_exe().expect("a test has a place");
-    let folder = here.parent().and_then(Path::parent).expect("below target");
-    let program = folder.join("examples/accounts");
+    let program = Path::new(env!("CARGO_BIN_EXE_consortium")).with_file_name("examples/accounts");
     let is_there = program.exists();
     assert!(is_there, "build it first: cargo build --example accounts");
     program

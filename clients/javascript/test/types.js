@@ -17,7 +17,7 @@ const { exports: entryPoints } = JSON.parse(readFileSync(path("../package.json")
 test("a typical program compiles with tsc --strict", async () => {
   const flags = "--noEmit --strict --target es2022 --module nodenext --types node".split(" ");
   const words = [...flags, "--typeRoots", `${TOOLS}/@types`, path("typical.ts")];
-  const { stdout, code } = await exec(`${TOOLS}/.bin/tsc`, words).catch((error) => error);
+  const { stdout, code } = await exec(`${TOOLS}/typescript/bin/tsc`, words).catch((error) => error);
   assert.equal(stdout, "");
   assert.equal(code, undefined);
 });

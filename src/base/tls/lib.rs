@@ -7,6 +7,8 @@
 
 mod hybrid;
 
+use rustls::NamedGroup;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, ring};
 
 /// The environment variable that turns the hybrid group off, because some firewalls drop a first
@@ -29,13 +31,17 @@ pub fn is_hybrid() -> Result<bool, String> {
     }
 }
 
-/// Returns the `ring` provider as it is, without a post-quantum key exchange.
+/// Returns the `ring` provider, without a post-quantum key exchange.
 #[expect(
     deprecated,
     reason = "`provider` adds the post-quantum group that it lacks"
 )]
 pub fn classical_provider() -> CryptoProvider {
-    ring::default_provider()
+    CryptoProvider {
+        // The default begins with P-384, which is slower.
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..ring::default_provider()
+    }
 }
 
 /// Returns the provider from which every TLS configuration must be built.
@@ -47,5 +53,17 @@ pub fn provider() -> CryptoProvider {
     if is_hybrid().unwrap_or(true) {
         provider.kx_groups.insert(0, &hybrid::X25519MlKem768);
     }
+    provider
+}
+
+/// Returns the provider for our servers and for the links between members.
+///
+/// It lacks P-384, because a server of rustls would prefer that group to X25519, and would ask
+/// most classical clients for another key. Every client of TLS 1.3 must support P-256.
+pub fn server_provider() -> CryptoProvider {
+    let mut provider = provider();
+    provider
+        .kx_groups
+        .retain(|group| group.name() != NamedGroup::secp384r1);
     provider
 }

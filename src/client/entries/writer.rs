@@ -331,15 +331,14 @@ impl Entries {
         };
 
         let writer = self.writer()?;
-        let keystore = writer.keystore()?;
-        let first = writer.client.first_attempt((&keystore, id), Vec::new());
-        match first.await? {
-            Some(first) if first.operation == operation && first.outcome.is_some() => Ok(Checked {
+        let named = (&writer.keystore()?, id);
+        match Box::pin(writer.client.outcome_if_repeated(named, &operation)).await? {
+            Some(outcome) => Ok(Checked {
                 operation,
-                first_outcome: first.outcome.map(Box::new),
+                first_outcome: Some(outcome),
                 ..Checked::default()
             }),
-            Some(_) | None => Err(refusal),
+            None => Err(refusal),
         }
     }
 

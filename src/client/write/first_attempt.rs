@@ -178,6 +178,29 @@ impl Client {
         }
     }
 
+    /// Returns the outcome of `operation` if it has executed with `id`. It is sent to the members
+    /// only if the first attempt had the same bytes, so it may be one that the guard refuses.
+    pub(crate) async fn outcome_if_repeated(
+        &self,
+        (keystore, id): (&Keystore, &str),
+        operation: &Bytes,
+    ) -> Result<Option<Box<Result<Submitted, ClientError>>>, ClientError> {
+        let first = self.first_attempt((keystore, id), Vec::new()).await?;
+        if first.is_none_or(|first| first.operation != operation) {
+            return Ok(None);
+        }
+
+        // A proof lacks some details of the first response, such as the place in the block.
+        match self
+            .shared
+            .probe(&self.public(), id, operation.clone())
+            .await?
+        {
+            Recalled::Same(outcome) => Ok(Some(outcome)),
+            Recalled::Other | Recalled::Unknown => Ok(None),
+        }
+    }
+
     /// Returns the one of `guesses` that a former key has executed with `id`, or else fails with
     /// the code `id_in_use`.
     async fn guessed_attempt_of_former_key(

@@ -98,7 +98,7 @@ impl Identity {
             public,
             chain,
             certified: Arc::new(certified),
-            provider: Arc::new(consortium_tls::provider()),
+            provider: Arc::new(consortium_tls::server_provider()),
             offers: Vec::new(),
             closes_unneeded: false,
         })

@@ -326,10 +326,7 @@ impl Objects {
                 .try_collect::<Vec<Listed>>()
                 .await
         });
-        let mut found = match found {
-            Err(ObjectsError::Missing { .. }) => Vec::new(),
-            other => other?,
-        };
+        let mut found = self.listing(found)?;
 
         found.sort_unstable();
         Ok(found)
@@ -339,14 +336,26 @@ impl Objects {
     pub fn list_level(&self, folder: &str) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
         let listing = self.store.list_with_delimiter(Some(&prefix));
-        let found = match self.act("list", folder, listing) {
-            Err(ObjectsError::Missing { .. }) => Vec::new(),
-            other => other?.objects,
-        };
+        let found = self.act("list", folder, listing);
+        let found = self.listing(found.map(|found| found.objects))?;
 
         let mut found: Vec<Listed> = found.iter().map(|meta| self.listed(meta)).collect();
         found.sort_unstable();
         Ok(found)
+    }
+
+    /// Decides what a listing that was not found means. A directory is only created with its first
+    /// file, but a cloud store lists any prefix of a bucket that exists.
+    fn listing<T>(&self, found: Result<Vec<T>, ObjectsError>) -> Result<Vec<T>, ObjectsError> {
+        match found {
+            Err(ObjectsError::Missing { .. }) if self.folder.is_some() => Ok(Vec::new()),
+            Err(ObjectsError::Missing { name }) => Err(ObjectsError::Failed {
+                act: "list",
+                name,
+                what: "the store responded with 404; check the address and the bucket".into(),
+            }),
+            other => other,
+        }
     }
 
     fn listed(&self, meta: &ObjectMeta) -> Listed {

@@ -70,8 +70,13 @@ fn a_ledger_of_format_4_moves_on_with_its_closings_limits_and_secrets() {
     let approve = format!("ballot approve {ballot} --dir ledger/alice");
     assert_eq!(code(&place.run(&words(&approve))), 1, "it has expired");
 
-    fails(&place, "submit --key clerk put outside 1", "limited");
-    run(&place, "submit --key clerk put desk/today 1");
+    fails(&place, "submit --key clerk put journal/9 1", "limited");
+    let writers = founders(&place).join(",");
+    run(
+        &place,
+        &format!("space create desk/new/ --writers {writers} --as alice"),
+    );
+    run(&place, "submit --key clerk put desk/new/today 1");
     let unbalanced = r#"submit --as alice put journal/9 {"amount":0.01}"#;
     fails(&place, unbalanced, "the entries balance");
 

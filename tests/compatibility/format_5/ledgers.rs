@@ -81,7 +81,7 @@ fn a_ledger_of_format_5_moves_on_with_its_rulebook_private_fields_and_closings()
     // The id outlasts the years that the first new block has skipped.
     let again = "submit --key shop --id sale-17 put sale 17 --dir ledger";
     assert_eq!(place.json(&words(again))["height"], expected["repeated"]);
-    let replaced = r#"submit --key till --id today set invoices/1 status=paid"#;
+    let replaced = "submit --key till --id today del sale";
     fails(&place, replaced, "replaced");
 
     // The stored field spaces and grants also work for new values, and a party can erase.

@@ -88,6 +88,9 @@ const handler = once(input, "line").then(([callback]) => {
     claims: { openid: ["sub"], profile: PROFILE, groups: ["groups", "realm"] },
     conformIdTokenClaims: !isInToken,
     features: { backchannelLogout: { enabled: true } },
+    // By default, it sends no request to a loopback address, where this test's desk listens.
+    fetch: (/** @type {URL} */ url, /** @type {object} */ options) =>
+      fetch(url, { ...options, dispatcher: undefined }),
     pkce: { required: () => true },
     /** @param {unknown} _ @param {string} id */
     findAccount: (_, id) => ({

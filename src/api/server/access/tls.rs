@@ -243,7 +243,7 @@ impl Tls {
             }
         })?;
 
-        let provider = Arc::new(consortium_tls::provider());
+        let provider = Arc::new(consortium_tls::server_provider());
         let clients = match client_ca {
             Some(pem) => client_verifier(pem).map_err(|reason| TlsError::ClientCa { reason })?,
             None => WebPkiClientVerifier::no_client_auth(),

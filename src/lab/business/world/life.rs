@@ -1,4 +1,4 @@
-//! The events of a ledger's life: rulebooks, closings, votes, new keys, upgrades, restores and time.
+//! A ledger's life: rulebooks, closings, votes, new keys, upgrades, restores and time.
 
 use std::fs;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use consortium_blocks::{GENESIS_VERSION, Parameters, WriteLimit};
 use consortium_client::Api;
-use consortium_datadir::Config;
+use consortium_datadir::config::{CONFIG_FILE, Config};
 use consortium_membership::register::{Act, Consent};
 use consortium_offline::{VerifyDir, VerifyError, verify_legacy};
 use consortium_testing::{LIMIT, until_async};
@@ -223,8 +223,14 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
     let other = check_unused(&out.with_extension("other"));
     assert!(matches!(other, Err(OutputError::StateExists { .. })));
 
+    // A new member requires a credential, which the test ledger's connections lack.
+    let mut config = Config::load(dir).expect("its settings");
+    assert!(config.api_ledger_keys);
+    config.api_ledger_keys = false;
+    fs::write(dir.join(CONFIG_FILE), config.to_toml()).expect("it is written");
+
     members.start_member(dir);
-    let address = Config::load(dir).expect("its settings").listen_api;
+    let address = config.listen_api;
     let api = Api::new(&format!("http://{address}")).expect("an address");
     until_async("a successor that is ready", async || {
         api.health(QUICK).await.ok()?.ready.then_some(())
