@@ -15,8 +15,8 @@ use bytes::Bytes;
 use clap::Parser;
 use consortium::application::kv::{Kv, Operation};
 use consortium::application::{Application, Block};
-use consortium::checkpoint::{Leaf, Section};
-use consortium::storage::Packs;
+use consortium_checkpoint::{Leaf, Section};
+use consortium_storage::Packs;
 use serde_json::{Value, json};
 
 #[derive(Parser)]
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
 
 fn run(words: &Words) -> Result<Value, Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
-    let packs = Packs::open(dir.path())?;
+    let packs = Packs::open(dir.path(), &|| true)?;
     let mut kv = Kv::new();
     let count = (words.mib << 20) / words.value_bytes as u64;
     let mut height = 0;

@@ -13,11 +13,9 @@ mod checkpoints;
 mod closed;
 mod cloud_event;
 mod codes;
-mod compat;
 mod data;
-mod detailed;
 mod dry_run;
-#[doc(hidden)]
+mod events;
 pub mod exact_numbers;
 mod former_keys;
 mod health;
@@ -25,9 +23,9 @@ mod jobs;
 mod membership;
 mod overlay;
 #[cfg(feature = "server")]
-#[doc(hidden)]
 pub mod page;
 mod problem;
+mod problem_code;
 mod proofs;
 mod records;
 mod replication;
@@ -35,7 +33,6 @@ mod scopes;
 #[cfg(feature = "server")]
 mod server;
 mod startup;
-#[doc(hidden)]
 pub mod statements;
 mod upgrade;
 mod usage;
@@ -45,30 +42,21 @@ pub use self::checkpoints::{
     CheckpointEntry, Checkpoints, NextSnapshot, PAGE_SEGMENTS_MAX, Retained, SectionName,
     SegmentEntry, Snapshot, SnapshotProof,
 };
-#[doc(hidden)]
-pub use self::closed::{CLOSED_CODE, first_key};
-#[doc(hidden)]
+pub use self::closed::first_key;
 pub use self::cloud_event::CloudEvent;
-pub use self::compat::{Answers, Block};
-#[cfg(feature = "server")]
-pub use self::compat::{Entrance, Foyer};
 pub use self::data::{
-    About, BlockKind, BlockTransaction, Clocks, Condition, Encoding, Event, ForgettableValue,
-    MemberName, Operation, Order, Outcome, PAGE_TRANSACTIONS_MAX, Page, ProvedAnswers, ReadyCheck,
-    Refused, Reply, Role, SeatEntry, Settled, Status, Submitted, Tip, Transaction, Value,
-    ViewStatus, Wait, reply_statement,
-};
-pub use self::detailed::{
-    Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose,
+    About, Answers, Block, BlockKind, BlockTransaction, Clocks, Condition, Encoding,
+    ForgettableValue, MemberName, Operation, Order, Outcome, PAGE_TRANSACTIONS_MAX, Page,
+    ReadyCheck, Refused, Reply, Role, SeatEntry, Settled, Status, Submitted, Tip, Transaction,
+    Value, ViewStatus, Wait, reply_statement,
 };
 pub use self::dry_run::{DryRun, DryRunRequest, FailedKey};
-#[doc(hidden)]
+pub use self::events::{Chosen, Event, EventFilter, Whose};
 pub use self::former_keys::{FormerKey, FormerKeys};
 pub use self::health::{
     CommitteeHealth, Finding, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
     MemberHealth, MemberState, PendingDecisions,
 };
-#[doc(hidden)]
 pub use self::jobs::{JobReport, JobState, SignedJobReport};
 pub use self::membership::{
     BallotEntry, FaultEntry, Faults, HistoryEntry, MemberEntry, Membership, PAGE_VIEWS_MAX,
@@ -79,20 +67,16 @@ pub use self::overlay::{
     UserEvents,
 };
 pub use self::problem::{Problem, Refusal};
+pub use self::problem_code::ProblemCode;
 pub use self::proofs::{BATCH_MAX, EventProof, Hex, PROOFS_KEYS_MAX, RECEIPTS_MAX, StateProofs};
 pub use self::records::{Records, RecordsQuery};
 pub use self::replication::{Replication, ReplicationProcess};
-#[doc(hidden)]
 pub use self::scopes::{ScopeError, Scopes};
 #[cfg(feature = "server")]
 pub use self::server::{
-    AllowedHosts, Answer, ChosenEvents, DeferredAnswers, Events, ForgettableHost, Holding, Host,
-    HostSwitch, IDLE, Limits, StartupHost, access, serve, serve_from_start, serve_from_start_with,
-    serve_with,
+    AllowedHosts, Answer, CurrentRead, DeferredAnswers, Events, ForgettableHost, Holding, Host,
+    HostSwitch, Limits, Proving, StartupHost, WriteTimeout, access, serve, serve_from_start,
 };
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use self::server::{CurrentRead, WriteTimeout};
 pub use self::startup::{BOOTSTRAPPING, Bootstrap, BootstrapStage, Standing, Starting};
 pub use self::upgrade::{UpgradeConsent, UpgradeMember, UpgradeStatus, UpgradeStep};
 pub use self::usage::{AccountUsage, ResourceUsage, ShareBallot, Usage};

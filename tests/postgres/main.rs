@@ -1,8 +1,7 @@
-//! `share`, `apply` and `row` with real servers and real members, as their users meet them.
+//! Tests `share`, `apply` and `row` with real PostgreSQL servers and real members.
 //!
-//! Source: `docs/use/postgres.md`. In: SQL, words. Out: what stands in the copies, what is said.
-//! Elsewhere: half an hour of faults, and figures (`examples/campaign`); the README's walk
-//! (`tests/system/docs/`).
+//! `docs/use/postgres.md` describes the behaviour. Longer runs with faults are in
+//! `examples/campaign`.
 #![cfg(feature = "postgres")]
 
 use std::path::Path;
@@ -17,6 +16,7 @@ mod applying;
 mod audiences;
 mod coexisting;
 mod connecting;
+mod consent;
 mod credentials;
 mod delivering;
 mod destination;
@@ -82,13 +82,13 @@ fn rig_of(needed: &[&str]) -> Option<Rig> {
     Some(with_ledger(servers()?, needed, &[]))
 }
 
-/// Like [`rig_of`], for a test that does not use bob's server.
+/// Starts a ledger and only alice's server.
 fn source_of(needed: &[&str]) -> Option<Rig> {
     let rig = Rig::with_servers(program(), server("alice")?, Server::without_cluster()?);
     Some(with_ledger(rig, needed, &[]))
 }
 
-/// Like [`rig_of`], for a test that does not use alice's server.
+/// Starts a ledger and only bob's server.
 fn destination_of(needed: &[&str]) -> Option<Rig> {
     Some(with_ledger(destination()?, needed, &[]))
 }

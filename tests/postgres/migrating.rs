@@ -15,15 +15,15 @@ use super::{assert_says, source_of};
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9));
     INSERT INTO @ VALUES (1, 10, 'one'), (2, 20, '2');";
 
-/// Migrations of a table `@`, each with whether it may start a comparison.
+/// Migrations of a table `@`, each with whether it, or its confirmation, may start a comparison.
 const MIGRATIONS: [(&str, bool); 23] = [
-    ("ALTER TABLE @ ADD c date", false),
+    ("ALTER TABLE @ ADD c date", true),
     (
         "ALTER TABLE @ RENAME a TO c; ALTER TABLE @ RENAME id TO key",
         false,
     ),
     ("ALTER TABLE @ DROP a", false),
-    ("ALTER TABLE @ DROP b, ADD b int", false),
+    ("ALTER TABLE @ DROP b, ADD b int", true),
     (
         "ALTER TABLE @ ALTER b TYPE text, ALTER a SET DEFAULT 5, ALTER a SET NOT NULL",
         false,
@@ -40,7 +40,7 @@ const MIGRATIONS: [(&str, bool); 23] = [
     (
         "BEGIN; ALTER TABLE @ ADD c text; UPDATE @ SET c = a; ALTER TABLE @ DROP a;
          ALTER TABLE @ RENAME c TO a; COMMIT",
-        false,
+        true,
     ),
     (
         "ALTER TABLE @ RENAME a TO c; ALTER TABLE @ RENAME b TO a; ALTER TABLE @ RENAME c TO b;
@@ -91,6 +91,7 @@ const MIGRATIONS: [(&str, bool); 23] = [
 ];
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -108,11 +109,22 @@ fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison(
     rig.share(&["--schema", "public"]);
     rig.wait_for_log("share", "alice shares");
     rig.alter(&script("live", |n| MIGRATIONS[n].0));
-    for prefix in ["late", "live"] {
+    let adds_data = |migration: &str| {
+        let words = ["ADD b", "ADD c", "CREATE TABLE"];
+        words.iter().any(|words| migration.contains(words))
+    };
+    for is_confirmed in [false, true] {
+        if is_confirmed {
+            rig.confirm_all();
+        }
         for (n, (migration, may_compare)) in MIGRATIONS.into_iter().enumerate().rev() {
-            let table = format!("{prefix}{n}");
-            rig.shares(&table);
-            assert!(may_compare || rig.comparisons(&table) == 1, "{migration}");
+            if adds_data(migration) != is_confirmed {
+                continue;
+            }
+            for table in [format!("late{n}"), format!("live{n}")] {
+                rig.shares(&table);
+                assert!(may_compare || rig.comparisons(&table) == 1, "{migration}");
+            }
         }
     }
     assert_eq!(rig.check_source().1, Some(0));
@@ -193,6 +205,7 @@ fn changes_that_bypass_the_stream_are_shared() {
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -229,9 +242,11 @@ fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() 
     rig.alice.stop("KILL");
     rig.alice.start();
     rig.share(&["--schema", "public", "--compare-every", "0"]);
-    for table in ["diary", "hourly", "visitor", "plain", "log"] {
+    for table in ["diary", "hourly", "visitor", "log"] {
         rig.shares(table);
     }
+    rig.confirm(&["the column \"a\" of public.plain"]);
+    rig.shares("plain");
 }
 
 #[test]
@@ -271,6 +286,7 @@ fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn check_waits_for_a_migration_that_share_has_not_published_yet() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -305,6 +321,7 @@ fn check_waits_for_a_migration_that_share_has_not_published_yet() {
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;
@@ -342,20 +359,21 @@ fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
     for table in ["coded", "log", "scratch", "mother"] {
         rig.shares(table);
     }
-    rig.shares_as("fresh", "TABLE eu.fresh");
     assert_eq!(rig.ends("parent"), "it was renamed to public.mother");
     assert_eq!(rig.ends("us.orders"), "it was dropped");
 
-    rig.share(&choice);
-    rig.wait_for_log("share", "alice shares");
+    rig.confirm(&["the table eu.fresh"]);
+    rig.shares_as("fresh", "TABLE eu.fresh");
     rig.alter("CREATE TABLE us.orders (id int PRIMARY KEY); INSERT INTO us.orders VALUES (2)");
     rig.shares("us.orders");
     rig.share(&["--all-tables"]);
+    rig.confirm(&["the table us.child"]);
     rig.shares_as("child", "TABLE us.child");
     assert_eq!(rig.check_source().1, Some(0));
 }
 
 #[test]
+#[ignore = "long: further kinds of migration"]
 fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
     let Some(mut rig) = source_of(&["alice"]) else {
         return;

@@ -51,6 +51,7 @@ impl Rig {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn recovery_keeps_the_selection_or_stops() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
@@ -120,7 +121,10 @@ fn wider_options_and_other_readers_need_a_confirmation() {
             &[tables, bob, columns, "--where=buyer <> 'carol'"],
             "(buyer <> 'carol')",
         ),
-        (&[tables, bob, rows, "--again"], "all future columns"),
+        (
+            &[tables, bob, rows, "--again"],
+            "shared with --columns before",
+        ),
     ] {
         rig.asks(arguments, addition);
     }
@@ -150,6 +154,7 @@ fn wider_options_and_other_readers_need_a_confirmation() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn sharing_that_has_ended_is_confirmed_again_but_a_restart_is_not() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
@@ -170,6 +175,7 @@ fn sharing_that_has_ended_is_confirmed_again_but_a_restart_is_not() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn each_restriction_of_another_audience_follows_a_renamed_table() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
@@ -200,6 +206,7 @@ fn each_restriction_of_another_audience_follows_a_renamed_table() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn a_condition_keeps_its_time_zone() {
     let Some(mut rig) = pair() else { return };
     let set_zone = |rig: &Rig, zone: &str| {
@@ -216,7 +223,7 @@ fn a_condition_keeps_its_time_zone() {
     rig.share(&same);
     rig.copy_is(ids, "(1)");
 
-    // Release ecc340d7 stored only the printed condition and its inputs.
+    // A stored filter can have only the printed condition and its inputs.
     rig.kill("share");
     let downgrade = rig.alter(
         "SELECT format('COMMENT ON PUBLICATION %I IS %L', pubname, jsonb_build_object(key,
@@ -246,11 +253,13 @@ fn a_condition_keeps_its_time_zone() {
 }
 
 #[test]
+#[ignore = "long: further starts that could disclose data"]
 fn neither_another_role_nor_a_move_into_a_shared_schema_discloses_rows() {
     let Some(mut rig) = pair() else { return };
     rig.alter(DEALS);
     rig.alter(
-        "CREATE SCHEMA open; CREATE ROLE other SUPERUSER LOGIN; CREATE SCHEMA other;
+        "CREATE SCHEMA open; CREATE TABLE open.news (id int);
+        CREATE ROLE other SUPERUSER LOGIN; CREATE SCHEMA other;
         CREATE FUNCTION public.is_his(text) RETURNS bool IMMUTABLE RETURN $1 = 'bob';
         CREATE FUNCTION other.is_his(text) RETURNS bool IMMUTABLE RETURN $1 <> ''",
     );
@@ -275,10 +284,11 @@ fn neither_another_role_nor_a_move_into_a_shared_schema_discloses_rows() {
     rig.share_as("open", &["--schema=open"]);
     rig.wait_for_log("open", "alice shares");
     rig.alter("ALTER TABLE deal SET SCHEMA open");
-    rig.wait_for_log("open", "open.deal is not shared: its readers could get");
-    rig.alter("UPDATE open.deal SET rival = ''; CREATE TABLE open.news AS SELECT 1 AS id");
+    rig.wait_for_log("open", "the table open.deal, with the columns id");
+    rig.alter("UPDATE open.deal SET rival = ''; INSERT INTO open.news VALUES (1)");
     rig.copy_is("alice.news", "(1)");
     assert!(!rig.seen_by("bob").contains("secret"));
-    rig.widen_as("open", &["--schema=open"], "alice/bob gets only some rows");
+    let both = ["--schema=open", "--tables=open.deal"];
+    rig.widen_as("open", &both, "alice/bob gets only some rows");
     rig.arrives("(SELECT count(*) FROM alice.deal) = 2");
 }

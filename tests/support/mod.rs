@@ -15,7 +15,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use consortium::storage::write_sealed;
+use consortium_storage::write_sealed;
 use serde_json::Value;
 
 pub(crate) use self::errors::assert_error;
@@ -114,6 +114,18 @@ impl Place {
         let output = self.run(args);
         assert_eq!(code(&output), exit, "{args:?}: {}", err(&output));
         assert_error(&err(&output), expected);
+    }
+
+    /// Founds a stopped scratch pad in the directory `ledger`, with the options `more`.
+    pub(crate) fn found(&self, more: &[&str]) {
+        self.done(&[&["dev", "--no-start", "--dir", "ledger"], more].concat());
+    }
+
+    /// Makes the member in `dir` serve plain HTTP without a credential. It must never have started.
+    pub(crate) fn open_api(&self, dir: &str) {
+        let path = self.path(dir).join("member.toml");
+        let settings = fs::read_to_string(&path).expect("a member");
+        fs::write(&path, settings.replace("api_ledger_keys = true", "")).expect("written");
     }
 
     /// Returns the host and port of the API of the member in `dir`.

@@ -28,11 +28,13 @@ const ENOUGH: usize = 3 * SIZE.clients * SIZE.under_way;
 const VERIFY: &str = "verify --genesis ledger/genesis.json";
 
 #[test]
+#[ignore = "long: most other tests use this engine"]
 fn certified_proves_and_survives() {
     proves_and_survives("--group-engine certified");
 }
 
 #[test]
+#[ignore = "long: the test of finished rounds also runs this engine"]
 fn quorum_broadcast_proves_and_survives() {
     proves_and_survives("--group-engine quorum-broadcast");
 }
@@ -44,6 +46,7 @@ fn snowball_proves_and_survives() {
 
 #[test]
 #[cfg(feature = "hbbft")]
+#[ignore = "long: a variation of a committee without a leader"]
 fn honeybadger_proves_and_survives() {
     proves_and_survives("--group-engine honeybadger");
 }
@@ -204,7 +207,9 @@ fn an_engine_is_refused_for_more_founders_than_it_serves() {
 #[test]
 fn a_ledger_keeps_its_engine_and_does_not_start_without_it() {
     let place = Place::new();
-    place.done(&words("init --members 4 --dir old --group-engine snowball"));
+    place.done(&words(
+        "dev --no-start --members 4 --dir old --group-engine snowball",
+    ));
     let (ended, talk) = place.ends(&words("dev --dir old --group-engine certified"));
     assert!(
         ended == Some(2) && talk.contains("created with snowball"),

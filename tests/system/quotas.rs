@@ -86,7 +86,7 @@ fn create_spaces(place: &Place, count: u64) {
 #[test]
 fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
     let place = Place::new();
-    place.done(&["init", "--members", "1", "--dir", "ledger"]);
+    place.done(&["dev", "--no-start", "--members", "1", "--dir", "ledger"]);
     let now_us = std::time::UNIX_EPOCH
         .elapsed()
         .expect("a clock")
@@ -154,6 +154,7 @@ fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
 }
 
 #[test]
+#[ignore = "long: the next test also postpones work to later blocks"]
 fn deletions_that_exceed_the_work_of_a_block_all_execute_in_order() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--members", "1"]);

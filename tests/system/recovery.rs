@@ -14,17 +14,14 @@ const NAMES: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
 
 /// Four founders on free ports, all running.
 fn four(place: &Place) -> Vec<Running> {
-    let mut words = vec!["init", "--founder"];
-    for name in NAMES {
-        let founder = place.done(&["key", "generate", "--dir", name]);
-        fs::write(place.path(&format!("{name}.json")), founder).expect("written");
-    }
-    words.extend(["alpha.json", "beta.json", "gamma.json", "delta.json"]);
-    place.done(&words);
-    for name in NAMES {
-        let to = place.path(&format!("{name}/genesis.json"));
-        fs::copy(place.path("genesis.json"), to).expect("copied");
-    }
+    place.done(&[
+        "dev",
+        "--no-start",
+        "--dir",
+        ".",
+        "--names",
+        &NAMES.join(","),
+    ]);
     NAMES.iter().map(|name| place.start(name)).collect()
 }
 
@@ -104,6 +101,7 @@ fn an_older_copy_of_a_member_is_found_out_and_the_others_go_on() {
 }
 
 #[test]
+#[ignore = "long: the network's tests also run a copy of a member"]
 fn a_copy_that_runs_beside_its_member_is_warned_of_and_keeps_nobody_from_voting() {
     let place = Place::new();
     let mut running = four(&place);

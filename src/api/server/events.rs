@@ -14,7 +14,6 @@
 //! - When the server ends a stream, it first sends an `error` event that says why, unless it closes
 //!   the whole connection. Tested by `a_stream_that_the_host_ends_says_why_and_gives_no_new_id`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Extension;
@@ -34,10 +33,10 @@ use tokio::time::{Instant, sleep};
 
 use super::access::{Pass, Rejection, is_rejection};
 use super::extract::Ask;
-use super::host::ChosenEvents;
+use super::host::Events;
 use super::slots::{Caller, Slot};
 use super::state::{AppState, Member};
-use crate::{Chosen, CloudEvent, DetailedEvent, Encoding, EventFilter, Problem, Refusal, Whose};
+use crate::{Chosen, CloudEvent, Encoding, Event, EventFilter, Problem, Refusal, Whose};
 
 /// If several events are ready at the same time, they are sent together in chunks of about this
 /// size.
@@ -128,10 +127,7 @@ async fn open(
 
     let slot = member.state.readers.take_for(caller, pass.company());
     let slot = slot.ok_or_else(|| Problem::too_many_readers(member.state.limits.readers_max))?;
-    let events = member
-        .state
-        .read(member.host.chosen_events(from, filter))
-        .await?;
+    let events = member.state.read(member.host.events(from, filter)).await?;
 
     let gate = Arc::clone(&member.state.switch.gate);
     let reader = OpenStream {
@@ -145,7 +141,7 @@ async fn open(
         ended: false,
         slot,
     };
-    let chunks = stream::unfold(reader, OpenStream::next_chunk).map(Ok::<_, Infallible>);
+    let chunks = stream::unfold(reader, OpenStream::next_chunk).map(Ok::<_, !>);
     Ok((HEADERS, Body::from_stream(chunks)).into_response())
 }
 
@@ -201,7 +197,7 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
 /// The state of one open stream.
 struct OpenStream {
     member: Member,
-    events: ChosenEvents,
+    events: Events,
     format: Format,
     chain: Digest,
     /// The sequence number that the next event must have.
@@ -281,7 +277,7 @@ impl OpenStream {
         }
     }
 
-    fn json(&self, event: &DetailedEvent, chance: Option<Chance>) -> String {
+    fn json(&self, event: &Event, chance: Option<Chance>) -> String {
         let json = match self.format {
             Format::Plain | Format::Hex => serde_json::to_string(&WithChance::new(event, chance)),
             Format::Cloudevents => {

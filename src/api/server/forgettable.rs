@@ -14,7 +14,7 @@ use super::access::Pass;
 use super::extract::{Ask, Media, read_body};
 use super::host::Answer;
 use super::state::Member;
-use crate::{Encoding, ForgettableValue, Problem, Refusal};
+use crate::{Encoding, ForgettableValue, Problem, ProblemCode, Refusal};
 
 /// The maximum sizes of a key and a value, which are the same as in `records`.
 const KEY_BYTES_MAX: usize = 1024;
@@ -86,7 +86,7 @@ pub(super) async fn put(
     })?;
 
     let key = key(&query.key, query.encoding)?;
-    let store = store(&member)?;
+    let store = member.host.forgettable();
     let short = || Problem::malformed("the body must begin with 32 bytes of salt");
     let salt = *body.first_chunk().ok_or_else(short)?;
 
@@ -111,7 +111,7 @@ pub(super) async fn get(
 ) -> Result<Json<ForgettableValue>, Problem> {
     let key = key(&query.key, query.encoding)?;
     pass.require_key(&key)?;
-    let store = store(&member)?;
+    let store = member.host.forgettable();
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
 
@@ -132,13 +132,6 @@ fn key(text: &str, encoding: Encoding) -> Result<Bytes, Problem> {
     Ok(key.into())
 }
 
-fn store(member: &Member) -> Result<&dyn ForgettableHost, Problem> {
-    member.host.forgettable().ok_or_else(|| {
-        let reason = "only the records application has forgettable values".into();
-        Refusal::Invalid { reason }.into()
-    })
-}
-
 fn found<T>(holding: Holding<T>) -> Result<T, Problem> {
     Err(match holding {
         Holding::Held(value) => return Ok(value),
@@ -148,14 +141,19 @@ fn found<T>(holding: Holding<T>) -> Result<T, Problem> {
         }
         Holding::Forgotten => {
             let help = "The value was erased permanently. Its salted digest stays on the ledger.";
-            Problem::new(410, "forgotten", "this value was forgotten", help)
+            Problem::new(
+                410,
+                ProblemCode::Forgotten,
+                "this value was forgotten",
+                help,
+            )
         }
         Holding::Absent => {
             let message = "the key is not in a forgettable space (a key prefix whose values can be \
                            erased), or none of its retained versions has this salted digest";
             let help = "First submit a transaction that sets the key to the value's salted \
                         digest. If you have just done so, retry shortly.";
-            Problem::new(404, "absent", message, help)
+            Problem::new(404, ProblemCode::Absent, message, help)
         }
     })
 }

@@ -15,13 +15,13 @@ use super::access::{Need, Pass};
 use super::current::{self, CurrentRead, WithAttestations};
 use super::errors::respond;
 use super::extract::{Ask, Named, NoQuery, on, switch};
+use super::host::Proving;
 use super::proofs::{ABSENCE, OTHER_APPLICATION, record_map};
 use super::slots::Caller;
 use super::state::Member;
 use crate::{
-    CLOSED_CODE, Checkpoints, DetailedBlock, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX,
-    PAGE_TRANSACTIONS_MAX, PAGE_VIEWS_MAX, Page, Problem, Signers, Snapshot, Transaction, Value,
-    Views,
+    Block, Checkpoints, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX, PAGE_TRANSACTIONS_MAX,
+    PAGE_VIEWS_MAX, Page, Problem, ProblemCode, Signers, Snapshot, Transaction, Value, Views,
 };
 
 #[derive(Deserialize)]
@@ -104,14 +104,14 @@ pub(super) async fn block(
     Extension(pass): Extension<Pass>,
     Named(height): Named<u64>,
     Ask(query): Ask<PageQuery>,
-) -> Result<Json<WithChance<DetailedBlock>>, Problem> {
+) -> Result<Json<WithChance<Block>>, Problem> {
     let page = query.page(PAGE_TRANSACTIONS_MAX)?;
     // With `limit=0`, the response is only the header.
     if page.limit > 0 {
         pass.require(Need::Read)?;
     }
 
-    let block = member.host.detailed_block(Height(height), page);
+    let block = member.host.block(Height(height), page);
     member.read_with_chance(block).await
 }
 
@@ -129,11 +129,8 @@ pub(super) async fn transaction(
     let needs_operation = pass.limited().is_some() && !pass.has_submitted(client, sequence);
     let with_proof = query.proof || needs_operation;
     let ask = |with_proof| {
-        let found = if with_proof && !(query.proof && query.views) {
-            member.host.transaction_without_views(client, sequence)
-        } else {
-            member.host.transaction(client, sequence, with_proof)
-        };
+        let proving = Proving::of(with_proof, query.proof && query.views);
+        let found = member.host.transaction(client, sequence, proving);
         member.state.read(found)
     };
 
@@ -242,13 +239,10 @@ async fn value(
         member.catch_up().await?;
     }
     let attestations = current::wait(member, caller, pass, read).await?;
-    let value = if query.certified && !query.views {
-        member.host.value_without_views(key.clone())
-    } else {
-        member.host.value(key.clone(), query.certified)
-    };
+    let proving = Proving::of(query.certified, query.views);
+    let value = member.host.value(key.clone(), proving);
     let value = match member.read_key(&key, value).await {
-        Err(problem) if problem.code == CLOSED_CODE && pass.limited().is_some() => {
+        Err(problem) if problem.code == ProblemCode::Closed && pass.limited().is_some() => {
             return Err(problem.with_help(CLOSED_FOR_PREFIX));
         }
         value => value?,
@@ -271,7 +265,7 @@ async fn value(
     };
 
     let help = "The key was never written, or it was deleted.";
-    let problem = Problem::new(404, "absent", "this key is absent", help);
+    let problem = Problem::new(404, ProblemCode::Absent, "this key is absent", help);
     let absent = Absent {
         problem: &problem,
         value: &value,
@@ -334,17 +328,10 @@ pub(super) async fn signers(
     member: Member,
     Ask(query): Ask<SignersQuery>,
 ) -> Result<Json<Signers>, Problem> {
-    let Some(keys) = query.keys else {
-        return member.state.read(member.host.signers()).await.map(Json);
-    };
-
-    let keys: Result<Vec<PublicKey>, _> = keys.split(',').map(str::parse).collect();
+    let parse = |keys: String| keys.split(',').map(str::parse).collect();
+    let keys: Result<Option<Vec<PublicKey>>, _> = query.keys.map(parse).transpose();
     let keys = keys.map_err(|why| Problem::malformed(format!("keys: {why}")))?;
-    member
-        .state
-        .read(member.host.signers_among(keys))
-        .await
-        .map(Json)
+    member.state.read(member.host.signers(keys)).await.map(Json)
 }
 
 pub(super) async fn former_keys(

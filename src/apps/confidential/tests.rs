@@ -1,6 +1,5 @@
 //! Checks the construction against RFC 9180, the vectors that all clients share, and random damage.
 
-use std::convert::Infallible;
 use std::sync::LazyLock;
 
 use hpke::kem::X25519HkdfSha256 as X25519;
@@ -59,17 +58,17 @@ fn spaces() -> impl Iterator<Item = (&'static Value, EpochKeys)> {
 struct Fixed([u8; 32]);
 
 impl TryRng for Fixed {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         panic!("HPKE asks only for bytes")
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         panic!("HPKE asks only for bytes")
     }
 
-    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), !> {
         out.copy_from_slice(&self.0);
         Ok(())
     }
@@ -266,7 +265,10 @@ fn a_new_epoch_keeps_the_names_and_needs_a_new_grant() {
     );
     let first = EpochKeys::create([0; 32], b"_private/alice/", Names::Hidden, rng).unwrap();
     assert_eq!(first.stored_key(b"_private/bob/17"), Err(Error::Key));
-    let (second, key) = (first.next_epoch(rng).unwrap(), b"_private/alice/17");
+    let (second, key) = (
+        first.epoch_after(first.epoch().number, rng).unwrap(),
+        b"_private/alice/17",
+    );
     let Sealed {
         stored_key,
         envelope,

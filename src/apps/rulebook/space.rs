@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_application::records::unstable::Total;
-use consortium_application::records::{Rules, Who, raw_fields};
+use consortium_application::records::{Rules, SpaceTerms, Who, raw_fields};
 use consortium_confidential::PRIVATE;
 use consortium_rules::Record;
 use consortium_rules::{Context, Reason, RuleSet, Scratch, Steps, Stopped, Stored};
@@ -116,6 +116,16 @@ impl Space {
         !self.settings.is_forgettable && !self.prefix.starts_with(PRIVATE.as_bytes())
     }
 
+    /// Returns what the ledger is to enforce for this space.
+    pub fn terms(&self) -> SpaceTerms {
+        let prefix = self.prefix.clone();
+        let mut terms = SpaceTerms::new(prefix, self.owner.clone(), self.settings.clone());
+        terms.rule_set = self.rule_set.to_bytes().into();
+        terms.readers.clone_from(&self.readers);
+        terms.hides_keys = self.hides_keys;
+        terms
+    }
+
     /// Returns whether the records have fields that only their parties can read.
     pub fn has_private_fields(&self) -> bool {
         !self.groups.is_empty()
@@ -179,8 +189,8 @@ impl Space {
         format!("unknown name '{name}' in {}: {advice}", self.name)
     }
 
-    /// Like [`Space::check_value`], for a record whose derived fields have yet to be filled in. Its
-    /// key can be only the space's prefix.
+    /// Checks the types of a record whose derived fields have yet to be filled in. Its key can be
+    /// only the space's prefix.
     ///
     /// # Errors
     ///
@@ -192,7 +202,7 @@ impl Space {
         self.check_partly(key, value, &|field| field.derivation.is_some())
     }
 
-    /// Like [`Space::check_input`], but the fields that it `may_lack` are the ones to be filled in.
+    /// Checks the types of a record in which the fields that it `may_lack` will be filled in.
     pub(crate) fn check_partly(
         &self,
         key: &[u8],

@@ -68,27 +68,23 @@ impl Rule {
     }
 
     /// Returns whether the rule examines `key`, which ends in a hash if the space hides its names.
-    #[doc(hidden)]
     pub fn uses_key_name(&self) -> bool {
         self.uses_key_name
     }
 
     /// Returns whether the rule examines the old value, the transaction's other changes or the list
     /// of signers. It can then be false for one write of a value, and true for another.
-    #[doc(hidden)]
     pub fn depends_on_transaction(&self) -> bool {
         self.root.uses_contents(&[Input::Old])
             || self.root.mentions(&[Input::Changes, Input::Signers])
     }
 
     /// Returns whether the rule mentions `height`, which starts again on a successor ledger.
-    #[doc(hidden)]
     pub fn uses_height(&self) -> bool {
         self.root.mentions(&[Input::Height])
     }
 
     /// Returns whether the rule divides a stored number without converting it to an integer first.
-    #[doc(hidden)]
     pub fn divides_amount(&self) -> bool {
         divides_amount(&self.root)
     }
@@ -164,7 +160,7 @@ impl RuleSet {
         }
     }
 
-    /// Like [`RuleSet::new`], for a set that can have [`LARGE_RULES_MAX`] rules in
+    /// Returns an empty set that can have [`LARGE_RULES_MAX`] rules in
     /// [`LARGE_RULES_BYTES_MAX`] bytes. The ledger accepts such a set only from a rulebook.
     pub fn large(revision: Revision) -> Self {
         Self {
@@ -279,7 +275,6 @@ impl RuleSet {
     }
 
     /// Returns what the rules can reveal to a writer, if they belong to the space with this prefix.
-    #[doc(hidden)]
     pub fn revealed(&self, space: &[u8]) -> Revealed {
         let mut revealed = Revealed::default();
         for (rule, Rule { root, .. }) in self.rules.iter().enumerate() {
@@ -294,7 +289,6 @@ impl RuleSet {
     }
 
     /// Returns each rule with the literal names that it passes to `signed`, in ascending order.
-    #[doc(hidden)]
     pub fn signers(&self) -> impl Iterator<Item = (&Rule, Vec<&str>)> {
         self.rules.iter().map(|rule| {
             let mut names = Vec::new();
@@ -341,28 +335,23 @@ impl RuleSet {
         out
     }
 
-    /// Like [`RuleSet::from_bytes_in`], for the first revision.
-    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        Self::from_bytes_in(bytes, Revision::First)
-    }
-
     /// Compiles the stored form in the earliest revision that accepts it, for a reader who does not
     /// know the revision. Whatever is true in that revision is also true in the actual one. The set
     /// may be [large](RuleSet::large).
     pub fn from_any_bytes(bytes: &[u8]) -> Option<Self> {
-        Self::from_bytes(bytes)
-            .or_else(|| Self::from_bytes_in(bytes, Revision::Second))
-            .or_else(|| Self::from_large_bytes_in(bytes, Revision::Second))
-            .or_else(|| Self::from_large_bytes_in(bytes, Revision::Third))
+        Self::from_bytes(bytes, Revision::First)
+            .or_else(|| Self::from_bytes(bytes, Revision::Second))
+            .or_else(|| Self::from_large_bytes(bytes, Revision::Second))
+            .or_else(|| Self::from_large_bytes(bytes, Revision::Third))
     }
 
     /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.
-    pub fn from_bytes_in(bytes: &[u8], revision: Revision) -> Option<Self> {
+    pub fn from_bytes(bytes: &[u8], revision: Revision) -> Option<Self> {
         Self::read(bytes, Self::new(revision))
     }
 
-    /// Like [`RuleSet::from_bytes_in`], with the limits of a [large](RuleSet::large) set.
-    pub fn from_large_bytes_in(bytes: &[u8], revision: Revision) -> Option<Self> {
+    /// Compiles the stored form of a [large](RuleSet::large) set.
+    pub fn from_large_bytes(bytes: &[u8], revision: Revision) -> Option<Self> {
         Self::read(bytes, Self::large(revision))
     }
 
@@ -409,21 +398,12 @@ pub struct Expression {
 }
 
 impl Expression {
-    /// Like [`Expression::compile_in`], for the first revision.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SourceError`] if the expression is invalid or longer than a rule can be.
-    pub fn compile(source: &str) -> Result<Self, SourceError> {
-        Self::compile_in(source, Revision::First)
-    }
-
     /// Compiles an expression.
     ///
     /// # Errors
     ///
     /// Returns [`SourceError`] if the expression is invalid or longer than a rule can be.
-    pub fn compile_in(source: &str, revision: Revision) -> Result<Self, SourceError> {
+    pub fn compile(source: &str, revision: Revision) -> Result<Self, SourceError> {
         if source.len() > RULES_BYTES_MAX {
             return Err(Limit
                 .at(0, "an expression can have at most 4,096 bytes")

@@ -44,7 +44,6 @@ impl Frontier {
 
     /// Appends a leaf hash. Also pushes onto the list `completed` the leaf hash and the root of
     /// every subtree that the leaf completes. [`ReceiptTree::adopt`] can then reuse those hashes.
-    #[doc(hidden)]
     pub fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
         self.append_with(leaf, |_, _, node| completed.push(node));
     }
@@ -220,7 +219,6 @@ impl<N: Nodes> ReceiptTree<N> {
 
     /// Appends leaves without hashing them again. The hashes in `completed` must be the output of
     /// [`Frontier::append_into`], starting at this tree's current size.
-    #[doc(hidden)]
     pub fn adopt(&mut self, mut completed: &[Digest]) {
         while !completed.is_empty() {
             let index = self.frontier.size;
@@ -284,47 +282,6 @@ impl<N: Nodes> ReceiptTree<N> {
         }
 
         // The path was collected from the root downwards, but a proof starts at the leaf.
-        path.reverse();
-        Ok(path)
-    }
-
-    /// Returns a proof that the tree of `old` leaves is a prefix of the tree of `new` leaves. The
-    /// proof is empty if `old` is 0 or equals `new`.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`ReceiptTree::root_at`], and also if `old` exceeds `new`.
-    pub fn consistency_proof(&self, old: u64, new: u64) -> Result<Vec<Digest>, ReceiptError> {
-        self.bound(new)?;
-        if old > new {
-            return Err(ReceiptError::Range {
-                asked: old,
-                size: new,
-            });
-        }
-
-        let mut path = Vec::new();
-        if old == 0 {
-            return Ok(path);
-        }
-
-        let mut from = 0;
-        let mut to = new;
-        while to != old {
-            let middle = from + split(to - from);
-            if old <= middle {
-                path.push(self.subtree(middle, to)?);
-                to = middle;
-            } else {
-                path.push(self.subtree(from, middle)?);
-                from = middle;
-            }
-        }
-
-        // A subtree that starts at 0 is the old tree itself, whose root the verifier already has.
-        if from > 0 {
-            path.push(self.subtree(from, to)?);
-        }
         path.reverse();
         Ok(path)
     }

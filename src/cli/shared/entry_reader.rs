@@ -8,7 +8,7 @@ use clap::Args;
 use consortium_procedures::ledger::Progress;
 use serde_json::{Value, json};
 
-use crate::api::{DetailedEvent, Encoding};
+use crate::api::{Encoding, Event};
 use crate::application::records::{Moment, Query, Range, is_for_fields};
 use crate::blocks::Genesis;
 use crate::cli::shared::closing::listing::closings;
@@ -61,8 +61,8 @@ impl ReadAs {
 
     /// Returns these options, or names the package's member if they name no reader.
     ///
-    /// This suits only commands that are useless without decrypting. The others must not start to
-    /// put plain text into the exports, proofs and webhooks of existing scripts.
+    /// This suits only commands that are useless without decrypting. The others must not put
+    /// plain text into exports, proofs and webhooks unless the user names a reader.
     pub(crate) fn or_packaged(&self, common: &Common) -> Result<Self, Failure> {
         if self.name().is_some() || !common.is_packaged {
             return Ok(self.clone());
@@ -316,9 +316,9 @@ impl EntryReader<'_> {
     /// Decrypts an event. Returns `None` if it has no key under `prefix`.
     pub(crate) async fn event(
         &self,
-        mut event: DetailedEvent,
+        mut event: Event,
         prefix: &[u8],
-    ) -> Result<Option<DetailedEvent>, Failure> {
+    ) -> Result<Option<Event>, Failure> {
         let opened = self.entries.open_event(&mut event, prefix).await;
         let Some(errors) = opened.map_err(|error| self.failure(error))? else {
             return Ok(None);

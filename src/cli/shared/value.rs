@@ -10,7 +10,7 @@ use consortium_sheets::Locale;
 use serde::Serialize;
 use tokio::task::block_in_place;
 
-use crate::api::{self, CLOSED_CODE, Encoding, Value};
+use crate::api::{self, Encoding, ProblemCode, Value};
 use crate::application::records::{Moment, Query, references_in};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
@@ -18,7 +18,6 @@ use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::error_probability;
 use crate::cli::shared::listing::Listing;
 use crate::cli::shared::private_fields::{NOT_OPENED, Remarks};
-use crate::cli::shared::reads::agreed::agreed;
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shared::record_proof::{self, Disclose};
@@ -310,7 +309,7 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
     }
 
     let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
-    let value = agreed(targets, ask, |value| value.height, is_same).await?;
+    let value = targets.agreed(ask, |value| value.height, is_same).await?;
     Ok(unproved(key, value))
 }
 
@@ -346,7 +345,7 @@ async fn certified(
 ) -> Result<Printed, Failure> {
     let trust = targets.trust()?;
     let members = targets.asks();
-    let read = || members.certified_by(key, trust);
+    let read = || members.certified(key, trust);
     let (progress, found) = Progress::ask_and_read(targets, read).await?;
 
     // If the ledger has no blocks yet, every key is absent. Do not ask for a proof of that, because
@@ -378,7 +377,7 @@ async fn certified(
             None => found = progress.read(read).await,
         }
     }
-    if matches!(&found, Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE)
+    if matches!(&found, Err(AskError::Problem(problem)) if problem.code == ProblemCode::Closed)
         && !args.needs_proof()
         && let asks = targets.asks()
         && let Some(value) = asks.agreed_closed_value(key, trust, progress.height).await

@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Problem, Submitted};
+use consortium_api::{Problem, ProblemCode, Submitted};
 use consortium_application::records::{
     Agreement, Code, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in,
     stand_in, with_size_class,
@@ -147,7 +147,6 @@ impl Keyring {
 
     /// Returns the stored key for `key`. That can already be a stored key, because an entry whose
     /// name does not open must be erasable too.
-    #[doc(hidden)]
     pub async fn key_to_forget(&self, key: &[u8]) -> Result<Bytes, ConfidentialError> {
         self.0.pins.0.expire(PENDING, PENDING_AGE)?;
         self.check_space_of(key).await?;
@@ -179,7 +178,7 @@ impl Keyring {
         };
 
         match self.client().inspect(&operation.into()).await {
-            Err(ClientError::Refused { problem }) if problem.code == "no_space" => {
+            Err(ClientError::Refused { problem }) if problem.code == ProblemCode::NoSpace => {
                 ClientError::Refused { problem }.into()
             }
             Ok(_) | Err(_) => error,
@@ -274,7 +273,7 @@ impl Keyring {
                        values can no longer be uploaded, so nothing more was written";
         let help = "Check the history of its keys, and repeat the write with a new id if it has \
                     had no effect.";
-        let problem = Problem::new(410, "expired", message, help);
+        let problem = Problem::new(410, ProblemCode::Expired, message, help);
         Err(ClientError::Refused { problem })
     }
 
@@ -343,7 +342,6 @@ impl Keyring {
 
     /// Uploads the forgettable values of an open agreement again. A party does this before it
     /// accepts, because the proposer may have given them only to a member that will drop them.
-    #[doc(hidden)]
     pub async fn secure_values(&self, agreement: &Agreement) -> Result<(), ConfidentialError> {
         let proposer = &agreement.proposer;
         let changes = &agreement.ordinary_terms().changes;

@@ -17,6 +17,7 @@ use consortium_application::records::{
 };
 use consortium_confidential::{EpochKeys, Sealed};
 use consortium_crypto::{PublicKey, sha256};
+use tokio::time::Instant;
 
 use super::erasable::Deliveries;
 use super::forms::{self, Form};
@@ -127,25 +128,9 @@ impl Keyring {
     ///
     /// Fails like [`Keyring::submit`].
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<Submitted, ConfidentialError> {
-        self.write(kv::Operation::Put { key, value }).await
-    }
-
-    /// Like [`Keyring::put`], but only if the value of `key` is `old`, where `None` means that the
-    /// key is absent. Otherwise the result is `mismatch` with the digest of the stored value, as
-    /// for any key. The ledger's record and its proof have `unmet` if `old` was confidential.
-    pub async fn cas(
-        &self,
-        key: &[u8],
-        old: Option<&[u8]>,
-        new: &[u8],
-    ) -> Result<Submitted, ConfidentialError> {
-        let cas = kv::Operation::CompareAndSet { key, old, new };
-        self.write(cas).await
-    }
-
-    /// Deletes `key`, and waits until that is durable.
-    pub async fn delete(&self, key: &[u8]) -> Result<Submitted, ConfidentialError> {
-        self.write(kv::Operation::Delete { key }).await
+        let bytes = kv::Operation::Put { key, value }.to_bytes();
+        let bytes = bytes.map_err(<ConfidentialError>::invalid)?;
+        self.submit(bytes.into(), None, Wait::Durable).await
     }
 
     /// Applies all changes atomically, and waits until the result is durable. They can be in
@@ -153,11 +138,6 @@ impl Keyring {
     pub async fn transact(&self, all: Transaction) -> Result<Submitted, ConfidentialError> {
         let bytes = Operation::Transact(all).to_bytes();
         let bytes = bytes.map_err(<ConfidentialError>::invalid)?;
-        self.submit(bytes.into(), None, Wait::Durable).await
-    }
-
-    async fn write(&self, operation: kv::Operation<'_>) -> Result<Submitted, ConfidentialError> {
-        let bytes = operation.to_bytes().map_err(<ConfidentialError>::invalid)?;
         self.submit(bytes.into(), None, Wait::Durable).await
     }
 
@@ -190,6 +170,10 @@ impl Keyring {
         let client = self.client().without_lookups();
         // Sealing finds and checks the spaces of confidential keys.
         let forgettable = if forms::is_private_write(&operation) {
+            let shared = &client.shared;
+            shared
+                .require_protection(&operation, Instant::now())
+                .await?;
             Vec::new()
         } else {
             client.expire_spaces();
@@ -299,12 +283,7 @@ impl Keyring {
             return Ok((sealed, deliveries));
         }
         if !write.forgettable.is_empty() {
-            let sealed = self.seal_with(write, &of_id, earlier, Deliveries::default());
-            match sealed.await {
-                // Release 0.4 has derived the nonce of such a write from the whole operation.
-                Err(ConfidentialError::Client(ClientError::Conflict)) if earlier.is_some() => {}
-                sealed => return sealed,
-            }
+            return self.seal_with(write, &of_id, earlier, deliveries).await;
         }
 
         let of_operation = [of_id, sha256(&[operation]).0].concat();
@@ -402,18 +381,6 @@ impl Keyring {
         let nonce = random_bytes::<32>()?;
         let mut dropped = Deliveries::default();
         self.seal_like(operation, &nonce, None, &mut dropped).await
-    }
-
-    /// Like [`Keyring::seal`], for a transaction.
-    pub async fn seal_transaction(
-        &self,
-        all: Transaction,
-    ) -> Result<Transaction, ConfidentialError> {
-        let nonce = random_bytes::<32>()?;
-        let mut deliveries = Deliveries::default();
-        let sealed = self.seal_all(all, &nonce, None, &mut deliveries).await?;
-        deliveries.require_none()?;
-        Ok(sealed)
     }
 
     /// Returns the sealer for the current epoch of the space that contains `key`.
@@ -529,13 +496,10 @@ impl Keyring {
         match forms::split(operation) {
             // An acceptance repeats what the proposer has sealed.
             Some((Form::Accept(..), _)) | None => Ok(Bytes::copy_from_slice(operation)),
-            Some((form, all)) => match self.seal_all(all, nonce, earlier, deliveries).await {
-                Err(ConfidentialError::NoSpace { key }) => {
-                    let near_miss = self.client().near_miss(&key).await;
-                    Err(near_miss.map_or(ConfidentialError::NoSpace { key }, Into::into))
-                }
-                sealed => forms::join(form, sealed?),
-            },
+            Some((form, all)) => {
+                let sealed = self.seal_all(all, nonce, earlier, deliveries).await?;
+                forms::join(form, sealed)
+            }
         }
     }
 
@@ -629,7 +593,6 @@ impl Keyring {
     }
 
     /// Fails if the client remembers another space for one of the keys of `opened`.
-    #[doc(hidden)]
     pub async fn check_spaces(&self, opened: &Transaction) -> Result<(), ConfidentialError> {
         for (key, _) in &opened.conditions {
             self.check_space_of(key).await?;

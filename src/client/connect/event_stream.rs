@@ -83,14 +83,13 @@ impl EventStream {
     /// Waits for the next event. After an error, the stream must not be used again.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
-            if let Chosen::Event(detailed) = self.step().await? {
-                return Ok(detailed.event);
+            if let Chosen::Event(event) = self.step().await? {
+                return Ok(*event);
             }
         }
     }
 
-    /// Like [`EventStream::next`], but includes the time and the signer, and also reports events
-    /// that the filter skipped.
+    /// Waits for the next event, or for the report that the filter has skipped some.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
             if let Some(message) = self.take_message() {

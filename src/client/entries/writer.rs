@@ -2,13 +2,11 @@
 //! encrypted.
 //!
 //! A signed operation stays in its block even if the ledger rejects it. The choice therefore never
-//! rests on one member's word. A key under `_private/` is encrypted unless a probe proves that the
-//! ledger does not reserve that prefix, and the guard finds the forgettable spaces of all others.
+//! rests on one member's word. A key under `_private/` is always encrypted, and the guard finds the
+//! forgettable spaces of all others.
 //!
 //! Invariants:
 //! - Only an operation that has passed the guard can be submitted. Enforced by `Checked`.
-//! - Operations that are submitted concurrently and need no request keep their order. Enforced by
-//!   `unreserved`, whose lock is fair.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +18,10 @@ use consortium_application::records::Who;
 use consortium_committee::Height;
 #[cfg(feature = "confidential")]
 use consortium_rulebook::Mismatch;
-use tokio::sync::Mutex;
+#[cfg(feature = "confidential")]
+use tokio::time::Instant;
 
+use super::retries::is_refusal;
 use super::source::Origin;
 use super::{Entries, Error};
 #[cfg(feature = "confidential")]
@@ -31,7 +31,7 @@ use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// An operation with plain keys and values that has passed the guard. Submit it at once, because
 /// the spaces can change.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Checked {
     operation: Bytes,
     spaces: Vec<ForgettableSpace>,
@@ -44,6 +44,8 @@ pub struct Checked {
     /// A secret record that does not fit its fields. Only a retry may still be submitted with it.
     #[cfg(feature = "confidential")]
     mistyped: Option<(Bytes, Mismatch)>,
+    /// The outcome of an earlier attempt, if the guard would now refuse the operation.
+    first_outcome: Option<Box<Result<Submitted, ClientError>>>,
 }
 
 impl Checked {
@@ -56,10 +58,7 @@ impl Checked {
             spaces: inspected.forgettable,
             with_private_fields: inspected.with_private_fields,
             has_derived_fields: inspected.has_derived_fields,
-            #[cfg(feature = "confidential")]
-            has_repeatable_salts: false,
-            #[cfg(feature = "confidential")]
-            mistyped: None,
+            ..Self::default()
         })
     }
 
@@ -138,8 +137,6 @@ pub(super) struct Writer {
     pub(super) record_locks: super::records::RecordLocks,
     #[cfg(feature = "confidential")]
     pub(super) planned_spaces: super::records::PlannedSpaces,
-    /// Whether the ledger is known to reserve `_private/`, or `None` before the first lookup.
-    is_reserved: Mutex<Option<bool>>,
 }
 
 impl Writer {
@@ -155,7 +152,6 @@ impl Writer {
             planned_spaces: Default::default(),
             #[cfg(feature = "confidential")]
             keyring: Default::default(),
-            is_reserved: Mutex::default(),
         }
     }
 
@@ -180,13 +176,8 @@ impl Writer {
         let operation = checked.operation.clone();
         let spaces = &checked.spaces;
 
-        if let Some(key) = checked.private_keys.last()
-            && self.has_spaces()
-        {
-            return match self.unreserved(&operation, key).await? {
-                Some(client) => Ok(client.submit_salting(spaces, id, operation, wait).await?),
-                None => Box::pin(self.submit_sealed(operation, id, wait)).await,
-            };
+        if !checked.private_keys.is_empty() && self.has_spaces() {
+            return Box::pin(self.submit_sealed(operation, id, wait)).await;
         }
 
         #[cfg(feature = "confidential")]
@@ -197,30 +188,6 @@ impl Writer {
             .client
             .submit_salting(spaces, id, operation, wait)
             .await?)
-    }
-
-    /// Returns a client that may send `operation` as it is, if the ledger is proved not to reserve
-    /// `_private/`. `key` is one of the operation's keys there.
-    async fn unreserved(&self, operation: &[u8], key: &[u8]) -> Result<Option<Client>, Error> {
-        if !self.client.may_be_unreserved(operation) {
-            return Ok(None);
-        }
-
-        let mut is_reserved = self.is_reserved.lock().await;
-        if is_reserved.is_none() {
-            // If the key has a confidential space, the members would only refuse the probe.
-            *is_reserved = Some(Box::pin(self.has_confidential_space(key)).await);
-        }
-        if *is_reserved == Some(true) {
-            return Ok(None);
-        }
-        drop(is_reserved);
-
-        let client = self.client.unreserved(operation).await?;
-        if client.is_none() {
-            *self.is_reserved.lock().await = Some(true);
-        }
-        Ok(client)
     }
 }
 
@@ -245,13 +212,6 @@ impl Writer {
         let keyring = self.keyring()?;
         let name = self.own_name.get_or_try_init(|| keyring.own_name()).await;
         name.cloned().map_err(Error::of_confidential)
-    }
-
-    async fn has_confidential_space(&self, key: &[u8]) -> bool {
-        match self.keyring() {
-            Ok(keyring) => matches!(keyring.space(key).await, Ok(Some(_))),
-            Err(_) => false,
-        }
     }
 
     async fn submit_sealed(
@@ -279,10 +239,6 @@ impl Writer {
 
 #[cfg(not(feature = "confidential"))]
 impl Writer {
-    async fn has_confidential_space(&self, _: &[u8]) -> bool {
-        false
-    }
-
     async fn submit_sealed(
         &self,
         _: Bytes,
@@ -303,7 +259,6 @@ impl Writer {
 
 /// The steps of a write whose caller signs, sends and uploads at different times.
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 impl Keyring {
     /// Checks `operation` against the cached spaces, and returns the bytes to sign for it.
     pub async fn prepare(&self, operation: Bytes, seed: &[u8]) -> Result<Bytes, ConfidentialError> {
@@ -313,7 +268,7 @@ impl Keyring {
 
     /// Uploads the forgettable values of `operation`, whose prepared form has `executed` at
     /// `height`. Fails with [`ClientError::Conflict`] if that was made with another seed or key.
-    pub async fn upload_prepared(
+    pub(crate) async fn upload_prepared(
         &self,
         operation: Bytes,
         seed: &[u8],
@@ -325,12 +280,15 @@ impl Keyring {
     }
 }
 
-/// Chooses the storage of a write that is signed later. No probe would still hold by then, so a key
-/// under `_private/` is always encrypted.
+/// Chooses the storage of a write that is signed later.
 #[cfg(feature = "confidential")]
 async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, ClientError> {
     // If all keys are encrypted, the guard has nothing to find, and sealing checks their spaces.
     if !private_keys(&operation).is_empty() && is_private_write(&operation) {
+        let shared = &client.shared;
+        shared
+            .require_protection(&operation, Instant::now())
+            .await?;
         return Ok(Storage {
             operation,
             forgettable: Vec::new(),
@@ -346,7 +304,6 @@ async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, Client
     })
 }
 
-#[doc(hidden)]
 impl Entries {
     /// Checks any encoded `operation` against spaces that are at most a second old, or newer than
     /// the last call of [`Client::expire_spaces`].
@@ -355,8 +312,6 @@ impl Entries {
         let operation = Box::pin(self.with_erasure_counts(operation)).await?;
         let checked = Checked::of(client, operation).await?;
         #[cfg(feature = "confidential")]
-        Box::pin(self.refuse_misplaced_records(&checked.operation)).await?;
-        #[cfg(feature = "confidential")]
         let checked = {
             let mistyped = Box::pin(self.mistyped_record(&checked)).await;
             Checked {
@@ -364,11 +319,27 @@ impl Entries {
                 ..checked
             }
         };
-
-        client
-            .salted_prefixes()
-            .admit(&checked.operation, &checked.spaces)?;
         Ok(checked)
+    }
+
+    /// Checks a write that has an `id`. If these very bytes have executed with it, an upgrade or a
+    /// new rulebook does not refuse them, and submitting them only returns their first result.
+    pub async fn check_retry(&self, operation: Bytes, id: &str) -> Result<Checked, Error> {
+        let refusal = match self.check(operation.clone()).await {
+            Err(error) if is_refusal(&error) => error,
+            checked => return checked,
+        };
+
+        let writer = self.writer()?;
+        let named = (&writer.keystore()?, id);
+        match Box::pin(writer.client.outcome_if_repeated(named, &operation)).await? {
+            Some(outcome) => Ok(Checked {
+                operation,
+                first_outcome: Some(outcome),
+                ..Checked::default()
+            }),
+            None => Err(refusal),
+        }
     }
 
     /// Encrypts, salts, signs and uploads as the spaces require. A rejection is not an error here.
@@ -419,6 +390,10 @@ impl Entries {
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<(Submitted, Vec<Bytes>), Error> {
+        if let Some(outcome) = checked.first_outcome.clone() {
+            return Ok(((*outcome)?, changed_keys(&checked.operation)));
+        }
+
         #[cfg(feature = "confidential")]
         if let Some((key, mismatch)) = &checked.mistyped {
             // The first attempt may have executed under an earlier rulebook.
@@ -461,7 +436,6 @@ impl Entries {
 }
 
 #[cfg(feature = "confidential")]
-#[doc(hidden)]
 impl Entries {
     /// Returns `operation` with its confidential keys and values encrypted. Pass the result only to
     /// [`Client::dry_run`], which checks it and salts its other values.

@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use consortium_api::{Chosen, DetailedEvent, EventFilter, Usage};
+use consortium_api::{Chosen, Event, EventFilter, ProblemCode, Usage};
 use consortium_application::kv;
 use consortium_application::records::{record_of_part, without_epoch};
 use consortium_blocks::time;
@@ -73,7 +73,7 @@ pub struct Feed {
     tail: Tail,
     position: Position,
     /// The event that has been taken from `tail`, but whose changes are not in `ready` yet.
-    event: Option<DetailedEvent>,
+    event: Option<Event>,
     ready: VecDeque<Change>,
     /// The height at which the members last reported on their removals.
     removals_height: Height,
@@ -161,7 +161,6 @@ impl Feed {
 
     /// Leaves out the reload after a vote if the feed has seen the proposal, and that cannot change
     /// a value under the prefix.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_unrelated_votes(mut self) -> Self {
         self.unrelated_ballots = Some(UnrelatedBallots::default());
@@ -220,22 +219,23 @@ impl Feed {
     /// Reads one event, and queues its changes.
     #[crate::compiled_once]
     async fn advance(&mut self) -> Result<(), AskError> {
-        let detailed = match &self.event {
+        let event = match &self.event {
             Some(event) => event,
             None => match self.tail.step().await {
                 Ok(Chosen::Event(event)) => self.event.insert(*event),
                 Ok(Chosen::Passed { .. }) => return Err(malformed("an event was left out")),
-                Err(error) if error.has_code("pruned") => return self.skip_pruned(error).await,
+                Err(error) if error.has_code(ProblemCode::Pruned) => {
+                    return self.skip_pruned(error).await;
+                }
                 Err(error) => return Err(error),
             },
         };
 
-        let event = &detailed.event;
-        let time_us = detailed.time.as_deref().and_then(time::read);
+        let time_us = event.time.as_deref().and_then(time::read);
         let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
         let base = Change {
             client: Some(event.client),
-            signers: Vec::from_iter(detailed.signer.clone()),
+            signers: Vec::from_iter(event.signer.clone()),
             ..Change::new(Kind::Put, event.sequence, event.height, time_us)
         };
 
@@ -263,7 +263,7 @@ impl Feed {
     /// Moves to the newest certified state, after enough members have responded with `pruned`.
     async fn skip_pruned(&mut self, pruned: AskError) -> Result<(), AskError> {
         let rules = self.rules.clone().with_short_proofs();
-        let any = self.members.certified_by(&[0], &rules).await?;
+        let any = self.members.certified(&[0], &rules).await?;
         let header = any.header();
         let sequence = self.position.sequence;
         if header.receipts.size <= sequence {
@@ -407,11 +407,8 @@ async fn removals(
 ) -> Result<(bool, Height), AskError> {
     let limit = members.limit;
     let ask = |api: Api| async move {
-        match since(floor, || api.usage(limit), |usage: &Usage| usage.height).await {
-            // Releases without this route have no removals either.
-            Err(error) if error.has_code("unknown_path") => Ok((false, floor)),
-            usage => usage.map(|usage| (usage.removals > 0, usage.height)),
-        }
+        let usage = since(floor, || api.usage(limit), |usage: &Usage| usage.height).await?;
+        Ok((usage.removals > 0, usage.height))
     };
 
     let agreed = members.agreed(rules.faults(), ask, |one, other| one.0 == other.0);

@@ -15,12 +15,11 @@
 //! - A retry gets [`ClientError::Conflict`] only if the id provably has another operation, and
 //!   otherwise the code `id_in_use`. Tested by `a_retry_that_cannot_be_compared_is_refused_safely`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Outcome, Problem, Submitted, Wait};
+use consortium_api::{Outcome, Problem, ProblemCode, Submitted, Wait};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Genesis, SignedGroup, Transaction};
 use consortium_committee::Height;
@@ -31,12 +30,6 @@ use super::preparation::{Question, ask_once};
 use crate::error::malformed;
 use crate::read::prover::Prover;
 use crate::{AskError, Client, ClientError, Keystore, Shared, Shown, sequence_of};
-
-/// The codes with which members report a write whose result they no longer have.
-pub(crate) const ALREADY_EXECUTED: &str = "already_executed";
-pub(crate) const ALREADY_REJECTED: &str = "already_rejected";
-/// The code of a write whose id has an operation that can be neither matched nor told apart.
-pub(crate) const ID_IN_USE: &str = "id_in_use";
 
 /// The most versions of a key that are tried as the result of the first attempt.
 pub(crate) const GUESSES_MAX: usize = 8;
@@ -90,10 +83,13 @@ impl Execution {
                 height: *height,
                 is_done: result.as_ref().is_none_or(|result| result.code == 0),
             }),
-            Err(error) if error.has_code(ALREADY_EXECUTED) || error.has_code(ALREADY_REJECTED) => {
+            Err(error)
+                if error.has_code(ProblemCode::AlreadyExecuted)
+                    || error.has_code(ProblemCode::AlreadyRejected) =>
+            {
                 Some(Self {
                     height: Height(0),
-                    is_done: error.has_code(ALREADY_EXECUTED),
+                    is_done: error.has_code(ProblemCode::AlreadyExecuted),
                 })
             }
             Err(_) => None,
@@ -123,7 +119,7 @@ pub(crate) fn id_in_use() -> ClientError {
                    it was this one, so nothing more was written";
     let help = "Do not repeat the write with a new id, or it may take effect twice. Check the \
                 history of its keys, and write only what is missing.";
-    let problem = Problem::new(409, ID_IN_USE, message, help);
+    let problem = Problem::new(409, ProblemCode::IdInUse, message, help);
     ClientError::Refused { problem }
 }
 
@@ -174,11 +170,34 @@ impl Client {
         match shared.attempt_of_former_key(id, Instant::now()).await {
             Ok(Some(former)) => Ok(Some(former.into())),
             Ok(None) => Ok(saved.map(|operation| own(operation, None))),
-            Err(error) if error.has_code(ID_IN_USE) => self
+            Err(error) if error.has_code(ProblemCode::IdInUse) => self
                 .guessed_attempt_of_former_key(id, tried)
                 .await
                 .map(Some),
             Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the outcome of `operation` if it has executed with `id`. It is sent to the members
+    /// only if the first attempt had the same bytes, so it may be one that the guard refuses.
+    pub(crate) async fn outcome_if_repeated(
+        &self,
+        (keystore, id): (&Keystore, &str),
+        operation: &Bytes,
+    ) -> Result<Option<Box<Result<Submitted, ClientError>>>, ClientError> {
+        let first = self.first_attempt((keystore, id), Vec::new()).await?;
+        if first.is_none_or(|first| first.operation != operation) {
+            return Ok(None);
+        }
+
+        // A proof lacks some details of the first response, such as the place in the block.
+        match self
+            .shared
+            .probe(&self.public(), id, operation.clone())
+            .await?
+        {
+            Recalled::Same(outcome) => Ok(Some(outcome)),
+            Recalled::Other | Recalled::Unknown => Ok(None),
         }
     }
 
@@ -203,7 +222,6 @@ impl Client {
     }
 
     /// Returns whether the ledger remembers a write with `id`, even if its block is gone. Unstable.
-    #[doc(hidden)]
     pub async fn is_id_used(&self, id: &str) -> Result<bool, ClientError> {
         let read = consortium_application::kv::Operation::Get { key: b"probe" };
         let harmless = read.to_bytes().map_err(crate::error::invalid)?;
@@ -305,7 +323,7 @@ impl Shared {
 
         let look_up = Box::pin(async {
             let found = link.hedge.first(self.options.limit, prove).await;
-            Ok::<_, Infallible>(found.ok().map(|(_, proved)| proved))
+            Ok::<_, !>(found.ok().map(|(_, proved)| proved))
         });
         let Ok(proved) = ask_once(Question::Attempt(id.to_owned()), look_up).await;
         proved
@@ -316,7 +334,7 @@ impl Shared {
 /// attempt can have succeeded. If one was rejected, the write may end in [`ClientError::Conflict`],
 /// and must then be repeated.
 pub async fn assume_new_id(id: &str) {
-    let absent = Box::pin(async { Ok::<Option<ProvedAttempt>, Infallible>(None) });
+    let absent = Box::pin(async { Ok::<Option<ProvedAttempt>, !>(None) });
     let Ok(_attempt) = ask_once(Question::Attempt(id.to_owned()), absent).await;
 }
 

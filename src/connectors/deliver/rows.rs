@@ -4,9 +4,7 @@
 //! ledger's events itself. Like the feed, it reads all of them, so that no member can omit one.
 //! The position advances by whole transactions.
 
-use std::convert::Infallible;
-
-use consortium_api::{Chosen, DetailedEvent};
+use consortium_api::{self as api, Chosen, ProblemCode};
 use consortium_application::records::{Operation, Query, TABLES, Transaction};
 use consortium_blocks::time;
 use consortium_client::AskError;
@@ -28,7 +26,7 @@ struct Rows<'a> {
     ranks_used: u64,
 }
 
-pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) -> Infallible {
+pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) -> ! {
     let mut rows = Rows {
         plan,
         audiences: Audiences::new(plan),
@@ -36,7 +34,7 @@ pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) 
         ranks_used: 0,
     };
     let reader = plan.reader.as_ref().map(SecretKey::public);
-    let open = |from| plan.members.events_for(reader, from, plan.rules);
+    let open = |from| plan.members.events_for(reader, from, plan.trust);
     let mut tail = open(from);
 
     loop {
@@ -58,11 +56,11 @@ pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) 
 }
 
 fn is_pruned(error: &AskError) -> bool {
-    matches!(error, AskError::Problem(problem) if problem.code == "pruned")
+    matches!(error, AskError::Problem(problem) if problem.code == ProblemCode::Pruned)
 }
 
 impl Rows<'_> {
-    async fn send_transaction(&mut self, event: &DetailedEvent) {
+    async fn send_transaction(&mut self, event: &api::Event) {
         match Part::operation_of(event) {
             Some(Operation::Transact(transaction)) => self.send_parts(event, &transaction).await,
             // The operation may have changed the readers of a space.
@@ -70,24 +68,20 @@ impl Rows<'_> {
             None => {}
         }
 
-        let next = event.event.sequence + 1;
+        let next = event.sequence + 1;
         self.outlet.send(Step::Passed(next.into())).await;
     }
 
-    async fn send_parts(&mut self, event: &DetailedEvent, transaction: &Transaction) {
+    async fn send_parts(&mut self, event: &api::Event, transaction: &Transaction) {
         let prefix = &self.plan.prefix;
         let is_wanted = |owner: &str| {
             let space = space_of(owner);
             space.as_bytes().starts_with(prefix) || prefix.starts_with(space.as_bytes())
         };
 
-        let plain = Part::of_transaction(transaction, &event.event.result.value, is_wanted);
+        let plain = Part::of_transaction(transaction, &event.result.value, is_wanted);
         let opened = loop {
-            match self
-                .audiences
-                .open(&event.event, transaction, is_wanted)
-                .await
-            {
+            match self.audiences.open(event, transaction, is_wanted).await {
                 Ok(opened) => break opened,
                 Err(error) => self.outlet.pause(&error).await,
             }
@@ -100,7 +94,7 @@ impl Rows<'_> {
         for (owner, OpenedPart { part, is_whole }) in &opened {
             self.send_part(event, owner, part).await;
             if !is_whole {
-                let sequence = event.event.sequence;
+                let sequence = event.sequence;
                 self.ranks_used += 1;
                 let order = EventOrder {
                     time_us: Stamp::of(event).time_us,
@@ -108,21 +102,21 @@ impl Rows<'_> {
                     rank: self.ranks_used,
                 };
 
-                let height = event.event.height;
+                let height = event.height;
                 let reload = self.reload(&space_of(owner), "unreadable", sequence, height, order);
                 self.outlet.send(Step::Event(reload, sequence.into())).await;
             }
         }
     }
 
-    async fn send_part(&mut self, event: &DetailedEvent, owner: &str, part: &Part) {
+    async fn send_part(&mut self, event: &api::Event, owner: &str, part: &Part) {
         let plan = self.plan;
         let audiences = &self.audiences;
-        let read = |query| audiences.version(query, event.event.height);
+        let read = |query| audiences.version(query, event.height);
         let ranks_used = self.ranks_used;
-        let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.rules, ranks_used);
+        let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.trust, ranks_used);
         self.ranks_used += part.changes.len() as u64;
-        let position = event.event.sequence.into();
+        let position = event.sequence.into();
 
         loop {
             match events.next(&read).await {
@@ -142,7 +136,7 @@ impl Rows<'_> {
         let plan = self.plan;
         let any = plan
             .members
-            .query(Query::Get(TABLES.into(), None), plan.rules);
+            .query(Query::Get(TABLES.into(), None), plan.trust);
 
         let page = any.await.ok().filter(|page| page.sequence > sequence)?;
 
@@ -173,6 +167,6 @@ impl Rows<'_> {
             "height": height,
             "time": time::write(order.time_us),
         });
-        Event::of_reload(self.plan.rules, order, data)
+        Event::of_reload(self.plan.trust, order, data)
     }
 }

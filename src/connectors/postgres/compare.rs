@@ -11,11 +11,9 @@ use consortium_application::records::{LIMIT_MAX, Moment, Query, Range, Version};
 use consortium_client::committee::Height;
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
-use consortium_client::{Members, Page, Rules};
+use consortium_client::{Members, Page, TrustRoot};
 use consortium_crypto::PublicKey;
-use consortium_tables::{
-    LargeRow, Unopened, audience_of, decrypt, space_of, split_owner, with_text_key,
-};
+use consortium_tables::{LargeRow, Unopened, audience_of, decrypt, space_of, with_text_key};
 use tokio::time::{Instant, sleep};
 
 use super::halt::{Halt, plain};
@@ -31,7 +29,7 @@ pub struct LedgerReader {
     /// The members to read from.
     pub members: Members,
     /// The rules that responses are verified against.
-    pub rules: Rules,
+    pub rules: TrustRoot,
     /// Signs and encrypts, if there is a key.
     pub(super) keyring: Option<Keyring>,
     /// Decrypts with the same key. It withholds forgettable values, because `forget` could not
@@ -82,7 +80,7 @@ impl State {
 
 impl LedgerReader {
     /// Creates a reader without a key. `rules` must come from a genesis file.
-    pub fn new(members: Members, rules: Rules) -> Self {
+    pub fn new(members: Members, rules: TrustRoot) -> Self {
         let revealing = members.entries(&rules);
         Self {
             entries: revealing.withholding(),
@@ -207,16 +205,12 @@ impl LedgerReader {
 
     /// Joins the pieces of a large row of `owner`. Returns `None` if they are missing or invalid.
     pub(super) async fn fetch(&self, owner: &str, head: &LargeRow) -> Result<Option<String>, Halt> {
-        if split_owner(owner).is_none() {
-            return Ok(head.fetch(owner, &self.members, &self.rules).await?);
-        }
-
         let version = |key, from| async move {
             let limit = 1;
             let query = |key| Query::History { key, from, limit };
             Ok(self.read(key, query, State::Since(0)).await?.1)
         };
-        head.fetch_with(owner, version).await
+        head.fetch(owner, version).await
     }
 
     /// Returns a stored row of `owner` as ordinary JSON, fetching its pieces if it is a large row.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::Application;
 use consortium_application::records::{Effect, Entry, Operation, Records, Transaction, Version};
 use consortium_blocks::time;
@@ -33,14 +33,12 @@ pub struct Part {
     /// The pieces of large rows. The rows themselves are among the changes of this part, or of a
     /// later part of the same transaction.
     pub pieces: Vec<Piece>,
-    /// The invalid values, which only the `…_with_flaws` functions accept.
-    #[doc(hidden)]
+    /// The invalid values.
     pub flaws: Vec<Flaw>,
 }
 
 /// An invalid value. If it is a row, the part also has a change whose row is the empty string, so
 /// that a later change of that row can replace it.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
     /// The key, and what is wrong with its value.
@@ -105,10 +103,10 @@ pub struct PartError {
 
 impl Stamp {
     /// Returns the height, time and signer of `event`.
-    pub fn of(event: &DetailedEvent) -> Self {
-        let key = || event.event.client.to_string();
+    pub fn of(event: &Event) -> Self {
+        let key = || event.client.to_string();
         Self {
-            height: event.event.height.0,
+            height: event.height.0,
             time_us: event.time.as_deref().and_then(time::read).unwrap_or(0),
             signer: event.signer.clone().unwrap_or_else(key),
         }
@@ -123,32 +121,22 @@ impl Part {
     ///
     /// Fails if a wanted owner wrote an invalid position, schema or row.
     pub fn of_event(
-        event: &DetailedEvent,
+        event: &Event,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, Self>, PartError> {
-        let parts = Self::of_event_with_flaws(event, is_wanted);
+        let Some(Operation::Transact(transaction)) = Self::operation_of(event) else {
+            return Ok(BTreeMap::new());
+        };
+
+        let parts = Self::of_transaction(&transaction, &event.result.value, is_wanted);
         match parts.values().find_map(|part| part.flaws.first()) {
             Some(flaw) => Err(flaw.error.clone()),
             None => Ok(parts),
         }
     }
 
-    /// Like [`Part::of_event`], but lists invalid values in `flaws` instead of failing.
-    #[doc(hidden)]
-    pub fn of_event_with_flaws(
-        event: &DetailedEvent,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> BTreeMap<String, Self> {
-        let Some(Operation::Transact(transaction)) = Self::operation_of(event) else {
-            return BTreeMap::new();
-        };
-        Self::of_transaction(&transaction, &event.event.result.value, is_wanted)
-    }
-
     /// Returns the operation of `event`, unless it was rejected or is one of `kv`.
-    #[doc(hidden)]
-    pub fn operation_of(event: &DetailedEvent) -> Option<Operation> {
-        let event = &event.event;
+    pub fn operation_of(event: &Event) -> Option<Operation> {
         if event.result.code != 0 {
             return None;
         }
@@ -160,8 +148,8 @@ impl Part {
         Operation::from_bytes(&bytes?).ok()
     }
 
-    /// Like [`Part::of_event_with_flaws`], for a transaction and the text of its result.
-    #[doc(hidden)]
+    /// Returns the table changes of an executed transaction by owner, with any invalid values in
+    /// `flaws`. `result` is the text of its result.
     pub fn of_transaction(
         transaction: &Transaction,
         result: &str,
@@ -191,7 +179,6 @@ impl Part {
 
     /// Adds one change of a transaction. `name` is its key without the prefix of the space of
     /// `owner`, and `effect` is the word that the transaction's result has for it.
-    #[doc(hidden)]
     pub fn add_change(&mut self, owner: &str, name: &str, value: Option<Bytes>, effect: &str) {
         let Some(place) = Place::within(name) else {
             return self.pieces.extend(Piece::within(name, value.as_ref()));
@@ -221,32 +208,13 @@ impl Part {
     }
 
     /// Adds an entry from a listing of the state, treating a row as newly inserted.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the entry is invalid or its version is no longer retained.
-    pub fn add_entry(&mut self, entry: &Entry) -> Result<(), PartError> {
-        let changes = self.changes.len();
-        let flaws = self.flaws.len();
-        self.add_entry_with_flaws(entry);
-
-        let Some(flaw) = self.flaws.drain(flaws..).next() else {
-            return Ok(());
-        };
-        self.changes.truncate(changes);
-        Err(flaw.error)
-    }
-
-    /// Like [`Part::add_entry`], but lists an invalid value in `flaws` instead of failing.
-    #[doc(hidden)]
-    pub fn add_entry_with_flaws(&mut self, entry: &Entry) {
+    pub fn add_entry(&mut self, entry: &Entry) {
         if let Some((owner, name)) = owner_and_name(&entry.key) {
             self.add_version(owner, name, entry.version.as_ref());
         }
     }
 
-    /// Like [`Part::add_entry_with_flaws`], for the key `name` within the space of `owner`.
-    #[doc(hidden)]
+    /// Adds the listed `version` of the key `name` within the space of `owner`.
     pub fn add_version(&mut self, owner: &str, name: &str, version: Option<&Version>) {
         let Some(place) = Place::within(name) else {
             let value = version.and_then(|version| version.value.as_ref());
@@ -331,7 +299,6 @@ impl Written<'_> {
 
 impl Change {
     /// Creates a change of a row that did not exist, without a version or a stamp.
-    #[doc(hidden)]
     pub fn new(table: &str, key: &str, row: Option<&str>) -> Self {
         Self {
             table: table.into(),

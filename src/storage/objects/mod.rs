@@ -163,7 +163,6 @@ pub enum ObjectsError {
 
 impl ObjectsError {
     /// Returns whether the store has said that the bucket or container does not exist.
-    #[doc(hidden)]
     pub fn is_missing_bucket(&self) -> bool {
         matches!(self, Self::Refused { next, .. } if next == refusal::NO_BUCKET)
     }
@@ -216,7 +215,6 @@ impl Objects {
 
     /// Returns the local directory that `address` names, or `None` for a cloud store or an invalid
     /// address. Nothing is opened.
-    #[doc(hidden)]
     pub fn directory_of(address: &str) -> Option<PathBuf> {
         match parse_address(address).ok()? {
             Location::Folder(path) => Some(path),
@@ -312,7 +310,6 @@ impl Objects {
     }
 
     /// Like [`Objects::list`], but holds only the objects whose names `is_wanted` accepts.
-    #[doc(hidden)]
     pub fn list_only(
         &self,
         folder: &str,
@@ -329,28 +326,36 @@ impl Objects {
                 .try_collect::<Vec<Listed>>()
                 .await
         });
-        let mut found = match found {
-            Err(ObjectsError::Missing { .. }) => Vec::new(),
-            other => other?,
-        };
+        let mut found = self.listing(found)?;
 
         found.sort_unstable();
         Ok(found)
     }
 
     /// Like [`Objects::list`], but does not descend into the folders within `folder`.
-    #[doc(hidden)]
     pub fn list_level(&self, folder: &str) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
         let listing = self.store.list_with_delimiter(Some(&prefix));
-        let found = match self.act("list", folder, listing) {
-            Err(ObjectsError::Missing { .. }) => Vec::new(),
-            other => other?.objects,
-        };
+        let found = self.act("list", folder, listing);
+        let found = self.listing(found.map(|found| found.objects))?;
 
         let mut found: Vec<Listed> = found.iter().map(|meta| self.listed(meta)).collect();
         found.sort_unstable();
         Ok(found)
+    }
+
+    /// Decides what a listing that was not found means. A directory is only created with its first
+    /// file, but a cloud store lists any prefix of a bucket that exists.
+    fn listing<T>(&self, found: Result<Vec<T>, ObjectsError>) -> Result<Vec<T>, ObjectsError> {
+        match found {
+            Err(ObjectsError::Missing { .. }) if self.folder.is_some() => Ok(Vec::new()),
+            Err(ObjectsError::Missing { name }) => Err(ObjectsError::Failed {
+                act: "list",
+                name,
+                what: "the store responded with 404; check the address and the bucket".into(),
+            }),
+            other => other,
+        }
     }
 
     fn listed(&self, meta: &ObjectMeta) -> Listed {
@@ -417,7 +422,6 @@ impl Objects {
     }
 
     /// Deletes the object `name` if it exists.
-    #[doc(hidden)]
     pub fn remove(&self, name: &str) -> Result<(), ObjectsError> {
         let key = self.key(name)?;
         match self.act("remove", name, self.store.delete(&key)) {

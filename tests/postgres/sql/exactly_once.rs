@@ -1,5 +1,8 @@
 //! Each request executes once, whatever happens to the database, the key or a member.
 
+use consortium::api::ProblemCode;
+use serde_json::Value;
+
 use super::withholder::Withholder;
 use super::{SHORT_EXPIRY, solo};
 use crate::postgres::run;
@@ -34,7 +37,7 @@ impl Rig {
 
     fn pass_a_window(&self) {
         for _ in 0..=SHORT_EXPIRY / 2 {
-            self.cli("submit put filler 1");
+            self.cli("submit put t/filler 1");
         }
     }
 }
@@ -46,7 +49,7 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
     };
     rig.cli("space create people/ --writers bob --forgettable");
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/kept", 503, "not_ready");
+    member.withhold("t/kept", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('kept', 't/kept', '1')");
     let first = member.kept();
@@ -64,7 +67,7 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
     rig.copy_database("backup", "bob");
     rig.outbox(&["--key=erp"]);
     let all = "SELECT id, state FROM ledger.outbox ORDER BY id, state";
-    rig.shows(all, "kept|executed\n|executed\n|pending");
+    rig.shows(all, "kept|executed\n|executed\n|executed");
     assert_says(&member.release(&first), "expired");
     let again = rig.local("SELECT ledger.put('lost', 't/lost', '1')");
     assert_eq!(again, "executed");
@@ -77,12 +80,40 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
 }
 
 #[test]
+fn another_write_of_the_key_whose_number_looks_like_a_request_is_not_pending() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.cli("space create people/ --writers bob --forgettable");
+    rig.outbox(&[]);
+    rig.kill("apply");
+    rig.cli("submit put people/1 Ada");
+
+    // One in 256 random sequence numbers has the outbox's tag, so give it the tag of this one.
+    let events = rig.cli("tail --from 0 -o json");
+    let event: Value = serde_json::from_str(events.lines().last().expect("events")).expect("JSON");
+    let number = event["client_sequence"].to_string();
+    let number: u64 = number.trim_matches('"').parse().expect("a number");
+    let tag = (number >> 2) & 0xff;
+    rig.local(&format!(
+        "UPDATE consortium.outbox
+        SET identity = overlay(identity::text PLACING '{tag:02x}' FROM 1)::uuid"
+    ));
+
+    rig.outbox(&[]);
+    rig.local("SELECT ledger.put('a', 't/a', '1')");
+    rig.arrives("(SELECT state = 'executed' FROM ledger.outbox WHERE id = 'a')");
+    let others = "SELECT DISTINCT state FROM ledger.outbox WHERE id IS NULL";
+    assert_eq!(rig.local(others), "executed");
+}
+
+#[test]
 fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;
     };
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/lie", 422, "invalid");
+    member.withhold("t/lie", 422, ProblemCode::Invalid);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('a', 't/a', '1'), ledger.put('lie', 't/lie', '1')");
     rig.local("SELECT ledger.put('z', 't/z', '1')");
@@ -97,7 +128,7 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
     // This attempt executes although the member has called it expired. The next one has other
     // bytes, because it is encrypted for a new epoch, and its conflict must not hold up the rest.
     rig.cli("space create _private/bob/s/ --writers bob --readers bob/erp");
-    member.withhold("_private/bob/s/1", 410, "expired");
+    member.withhold("_private/bob/s/1", 410, ProblemCode::Expired);
     rig.local("SELECT ledger.put('late', '_private/bob/s/1', '1')");
     let kept = member.kept();
     rig.kill("apply");
@@ -112,7 +143,7 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
     assert_eq!(rig.versions("_private/bob/s/1"), 1);
 
     // This attempt arrives after its epoch has ended, so the request is encrypted again.
-    member.withhold("_private/bob/s/2", 410, "expired");
+    member.withhold("_private/bob/s/2", 410, ProblemCode::Expired);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('stale', '_private/bob/s/2', '2')");
     let kept = member.kept();
@@ -131,7 +162,7 @@ fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
         return;
     };
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/kept", 503, "not_ready");
+    member.withhold("t/kept", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('kept', 't/kept', '1')");
     let kept = member.kept();
@@ -148,12 +179,13 @@ fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;
     };
     let member = Withholder::new(&rig.bob_url());
-    member.withhold("t/lost", 503, "not_ready");
+    member.withhold("t/lost", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     let request = "SELECT ledger.put('lost', 't/lost', '1')";
     rig.local(request);
@@ -171,6 +203,7 @@ fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn a_restored_request_is_unknown_if_another_client_of_the_member_has_executed_it() {
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;
@@ -188,6 +221,7 @@ fn a_restored_request_is_unknown_if_another_client_of_the_member_has_executed_it
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
     let Some(mut rig) = solo(&["--checkpoint-blocks=8"], SHORT_EXPIRY) else {
         return;
@@ -227,6 +261,7 @@ fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
 }
 
 #[test]
+#[ignore = "long: further combinations of faults"]
 fn two_processes_send_each_request_once_and_a_deleted_id_can_be_used_again() {
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use consortium::client::{Api, Credentials, Roots};
 use consortium_testing::until;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConnection, HandshakeKind, NamedGroup, RootCertStore};
@@ -39,7 +39,7 @@ fn negotiate(place: &Place, provider: CryptoProvider) -> NamedGroup {
 
 fn member_with_tls() -> (Place, Running) {
     let place = Place::new();
-    place.done(&words("init --names alice --dir ledger"));
+    found_alice(&place);
     run(&place, "certificate create");
     let member = start(&place);
     (place, member)
@@ -51,7 +51,7 @@ fn the_api_prefers_the_hybrid_group_and_serves_older_clients() {
 
     let current = negotiate(&place, consortium_tls::provider());
     assert_eq!(current, NamedGroup::X25519MLKEM768);
-    let older = negotiate(&place, ring::default_provider());
+    let older = negotiate(&place, consortium_tls::classical_provider());
     assert_eq!(older, NamedGroup::X25519);
 }
 

@@ -338,8 +338,11 @@ async fn two_different_people_approve_what_they_saw() {
 }
 
 #[tokio::test]
+#[ignore = "long: a variation of showing an agreement"]
 async fn terms_that_a_form_would_not_produce_are_shown_as_they_are() {
-    let world = World::new();
+    let world = World::scratch_pad();
+    world.run("bob", "submit put elsewhere x --as bob");
+    world.adopt(super::world::RULEBOOK);
     let desk = world.desk("alice", "");
     let dispatcher = desk.person("Dispatcher --group approvers").await;
     let packer = desk.program("packer --approve packs");
@@ -347,7 +350,7 @@ async fn terms_that_a_form_would_not_produce_are_shown_as_they_are() {
     // The string would look like a number, and the second key lies in no space.
     let terms = json!({"transact": {"do": [
         {"put": {"key": "notes/1", "value": r#"{"text":"","amount":"5"}"#}},
-        {"put": {"key": "elsewhere", "value": "x"}},
+        {"del": {"key": "elsewhere"}},
     ]}});
     let id = world.run(
         "bob",

@@ -12,7 +12,7 @@ use crate::client::liar::Liar;
 use crate::support::{Dev, Place, Running, code, err};
 use crate::wrong_clock::WrongClock;
 
-const RULEBOOK: &str = include_str!("rulebook.toml");
+pub(super) const RULEBOOK: &str = include_str!("rulebook.toml");
 
 const GROUPS: &str = r#"
 [groups]
@@ -45,25 +45,29 @@ pub(super) struct Caller {
 }
 
 impl World {
-    /// Starts Alice and Bob, and gives each a key for its desk.
+    /// Starts Alice and Bob, and gives Alice a key for her desk.
     pub(super) fn new() -> Self {
         Self::with_rulebook(RULEBOOK)
     }
 
     pub(super) fn with_rulebook(rulebook: &str) -> Self {
-        let place = Place::new();
-        let world = Self {
-            dev: Dev::start(&place, &["--names", "alice,bob"]),
-            place,
-        };
-
-        fs::write(world.place.path("rulebook.toml"), rulebook).unwrap();
-        world.run("alice", "rulebook propose rulebook.toml --as alice");
-        world.run("bob", "rulebook approve rulebook.toml --as bob");
-        for company in ["alice", "bob"] {
-            world.run(company, &format!("desk setup --as {company}"));
-        }
+        let world = Self::scratch_pad();
+        world.adopt(rulebook);
         world
+    }
+
+    pub(super) fn scratch_pad() -> Self {
+        let place = Place::new();
+        let dev = Dev::start(&place, &["--names", "alice,bob"]);
+        Self { place, dev }
+    }
+
+    /// Adopts the first rulebook, which may name Alice's desk.
+    pub(super) fn adopt(&self, rulebook: &str) {
+        fs::write(self.place.path("rulebook.toml"), rulebook).unwrap();
+        self.run("alice", "desk setup --as alice");
+        self.run("alice", "rulebook propose rulebook.toml --as alice");
+        self.run("bob", "rulebook approve rulebook.toml --as bob");
     }
 
     pub(super) fn member_urls(&self) -> [String; 2] {
@@ -91,6 +95,14 @@ impl World {
 
     /// Starts a desk with the usual groups and these further `settings`.
     pub(super) fn desk(&self, company: &'static str, settings: &str) -> Desk<'_> {
+        if !self
+            .place
+            .path(&format!("{company}/home/desk.key"))
+            .exists()
+        {
+            self.run(company, &format!("desk setup --as {company}"));
+        }
+
         let dir = self.place.path(&format!("{company}/desk"));
         fs::create_dir_all(&dir).unwrap();
         let mut text = format!("{settings}\n{GROUPS}");

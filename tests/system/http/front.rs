@@ -14,7 +14,6 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use reqwest::Client;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
@@ -32,11 +31,12 @@ const BODY_MAX: usize = 1 << 20;
 fn tls() -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_slice(include_bytes!("front.pem"));
     let key = PrivateKeyDer::from_pem_slice(include_bytes!("front.key"));
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("versions of ring")
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate.expect("PEM")], key.expect("PEM"));
+    let config =
+        ServerConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("versions of ring")
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate.expect("PEM")], key.expect("PEM"));
     TlsAcceptor::from(Arc::new(config.expect("a key and its certificate")))
 }
 
@@ -72,7 +72,10 @@ async fn pass_on(
         .uri
         .path_and_query()
         .map_or("", |target| target.as_str());
-    for (from, to) in [("/moved", PREFIX), ("/away", "https://ledger.example")] {
+    // This is the same server under another host name.
+    let host = head.headers["host"].to_str().expect("text");
+    let other_host = format!("https://{}", host.replace("localhost", "127.0.0.1"));
+    for (from, to) in [("/moved", PREFIX), ("/away", &other_host)] {
         if let Some(path) = target.strip_prefix(from) {
             let moved = Response::builder().status(StatusCode::PERMANENT_REDIRECT);
             let moved = moved.header("location", format!("{to}{path}"));
@@ -138,7 +141,8 @@ fn redirections_are_followed_on_one_host(place: &Place, port: u16) {
     );
     let away = ["--ca", CA, "--api", &format!("{site}/away"), "get", "a//b"];
     let refused = place.run(&away);
-    let told = format!("{site}/away redirects to https://ledger.example; use that address instead");
+    let told =
+        format!("{site}/away redirects to https://127.0.0.1:{port}; use that address instead");
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains(&told), "{}", err(&refused));
 }
@@ -207,7 +211,9 @@ fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
             err(&output)
         );
     };
-    let nowhere = "http://127.0.0.1:1";
+    // This proxy never responds, so a command that used it would fail.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let nowhere = &*format!("http://{}", silent.local_addr().expect("it is bound"));
     let proxy = format!("http://{}", runtime.block_on(tunnel()));
     let named = format!("https://ledger.example:{port}{PREFIX}");
     with(&get, &[("CONSORTIUM_CA", CA)]);

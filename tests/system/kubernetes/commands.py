@@ -27,10 +27,16 @@ HOSTS = """
 127.0.0.2 ledger.alice.example member desk
 """
 RULEBOOK = """
+edition = 2
+
 [spaces.invoices]
 owner = "alice"
 writers = ["alice/desk"]
 fields = { cents = "integer" }
+
+[spaces.people]
+owner = "alice"
+forgettable = true
 """
 
 member = Pod("member")
@@ -122,7 +128,7 @@ def found_ledger() -> None:
         public = run("bin/consortium", "key", "generate", "--dir", name, *addresses)
         Path(f"{name}.json").write_text(public)
     founders = [f"{name}.json" for name in ["alice", *PARTNERS]]
-    run("bin/consortium", "init", "--founder", *founders, "--clients", "members")
+    run("bin/consortium", "init", "--founder", *founders)
 
     for words in ["cp genesis.json member-0", "member join", ">backup.tar", "delete pod member-0"]:
         follow(words)
@@ -155,8 +161,10 @@ def start_desk() -> str:
     run(*member["member"].command(["tee", "/tmp/rulebook.toml"]), input=RULEBOOK)
     consortium(member["member"], "rulebook propose /tmp/rulebook.toml")
     Path("rulebook.toml").write_text(RULEBOOK)
-    approve = ["bin/consortium", "rulebook", "approve", "rulebook.toml", "--dir", "bob"]
-    until("Bob has approved the rulebook", lambda: succeeds(*approve))
+    # The first rulebook needs the vote of three of the four members.
+    approve = ["bin/consortium", "rulebook", "approve", "rulebook.toml", "--dir"]
+    until("Bob has approved the rulebook", lambda: succeeds(*approve, "bob"))
+    until("Carol has approved the rulebook", lambda: succeeds(*approve, "carol"))
 
     follow("delete pod desk-0")
     wait_for_probes(desk["desk"])

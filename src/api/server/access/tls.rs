@@ -243,7 +243,7 @@ impl Tls {
             }
         })?;
 
-        let provider = Arc::new(consortium_tls::provider());
+        let provider = Arc::new(consortium_tls::server_provider());
         let clients = match client_ca {
             Some(pem) => client_verifier(pem).map_err(|reason| TlsError::ClientCa { reason })?,
             None => WebPkiClientVerifier::no_client_auth(),
@@ -269,13 +269,11 @@ impl Tls {
     }
 
     /// Returns the SHA-256 digest of the server's certificate.
-    #[doc(hidden)]
     pub fn fingerprint(&self) -> consortium_crypto::Digest {
         consortium_crypto::sha256(&[&self.leaf])
     }
 
     /// Returns what performs the handshakes.
-    #[doc(hidden)]
     pub fn acceptor(&self) -> &TlsAcceptor {
         &self.acceptor
     }

@@ -46,12 +46,9 @@ async fn starting_server() -> (String, Arc<HostSwitch>) {
     let listener = listener.expect("loopback has a free port");
     let address = listener.local_addr().expect("a bound listener has it");
     let hosts = AllowedHosts::new(Some(Vec::new()));
-    let switch = Arc::new(HostSwitch::guarded(
-        Arc::new(Waiting),
-        hosts,
-        Arc::default(),
-    ));
-    let serving = serve_from_start(listener, Arc::clone(&switch), std::future::pending());
+    let switch = Arc::new(HostSwitch::new(Arc::new(Waiting), hosts, Arc::default()));
+    let forever = std::future::pending();
+    let serving = serve_from_start(listener, Arc::clone(&switch), Limits::default(), forever);
     tokio::spawn(serving);
     (format!("http://{address}"), switch)
 }
@@ -121,7 +118,10 @@ async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
     let response = ask().await;
     assert_eq!(response.status(), 200);
     let text = response.text().await.expect("it ends");
-    assert_eq!(events::comes_again(&text, 2_000).code, "bootstrapping");
+    assert_eq!(
+        events::comes_again(&text, 2_000).code.to_string(),
+        "bootstrapping"
+    );
     switch.open(Fake::new(Script::default()));
     let mut response = ask().await;
     let first = response.chunk().await.expect("it is open").expect("bytes");

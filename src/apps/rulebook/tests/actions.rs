@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use consortium_blocks::time;
-use consortium_rules::RuleSet;
 
 use super::derived::CONSTRUCTION;
 use super::parse;
-use crate::{Availability, ExistingSpace, PrivateWrite, Rulebook, View, export};
+use crate::{Availability, PrivateWrite, Rulebook, View};
 
 /// Notes, and the start of the space `jobs` to which they refer.
 const JOBS: &str = "edition = 2
@@ -91,18 +90,6 @@ fn a_label_or_unit_that_could_mislead_is_refused() {
     ] {
         let error = Rulebook::parse(&format!("{JOBS}{rest}")).expect_err(rest);
         assert!(error.message.contains(part), "{rest}: {error}");
-    }
-}
-
-#[test]
-fn labels_and_actions_need_edition_2() {
-    for text in [
-        "labels.a = 'Acme'",
-        "spaces.s = { owner = 'a', actions = {} }",
-        "spaces.s = { owner = 'a', fields.x.lines.y = { type = 'integer', unit = 'm' } }",
-    ] {
-        let error = Rulebook::parse(text).expect_err(text);
-        assert!(error.message.contains("needs edition = 2"), "{error}");
     }
 }
 
@@ -199,36 +186,5 @@ fn only_the_payer_is_asked_to_certify_and_only_once() {
             is_open,
             "{company} {count}"
         );
-    }
-}
-
-#[test]
-fn an_export_keeps_the_actions_whose_spaces_keep_their_types() {
-    let text = format!(
-        "{JOBS}columns = ['day']
-        actions.finish = {{ by = ['worker'], sets.status = 'done' }}
-        actions.note = {{ by = ['worker'], creates = 'notes', asks = ['text'] }}"
-    );
-    for (untyped, removed, expected) in [("notes", "", 1), ("", "notes", 1), ("jobs", "", 0)] {
-        let mut existing = Vec::new();
-        for mut space in parse(&text).spaces {
-            if space.name == untyped {
-                space.rule_set = RuleSet::default();
-            }
-            if space.name != removed {
-                existing.push(ExistingSpace::from_parts(
-                    space.prefix,
-                    space.owner,
-                    space.settings,
-                    space.rule_set,
-                    None,
-                    false,
-                ));
-            }
-        }
-
-        let exported = parse(&export(Some(&text), &existing).unwrap());
-        assert_eq!(exported.space("jobs").actions.len(), expected);
-        assert_eq!(exported.space("jobs").columns.len(), expected);
     }
 }

@@ -8,7 +8,6 @@ mod other_program;
 mod tables;
 mod tls;
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -243,7 +242,7 @@ async fn adopt_payments_rulebook(targets: &Targets, cluster: &Cluster) -> Result
         let identity = votes::identity(&member.dir)?;
         let approval = Approval::new(&records, &home, identity, &plan, proposal)?;
 
-        let mut ignore = |event: Infallible| match event {};
+        let mut ignore = |event: !| match event {};
         match consortium_procedures::run(approval, &mut ignore).await? {
             Outcome::Waiting { id, .. } | Outcome::Deferred { id, .. } => proposal = Some(id),
             Outcome::InEffect { .. } => break,
@@ -334,8 +333,7 @@ impl Bench<'_> {
 
         let dir = TempDir::create("bench")?;
         let cluster = Cluster::create(dir.path(), &options)?;
-        // Another program may be an earlier release, which would reject the setting.
-        if self.args.cold && program.is_none() {
+        if self.args.cold {
             for member in cluster.all() {
                 limit_cache(&member.dir.join(CONFIG_FILE)).map_err(BenchError::Cold)?;
             }
@@ -354,7 +352,7 @@ impl Bench<'_> {
             }
         }
 
-        let mut processes = Processes::start_program(program, dir.path(), &options, say)?;
+        let mut processes = Processes::start(program, dir.path(), &options, say)?;
         let measured = until_signal(signals, async {
             processes.ready().await?;
             processes.write()?;
@@ -545,8 +543,8 @@ fn check_report(report: &Report) -> Result<(), Failure> {
             Exit::TimedOut,
             ErrorName::TimedOut,
             what,
-            "check that a quorum of members is running, or raise --seconds or --timeout. A ledger \
-             with a rulebook of edition 2 takes no values from `bench`",
+            "check that a quorum of members is running, or raise --seconds or --timeout. The \
+             ledger must take values from any key, as a new ledger of `dev` does",
         ));
     }
 

@@ -52,7 +52,7 @@ impl DeskArgs {
 
 #[derive(Debug, Subcommand)]
 enum DeskCommand {
-    /// Name the desk's key, and let it read all that the member in --dir reads.
+    /// Name the desk's key, and let it read the private fields of the member in --dir.
     #[command(after_help = "Example:  consortium desk setup --dir hospital")]
     Setup(SetupArgs),
     /// Serve the web page and the API, until a signal arrives.
@@ -193,7 +193,7 @@ pub(crate) fn run(common: &Common, args: &DeskArgs) -> Result<(), Failure> {
 async fn start(common: &Common, dir: &Path, key: &str) -> Result<(), Failure> {
     let key = client_key(key)?;
     let mut signals = Signals::listen()?;
-    logging::init("warn,consortium::desk=info")?;
+    logging::init("warn,consortium_desk=info")?;
 
     let server = tokio::select! {
         server = bind_when_ready(common, dir, &key) => server?,

@@ -4,7 +4,6 @@
 //! until a signal arrives, it fails, or its parent exits. A member that has fallen too far behind
 //! is restarted within the process, so that it bootstraps from a checkpoint.
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal, Read};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +13,6 @@ use std::time::Duration;
 
 use clap::Args;
 use consortium_admin::{Cluster, LocalAccess};
-use consortium_datadir::config::Settings;
 use consortium_datadir::{Config, NodeError, member_dir};
 use consortium_node::access::{self, Exposure};
 use consortium_node::{HttpServer, Launch, Node, Options};
@@ -160,7 +158,7 @@ impl Runner<'_> {
     /// Runs the member once, from opening its ports to its shutdown.
     fn run_once(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
         options.config.pin = self.pin.or(options.config.pin);
-        let settings = Settings::load(dir)?;
+        let settings = Config::load(dir)?;
         let (mut exposure, gate) = match self.api.take() {
             Some((exposure, gate)) => (exposure, Some(gate)),
             None => (Exposure::at_start(dir, &settings)?, None),
@@ -228,10 +226,10 @@ impl Runner<'_> {
 
 /// Shows the progress of startup as a bar on a terminal, or as JSON lines if requested. In other
 /// cases the member logs the progress.
-async fn show(common: &Common, progress: &consortium_node::Progress) -> Infallible {
+async fn show(common: &Common, progress: &consortium_node::Progress) -> ! {
     let is_bar = common.progress == Progress::Auto && std::io::stderr().is_terminal();
     if !is_bar && common.progress != Progress::Json {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
 
     progress.show();

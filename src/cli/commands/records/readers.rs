@@ -117,7 +117,7 @@ pub(crate) async fn run(common: &Common, command: &ReadersCommand) -> Result<(),
             let prefix = key_of(prefix, *hex)?;
             let keyring = keyring_of(&reader.targets, signing.secret(common)?).await?;
             // Another request could get another answer, so this shows exactly what was accepted.
-            print_space(common, &keyring.trusted(&prefix).await?)
+            print_space(common, &keyring.trust(&prefix).await?)
         }
     }
 }
@@ -176,7 +176,11 @@ impl NewReaders {
 
 impl ReaderChanges {
     pub(crate) fn is_given(&self) -> bool {
-        self.new_epoch || !self.add_readers.is_empty() || !self.remove_readers.is_empty()
+        self.new_epoch || self.changes_names()
+    }
+
+    pub(crate) fn changes_names(&self) -> bool {
+        !self.add_readers.is_empty() || !self.remove_readers.is_empty()
     }
 
     /// Changes the readers of the space at `prefix`. Unless `is_last` is false because other

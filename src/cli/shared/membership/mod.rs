@@ -1,4 +1,4 @@
-//! Reads the membership, and finds the members on whose behalf a command acts.
+//! Finds the members on whose behalf a command acts.
 
 pub(crate) mod application_ballot;
 pub(crate) mod lookup;
@@ -12,12 +12,10 @@ use consortium_admin::Cluster;
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::setup::OtherListener;
 
-use crate::api::{Ballots, Membership};
 use crate::bootstrap::Pin;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
 
 pub(crate) fn start_step(dir: &Path) -> String {
     format!(
@@ -33,18 +31,6 @@ pub(crate) struct PinOption {
     /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Saved in member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
-}
-
-/// Like [`membership`], for the ballots and the audit trail with their names and descriptions.
-pub(crate) async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
-    Ok(targets.ballots(history).await?)
-}
-
-/// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
-/// because a list comes without a proof, and a member that has just started may have an outdated
-/// list.
-pub(crate) async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
-    Ok(targets.membership(history).await?)
 }
 
 /// Returns `--dir`, which must be the directory of a single member.
@@ -83,10 +69,6 @@ pub(crate) fn note_listener(dir: &Path, OtherListener { listed, listens }: &Othe
     ));
 }
 
-/// The warning to print after a key is replaced. Before format 6, the ledger remembers an id under
-/// its key, so only the signer's own lookups protect a retry with the new key.
+/// The warning to print after a key is replaced.
 pub(crate) const REPLACED_KEY_WARNING: &str = "warning: for the next 24 hours, a retry with an id \
-    that the old key used is recognised. Before format 6, it can execute twice if its client or \
-    most members run release 0.4.0 or earlier. \
-    Before format 5, it also can if its first attempt is still in \
-    flight, or if the ledger is restored";
+    that the old key used is recognised";

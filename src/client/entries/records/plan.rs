@@ -17,11 +17,10 @@ use consortium_application::records::{
     Condition, FieldSet, FieldSpace, Proposal, Transaction, Update, Who,
 };
 use consortium_crypto::sha256;
-use consortium_rulebook::{Edition, Mismatch, Space};
+use consortium_rulebook::{Mismatch, Space};
 
 use super::derived::takes_next_number;
 use super::facts::Facts;
-use super::first_edition::refills::refuse_proposed_refill;
 use super::object::Object;
 use super::open::Record;
 use super::pending::{Current, Effect};
@@ -50,8 +49,6 @@ pub(super) struct Plan {
     pub(super) needs_dry_run: Option<Bytes>,
     /// The changes of whole records, which the private rules must allow.
     pub(super) effects: Vec<Effect>,
-    /// The whole records that it writes, with their final keys.
-    pub(super) records: Vec<(Bytes, Bytes)>,
 }
 
 impl Plan {
@@ -111,7 +108,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
     let mut guards = Vec::new();
     let mut effects = Vec::new();
     let mut needs_dry_run = None;
-    let mut records = Vec::new();
+    let mut records = 0;
     let mut new_keys = Vec::new();
     for (key, value) in std::mem::take(&mut all.changes) {
         let (Some(whole), Some(current)) = (&value, facts.records.get(&key)) else {
@@ -140,7 +137,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
             if is_new || !request.creates(&key, space) {
                 guards.push((key.clone(), Condition::Version(current.version)));
             }
-            records.push((key.clone(), json.clone()));
+            records += 1;
             all.changes.push((key, Some(json)));
             continue;
         }
@@ -160,7 +157,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
             continue;
         }
 
-        records.push((key.clone(), json));
+        records += 1;
         guards.push((key.clone(), Condition::Version(current.version)));
         guards.extend(planner.erasure_guard(&key, current, &split)?);
         parts.extend(split.parts);
@@ -176,13 +173,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
     insert_guards(&mut all, new_keys);
     let guards = insert_guards(&mut all, guards);
     let form = with_sets(request.form.clone(), sets);
-    check_room(
-        &form,
-        &all,
-        records.len(),
-        parts.len(),
-        request.own_sets.len(),
-    )?;
+    check_room(&form, &all, records, parts.len(), request.own_sets.len())?;
     Ok(Plan {
         form,
         transaction: all,
@@ -190,7 +181,6 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
         guards,
         needs_dry_run,
         effects,
-        records,
     })
 }
 
@@ -206,10 +196,6 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn edition(&self) -> Edition {
-        self.facts.terms.book.edition()
-    }
-
     /// Divides the record `new`, which the request makes of `current` with the `stated` fields.
     fn split(
         &self,
@@ -239,7 +225,6 @@ impl Planner<'_> {
             records_count: own.map_or(1, |own| own.records_count),
             is_pinned: self.pinned.contains(key),
             cosigners: &request.cosigners,
-            rewrites_erased: self.stated.contains_key(&erasure_count_key(key)),
         };
         let refuse = |mismatch| Error::record(key, mismatch);
         let split = write.split().map_err(refuse)?;
@@ -253,14 +238,6 @@ impl Planner<'_> {
         current
             .check_unread_former_fields(space, stated, &split.record)
             .map_err(refuse)?;
-        if self.edition() == Edition::First {
-            if request.requires(key, current.version) {
-                write.refuse_refill()?;
-            }
-            if write.is_proposed() {
-                refuse_proposed_refill(space, key, &current.record, &split.record)?;
-            }
-        }
         Ok(split)
     }
 
@@ -272,9 +249,7 @@ impl Planner<'_> {
         }
 
         // A proposal can be rejected after any dry run, so it names its readers beforehand.
-        let may_surprise = split.has_unnamed_reader
-            && self.edition() >= Edition::Second
-            && self.request.cosigners.is_empty();
+        let may_surprise = split.has_unnamed_reader && self.request.cosigners.is_empty();
         Ok(!newcomers.is_empty() || split.adds_reader || may_surprise)
     }
 
@@ -287,10 +262,7 @@ impl Planner<'_> {
         split: &Split,
     ) -> Result<Option<(Bytes, Condition)>, Error> {
         let count_key = erasure_count_key(key);
-        if self.edition() == Edition::First
-            || split.parts.is_empty()
-            || self.stated.contains_key(&count_key)
-        {
+        if split.parts.is_empty() || self.stated.contains_key(&count_key) {
             return Ok(None);
         }
         if let Some(earlier) = &self.stated_earlier {
@@ -298,7 +270,7 @@ impl Planner<'_> {
             return Ok(count.map(|count| (count_key, Condition::Version(count))));
         }
 
-        // An erasure from before edition 2 has left no count.
+        // An erasure from before the ledger counted them shows only in the record.
         if current.erasures == 0 && current.record.erased_groups.is_empty() {
             return Ok(None);
         }

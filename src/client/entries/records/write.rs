@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use consortium_api::{DryRun, Outcome, Problem, Submitted, Wait};
+use consortium_api::{DryRun, Outcome, Problem, ProblemCode, Submitted, Wait};
 use consortium_application::records::Code;
 use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_membership::register::LimitRefusal;
@@ -120,25 +120,6 @@ impl Entries {
         let marked = &checked.with_private_fields;
         let plan = self.plan_write(checked.operation(), marked, Digest::ZERO, None);
         Ok(sharing_facts(plan.boxed()).await?.readers())
-    }
-
-    /// Returns the key and the whole value of each record with private or derived fields that an
-    /// encoded write or proposal would store now. Nothing is signed or sent.
-    ///
-    /// # Errors
-    /// Fails like [`Entries::dry_run`].
-    pub async fn complete(&self, operation: Bytes) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let steps = async {
-            let checked = Box::pin(self.check_for_trial(operation)).await?;
-            if !checked.needs_plan() {
-                return Ok(Vec::new());
-            }
-
-            let marked = &checked.with_private_fields;
-            let plan = self.plan_write(checked.operation(), marked, Digest::ZERO, None);
-            Ok(plan.boxed().await?.records)
-        };
-        sharing_facts(steps.boxed()).await
     }
 
     /// Plans `operation`, whose spaces in `marked` have private fields, and checks their private
@@ -354,20 +335,10 @@ impl Entries {
         join::<Error>(form, all).map_err(Error::of_confidential)
     }
 
-    /// Returns whether `operation` has values for a space with private or derived fields. Fails if
-    /// it has a record with private fields for another space.
-    #[doc(hidden)]
-    pub async fn needs_split(&self, operation: &Bytes) -> Result<bool, Error> {
-        let inspected = self.writer()?.client.inspect_fully(operation).await?;
-        Box::pin(self.refuse_misplaced_records(operation)).await?;
-        Ok(inspected.needs_plan())
-    }
-
     /// Returns `operation` with public records, parts and conditions on the records' versions, for
     /// [`Keyring::prepare`](crate::confidential::Keyring::prepare). The same `seed` gives the same
     /// result again if the prepared operation has been `executed` since.
-    #[doc(hidden)]
-    pub async fn split_for_outbox(
+    pub(super) async fn split_for_outbox(
         &self,
         operation: Bytes,
         seed: &[u8],
@@ -397,7 +368,7 @@ fn refusal(key: &Bytes, result: &Outcome) -> Error {
         let message = "this key is read-only, or is limited to other prefixes";
         let help = "use a key that may write the record, or ask its member to change the limit \
                     with `consortium client allow`";
-        let problem = Problem::new(422, "limited", message, help);
+        let problem = Problem::new(422, ProblemCode::Limited, message, help);
         return ClientError::Refused { problem }.into();
     }
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use consortium_api::{Submitted, Wait};
+use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_application::records::{Agreement, Operation, Proposal, Query, RULEBOOK, Update};
 use consortium_client::ClientError;
 use consortium_client::confidential::ConfidentialError;
@@ -51,7 +51,9 @@ impl Desk {
         self.await_quorum().await?;
         match Box::pin(require_no_effect(&self.entries, &id.to_string())).await {
             Ok(()) => Ok(false),
-            Err(Error::Client(ClientError::Refused { problem })) if problem.code == "id_in_use" => {
+            Err(Error::Client(ClientError::Refused { problem }))
+                if problem.code == ProblemCode::IdInUse =>
+            {
                 Ok(true)
             }
             Err(error) => Err(unavailable(error)),
@@ -191,12 +193,11 @@ impl Desk {
         let terms = terms_of(opened);
         let submitted = Box::pin(acceptance.submit(Some(people))).await;
         let submitted = submitted.map_err(|error| rejection::of_error(error, &terms, book))?;
-        if !result_of(&submitted, &terms, book)?.starts_with("executed") {
-            return Ok(AgreementState::Open);
+        let state = state_after_acceptance(&result_of(&submitted, &terms, book)?)?;
+        if state == AgreementState::Executed {
+            self.mirror.note_own_write(submitted.height.0);
         }
-
-        self.mirror.note_own_write(submitted.height.0);
-        Ok(AgreementState::Executed)
+        Ok(state)
     }
 
     /// Consents to a closing, or declines it.
@@ -223,7 +224,7 @@ fn failure_of(error: Error, terms: &Update, book: &Book) -> Failure {
             return Failure::Verdict(key_reused());
         }
         if let ClientError::Refused { problem } = error
-            && matches!(problem.code.as_ref(), "id_in_use" | "expired")
+            && matches!(problem.code, ProblemCode::IdInUse | ProblemCode::Expired)
         {
             return outcome_unknown().into();
         }
@@ -250,4 +251,13 @@ fn result_of(submitted: &Submitted, terms: &Update, book: &Book) -> Result<Strin
 
     let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Parses the result of a successful acceptance.
+fn state_after_acceptance(result: &str) -> Result<AgreementState, Problem> {
+    match result.split_once(' ') {
+        Some(("executed", _)) => Ok(AgreementState::Executed),
+        Some(("waiting", _)) => Ok(AgreementState::Open),
+        Some(_) | None => Err(Problem::internal("an acceptance has an unknown result")),
+    }
 }

@@ -3,12 +3,14 @@
 //! All of its state is in that database. At startup and after every transient error, it reads its
 //! position from there and follows the ledger's events. Readers of the copies see only whole
 //! transactions, in ledger order. `writer` assembles the transactions, and `owner` applies them, or
-//! pauses a member whose changes cannot be applied. `migrate` alters the copies, `fill` reloads
+//! pauses a member whose changes cannot be applied. `alter` alters the copies, `fill` reloads
 //! them from a certified state, and `check` verifies them. `audience` decrypts the tables that are
 //! shared for our key only, and presents each audience to the rest as if it were another member.
-//! `sql` maintains the tables of spaces and the outbox from the same events.
+//! `sql` maintains the tables of spaces and the outbox from the same events, and `migrate` brings
+//! the stored objects and state up to date.
 
 mod abandoned;
+mod alter;
 mod audience;
 mod backlog;
 mod buffer;
@@ -41,10 +43,9 @@ mod writer;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
-use consortium_api::{Chosen, EventFilter};
+use consortium_api::{Chosen, EventFilter, ProblemCode};
 use consortium_client::{AskError, Tail};
 use consortium_health::{Reading, Task};
 use consortium_machine::business_mutants::Bug;
@@ -114,7 +115,7 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
     })
 }
 
-async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible, Halt> {
+async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<!, Halt> {
     if Bug::ReconnectIsProgress.is_planted() {
         for task in [Task::Copy, Task::Send]
             .into_iter()
@@ -140,7 +141,7 @@ async fn keep_up(
     plan: &Plan<'_>,
     writer: &mut Writer<'_>,
     mut is_fill_due: bool,
-) -> Result<Infallible, Halt> {
+) -> Result<!, Halt> {
     loop {
         if is_fill_due {
             fill::fill(plan, writer).await?;
@@ -167,7 +168,7 @@ async fn keep_up(
         let mut events = events.only(all);
 
         let Err(error) = follow(&mut events, writer).await?;
-        if !matches!(&error, AskError::Problem(problem) if problem.code == "pruned") {
+        if !matches!(&error, AskError::Problem(problem) if problem.code == ProblemCode::Pruned) {
             return Err(error.into());
         }
 
@@ -180,10 +181,7 @@ async fn keep_up(
 
 /// Applies events until the event stream fails, and then commits the events received so far. The
 /// stream's error is returned as `Ok(Err(_))`.
-async fn follow(
-    events: &mut Tail,
-    writer: &mut Writer<'_>,
-) -> Result<Result<Infallible, AskError>, Halt> {
+async fn follow(events: &mut Tail, writer: &mut Writer<'_>) -> Result<Result<!, AskError>, Halt> {
     let mut first = None;
     let mut read_ahead = None;
     loop {

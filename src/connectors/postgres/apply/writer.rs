@@ -6,11 +6,10 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::mem;
 use std::time::Duration;
 
-use consortium_api::DetailedEvent;
+use consortium_api::Event;
 use consortium_application::records::Operation;
 use consortium_health::{Reading, Task};
 use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name, space_of};
@@ -33,7 +32,7 @@ use super::state::{self, Received, SourceState, Stored, Waiting};
 use super::strays::{self, Tables};
 use super::table::{Condition, Definition, Table};
 use super::watch::Applied;
-use super::{GATHER_MOST, Plan, backlog, migrate, namespace};
+use super::{GATHER_MOST, Plan, alter, backlog, namespace};
 
 /// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
 /// commit, its events are simply applied again.
@@ -179,7 +178,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Fails once somebody else has replaced the stored position.
-    pub(super) async fn watch_position(&self) -> Result<Infallible, Halt> {
+    pub(super) async fn watch_position(&self) -> Result<!, Halt> {
         self.version.watch(&self.client).await
     }
 
@@ -208,21 +207,21 @@ impl<'a> Writer<'a> {
     }
 
     /// Applies `event`, and returns whether it changed a table. The caller advances `next`.
-    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+    pub(super) async fn take(&mut self, event: &Event) -> Result<bool, Halt> {
         if let Some(sql) = &mut self.sql {
             self.has_sql_changed |= sql.take(event).await?;
         }
 
-        let is_shared = event.event.sequence >= self.next && self.take_shared(event).await?;
+        let is_shared = event.sequence >= self.next && self.take_shared(event).await?;
         Ok(is_shared || self.has_sql_changed)
     }
 
-    async fn take_shared(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+    async fn take_shared(&mut self, event: &Event) -> Result<bool, Halt> {
         let mut parts = BTreeMap::new();
         match Part::operation_of(event) {
             Some(Operation::Transact(transaction)) => {
                 let is_wanted = |owner: &str| !self.plan.excepted.contains(owner);
-                parts = Part::of_transaction(&transaction, &event.event.result.value, is_wanted);
+                parts = Part::of_transaction(&transaction, &event.result.value, is_wanted);
                 parts.extend(self.open_parts(event, &transaction).await?);
             }
             Some(Operation::CreateSpaceWith(new)) => self.on_new_space(&new.prefix, event).await?,
@@ -307,7 +306,7 @@ impl<'a> Writer<'a> {
                 }
 
                 let name = qualified(&namespace, &table);
-                let note = if migrate::drop_copy(client, &namespace, &table).await? {
+                let note = if alter::drop_copy(client, &namespace, &table).await? {
                     format!("drops {name}, because the ledger has no such table")
                 } else {
                     format!("{name} is not on the ledger, but stays because another object uses it")

@@ -15,6 +15,8 @@
 //! copy of a table, the repair after a migration and the background check are all the same
 //! comparison (see `tally`).
 //!
+//! `consent` holds back the tables and columns that appear later, until the operator confirms them.
+//!
 //! With `--for`, the tables go to an *audience*. `restriction` and `screen` then select its rows
 //! and columns, and `audience` encrypts them. Each audience has its own process, slot and position.
 
@@ -24,12 +26,14 @@ mod catalog;
 mod changes;
 mod check;
 mod comparisons;
+mod consent;
 mod entry;
 mod filter;
 mod follow;
 mod hosting;
 mod leftovers;
 mod meaning;
+mod migrate;
 mod naming;
 mod obstacles;
 mod operations;
@@ -53,8 +57,7 @@ mod widening;
 mod window;
 mod witness;
 
-use std::cell::Cell;
-use std::convert::Infallible;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -122,8 +125,10 @@ pub struct Plan<'a> {
     pub compare_every: Duration,
     /// Whether to start with a new slot and compare all rows (`--again`).
     pub is_again: Cell<bool>,
-    /// The code with which the operator confirms that hidden data is shared (`--widen`).
-    pub widening_code: Option<String>,
+    /// The codes with which the operator confirms that hidden data is shared (`--widen`).
+    pub widening_codes: Vec<String>,
+    /// The codes of the tables and columns that are held back without a warning (`--withhold`).
+    pub withheld_codes: Vec<String>,
     /// Receives progress and warnings.
     pub report: &'a dyn Report,
 }
@@ -144,6 +149,7 @@ struct Exchange {
     /// Whether the slot serves an unfinished copy, which can start again without it.
     is_slot_disposable: Cell<bool>,
     arrivals: arrivals::Arrivals,
+    consent: RefCell<consent::Consent>,
     backlog: Cell<Backlog>,
     /// Every change below this WAL position is durable on the ledger.
     shared_lsn: Cell<u64>,
@@ -162,6 +168,14 @@ impl Plan<'_> {
 }
 
 impl Choice {
+    /// Returns the entries of `--tables`.
+    fn selectors(&self) -> &[String] {
+        match self {
+            Self::Own { tables, .. } => tables,
+            Self::Publication(_) => &[],
+        }
+    }
+
     fn publication(&self) -> Option<&str> {
         match self {
             Self::Own { .. } => None,
@@ -183,7 +197,7 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
 }
 
 /// Confirms the position while there is nothing to send. A write would cost the ledger a block.
-async fn read_back(plan: &Plan<'_>, exchange: &Exchange) -> Infallible {
+async fn read_back(plan: &Plan<'_>, exchange: &Exchange) -> ! {
     loop {
         sleep(READ_BACK_EVERY).await;
         if let Some(idle_lsn) = exchange.idle_lsn.take()
@@ -218,7 +232,7 @@ pub async fn end(
 /// If the database shuts down, `watch` fails and ends the round. That closes the replication
 /// connection, for which the server would otherwise wait, even if `follow` is blocked on the
 /// ledger.
-async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
+async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<!, Halt> {
     let source = SourceSession::of(plan).await?;
     source.check_proxy().await?;
     source.claim().await?;

@@ -33,9 +33,8 @@ use super::window::{Window, Work};
 
 /// The maximum number of operations in flight. [`Window`] limits their size.
 const UNDER_WAY_MAX: usize = 512;
-/// The maximum number of changes in one operation. From format 3, the ledger bounds the stored data
-/// that an operation touches, and this many fit however they are scattered, unless they replace
-/// long rows.
+/// The maximum number of changes in one operation. The ledger bounds the stored data that an
+/// operation touches, and this many fit however they are scattered, unless they replace long rows.
 pub(super) const CHANGES_MAX: usize = 256;
 /// The maximum number of changes in one operation after the ledger has rejected one as too much
 /// work. This many fit even if they all replace the longest rows.
@@ -526,7 +525,7 @@ impl<'a> Outbox<'a> {
         self.send_deleting(Vec::new()).await
     }
 
-    /// Like [`Self::send`], but the operation also deletes these keys, given as they are stored.
+    /// Sends the next operation, which also deletes these keys, given as they are stored.
     async fn send_deleting(&mut self, stored_keys: Vec<Bytes>) -> Result<(), Halt> {
         let most = if self.is_careful() { 1 } else { UNDER_WAY_MAX };
         while self.under_way.len() >= most || self.window.is_full() {

@@ -19,6 +19,7 @@ mod observer;
 mod programs;
 mod quotes;
 mod requests;
+mod safeguards;
 mod stalls;
 mod sums;
 mod writers;
@@ -26,6 +27,8 @@ mod writers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use consortium_client::api::ProblemCode;
+use consortium_client::blocks::GENESIS_VERSION;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -41,7 +44,7 @@ use crate::plan::{Company, Flag, Kind, Plan, Step};
 use crate::{Result, exceptions};
 
 /// The errors after which `docs/use/clients.md` tells a writer to check the history.
-const UNCERTAIN_CODES: [&str; 2] = ["id_in_use", "expired"];
+const UNCERTAIN_CODES: [ProblemCode; 2] = [ProblemCode::IdInUse, ProblemCode::Expired];
 
 /// How a plan is executed and judged.
 #[derive(Clone, Default, clap::Args, Serialize, Deserialize)]
@@ -55,7 +58,7 @@ pub(crate) struct Settings {
     /// Print each step with its outcome.
     #[arg(long = "verbose")]
     pub(crate) is_verbose: bool,
-    /// Use the Python client in this directory, such as that of an earlier release.
+    /// Use the Python client in this directory, such as that of the previous release.
     #[arg(long, value_name = "DIR", requires = "is_real")]
     #[arg(value_parser = |path: &str| std::fs::canonicalize(path))]
     pub(crate) python_client: Option<PathBuf>,
@@ -153,8 +156,9 @@ async fn live(plan: &Plan, settings: &Settings, report: &mut Report) -> Result<(
 
 impl World {
     async fn found(plan: &Plan, settings: &Settings) -> Result<Self> {
-        let ledger =
-            Ledger::found(settings.is_real, plan.seed, plan.moves_to_second_edition()).await?;
+        let will_upgrade = plan.steps.iter().any(|step| step.kind == Kind::Upgrade);
+        let format = GENESIS_VERSION - u8::from(will_upgrade);
+        let ledger = Ledger::found(settings.is_real, plan.seed, format).await?;
         let mut offices = BTreeMap::new();
         for &company in Company::ALL {
             ledger
@@ -181,8 +185,7 @@ impl World {
             revised_at: None,
         };
 
-        let mut rulebook = Rulebook::default();
-        plan.given.iter().for_each(|edit| rulebook.apply(edit));
+        let rulebook = Rulebook::first(&plan.given);
         let mut step = Step::new(Company::Alice, Kind::Revise);
         step.arguments.flags.insert(Flag::Everybody);
         let outcome = world.propose_rulebook(&step, rulebook.clone()).await?;
@@ -245,6 +248,16 @@ impl World {
             Kind::DiscloseBill => self.disclose_bill(step.company).await?,
             Kind::ImportQuote => self.import_quote(step).await?,
             Kind::LowerQuote | Kind::ForgetQuote => self.change_quote(step).await?,
+            Kind::Upgrade => self.upgrade(step).await?,
+            // Before format 7, the members allow both of these.
+            Kind::ChangeSpace | Kind::ProposeFieldless if !self.ledger.is_upgraded().await? => {
+                Outcome::Skipped
+            }
+            Kind::ChangeSpace => self.change_space(step).await?,
+            Kind::PutOutside => self.put_outside(step).await?,
+            Kind::ProposeFirstEdition | Kind::ProposeFieldless => {
+                self.propose_unsafe_rulebook(step).await?
+            }
         };
 
         if self.settings.is_verbose {
@@ -288,7 +301,10 @@ impl From<&Output> for Outcome {
         match output.code {
             0 => Self::Done,
             TIMED_OUT => Self::Uncertain(output.error()),
-            _ if UNCERTAIN_CODES.iter().any(|code| output.has_error(code)) => {
+            _ if UNCERTAIN_CODES
+                .iter()
+                .any(|code| output.has_error(&code.to_string())) =>
+            {
                 Self::Uncertain(output.error())
             }
             _ if output.has_error("value_undelivered") => Self::Undelivered(output.error()),

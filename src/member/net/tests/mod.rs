@@ -20,7 +20,6 @@ use consortium_crypto::{Domain, SecretKey};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, ServerConfig, ServerConnection,
@@ -28,7 +27,7 @@ use rustls::{
 };
 
 use super::frame::{
-    FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, header, parse,
+    FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, header, number_frame, parse,
 };
 use super::presence::REPORT_BYTES_MAX;
 use super::*;
@@ -178,8 +177,7 @@ fn pair() -> (Member, Member) {
 fn only_an_explicit_send_reaches_a_restricted_peer() {
     let (a, b) = pair();
     let restricted = vec![peer(2, b.net.local_addr())];
-    a.net
-        .set_peers_and_restricted(Vec::new(), restricted.clone());
+    a.net.set_peers(Vec::new(), restricted.clone());
     let secret = || Bytes::from_static(b"secret");
     assert_eq!(a.net.send(id(2), Lane::Votes, secret()), Sent::Stranger);
     assert_eq!(a.net.broadcast(&[id(2)], Lane::Votes, secret()), 0);
@@ -189,7 +187,7 @@ fn only_an_explicit_send_reaches_a_restricted_peer() {
         .send_to_restricted(id(2), Lane::Votes, "notice".into());
     assert_eq!(b.next().payload, "notice");
 
-    a.net.set_peers(restricted);
+    a.net.set_peers(restricted, Vec::new());
     let events = [a.event(), a.event()];
     assert!(events.contains(&Event::Up(id(2))), "{events:?}");
 }
@@ -207,11 +205,10 @@ fn raw_dial(at: SocketAddr, config: Arc<ClientConfig>) -> RawClient {
 /// Dials as member `name` would and waits for the welcome.
 fn raw_member(name: u8, to: u8, at: SocketAddr, lane: Lane) -> RawClient {
     let identity = tls::Identity::new(&secret(name), chain(1)).expect("an ed25519 key");
-    let mut config = identity.client(secret(to).public(), lane);
-    // As a member of an earlier release, which tells nothing of itself.
-    let offered = Arc::get_mut(&mut config).expect("it is ours alone");
-    offered.alpn_protocols = offered.alpn_protocols.pop().into_iter().collect();
-    let mut client = raw_dial(at, config);
+    let mut client = raw_dial(at, identity.client(secret(to).public(), lane));
+    let process_id = number_frame(Kind::ProcessId, lane, 1);
+    client.write_all(&process_id).expect("it is written");
+
     let mut welcome = [0; HEADER_BYTES];
     client.read_exact(&mut welcome).expect("a welcome");
     assert_eq!(parse(welcome, lane), Ok((Kind::Welcome, 0)));
@@ -299,6 +296,20 @@ fn members_of_another_chain_are_refused_with_that_reason() {
             s.failed[&Refusal::WrongChain] > 0 && s.refused[&Refusal::WrongChain] > 0
         });
         assert!(member.net.connected().is_empty());
+    }
+}
+
+/// Members of the previous release offer these names too, so changing one would split a ledger.
+#[test]
+fn the_protocol_names_stay_the_same() {
+    let identity = tls::Identity::new(&secret(1), chain(1)).expect("an ed25519 key");
+    let identity = identity.offering(Some("swim"), true).closing_unneeded(true);
+    let offers = ["/swim/datagrams/on-demand", "/swim/datagrams", "/swim", ""];
+
+    for (lane, name) in [(Lane::Votes, "votes+reports"), (Lane::Bulk, "bulk")] {
+        let start = format!("consortium/1/{}/{name}/tells", chain(1));
+        let expected = offers.map(|offer| format!("{start}{offer}").into_bytes());
+        assert_eq!(identity.protocols(lane), expected);
     }
 }
 
@@ -621,7 +632,7 @@ fn a_full_queue_drops_the_oldest_vote_and_the_newest_bulk() {
 
     // The peer turns up at a new address.
     let b = Member::start(options(2, b, vec![peer(1, at_a)]));
-    a.net.set_peers(vec![peer(2, at_b)]);
+    a.net.set_peers(vec![peer(2, at_b)], Vec::new());
     let mut got: Vec<(Lane, u8)> = (0..6)
         .map(|_| {
             let inbound = b.next();
@@ -686,12 +697,12 @@ fn the_newest_connection_of_a_peer_and_lane_wins() {
 fn a_peer_off_the_list_is_cut_off_and_one_put_back_is_reached() {
     let (a, b) = pair();
     let at_b = b.net.local_addr();
-    a.net.set_peers(vec![]);
+    a.net.set_peers(vec![], Vec::new());
     assert_eq!(a.event(), Event::Down(id(2)));
     assert_eq!(b.event(), Event::Down(id(1)));
     b.until("it is denied", |s| s.failed[&Refusal::Denied] > 0);
     assert_eq!(a.net.send(id(2), Lane::Votes, Bytes::new()), Sent::Stranger);
-    a.net.set_peers(vec![peer(2, at_b)]);
+    a.net.set_peers(vec![peer(2, at_b)], Vec::new());
     assert_eq!((a.event(), b.event()), (Event::Up(id(2)), Event::Up(id(1))));
 }
 
@@ -741,9 +752,13 @@ fn heartbeats_keep_an_idle_connection_open() {
     for _ in 0..3 {
         let ping = header(Kind::Ping, Lane::Bulk, 0);
         client.write_all(&ping).expect("it is written");
-        let mut pong = [0; HEADER_BYTES];
-        client.read_exact(&mut pong).expect("a pong");
-        assert_eq!(parse(pong, Lane::Bulk), Ok((Kind::Pong, 0)));
+        for expected in [Kind::Pong, Kind::Clock] {
+            let mut head = [0; HEADER_BYTES];
+            client.read_exact(&mut head).expect("a header");
+            let (kind, length) = parse(head, Lane::Bulk).expect("a valid header");
+            assert_eq!(kind, expected);
+            client.read_exact(&mut vec![0; length]).expect("a payload");
+        }
     }
     assert_eq!(a.net.stats().peers[&id(2)].bulk.faults, 0);
 }
@@ -756,7 +771,8 @@ fn a_taken_port_is_named() {
         listen: Listen::Address(at),
         ..options(1, unused, vec![])
     };
-    let error = Net::start(taken, |_| {}, |_| {}).expect_err("the port is taken");
+    let error =
+        Net::start(Default::default(), taken, |_| {}, |_| {}).expect_err("the port is taken");
     assert!(error.to_string().contains(&at.to_string()), "{error}");
 }
 
@@ -767,7 +783,8 @@ fn a_key_of_the_simulated_scheme_is_refused() {
         identity: simulated_key([1; 32], Digest::ZERO),
         ..options(1, a, vec![])
     };
-    let error = Net::start(simulated, |_| {}, |_| {}).expect_err("it makes no TLS signature");
+    let error = Net::start(Default::default(), simulated, |_| {}, |_| {})
+        .expect_err("it makes no TLS signature");
     assert!(matches!(error, NetError::Identity { .. }), "{error}");
 }
 
@@ -789,7 +806,7 @@ fn bounds_that_nothing_could_pass_are_refused() {
     for (name, spoil) in bounds {
         let mut options = options(1, socket().0, vec![]);
         spoil(&mut options.limits);
-        let error = Net::start(options, |_| {}, |_| {}).expect_err(name);
+        let error = Net::start(Default::default(), options, |_| {}, |_| {}).expect_err(name);
         assert!(error.to_string().contains(name), "{error}");
     }
 }
@@ -889,13 +906,14 @@ fn a_self_made_certificate_does_not_get_in() {
     let (a, at_a) = alone(|_| {});
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
     let (certificate, key) = self_made();
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider has suites")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Gullible))
-        .with_client_auth_cert(certificate, key.into())
-        .expect("key and certificate match");
+    let mut config =
+        ClientConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has suites")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Gullible))
+            .with_client_auth_cert(certificate, key.into())
+            .expect("key and certificate match");
     config.alpn_protocols = identity.protocols(Lane::Votes);
     let mut client = raw_dial(at_a, Arc::new(config));
     read_out(&mut client);
@@ -908,12 +926,13 @@ fn a_listener_with_a_self_made_certificate_is_refused() {
     let a = Member::start(options(1, a, vec![peer(2, at_b)]));
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
     let (certificate, key) = self_made();
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider has suites")
-        .with_no_client_auth()
-        .with_single_cert(certificate, key.into())
-        .expect("key and certificate match");
+    let mut config =
+        ServerConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has suites")
+            .with_no_client_auth()
+            .with_single_cert(certificate, key.into())
+            .expect("key and certificate match");
     config.alpn_protocols = Lane::ALL.map(|lane| identity.protocols(lane)).concat();
     let (socket, _) = b.accept().expect("a dialer comes");
     let session = ServerConnection::new(Arc::new(config)).expect("the configuration is sound");
@@ -931,7 +950,7 @@ fn links_prefer_the_hybrid_key_exchange_and_fall_back_without_another_round_trip
     let ((a, _), (b, at_b)) = (socket(), socket());
     let _a = Member::start(options(1, a, vec![peer(2, at_b)]));
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
-    let older = identity.with_provider(ring::default_provider());
+    let older = identity.with_provider(consortium_tls::classical_provider());
     let (mut socket, _) = b.accept().expect("a dialer comes");
     let mut listener = ServerConnection::new(older.server(|_| true)).unwrap();
     listener.complete_io(&mut socket).unwrap();
@@ -944,12 +963,13 @@ fn links_prefer_the_hybrid_key_exchange_and_fall_back_without_another_round_trip
 #[test]
 fn members_reject_tls_1_2_although_the_api_accepts_it() {
     let (_member, address) = alone(|_| {});
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_protocol_versions(&[&rustls::version::TLS12])
-        .expect("the provider supports TLS 1.2")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Gullible))
-        .with_no_client_auth();
+    let config =
+        ClientConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
+            .with_protocol_versions(&[&rustls::version::TLS12])
+            .expect("the provider supports TLS 1.2")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Gullible))
+            .with_no_client_auth();
     let mut client = raw_dial(address, Arc::new(config));
     let error = client.read(&mut [0]).expect_err("the handshake fails");
     assert!(error.to_string().contains("ProtocolVersion"), "{error}");

@@ -12,7 +12,7 @@ use std::time::Duration;
 use consortium_api::access::Gate;
 use consortium_api::{self as api, HostSwitch};
 use consortium_committee::MemberId;
-use consortium_datadir::config::{ConfigError, Settings, load_beside_config};
+use consortium_datadir::config::ConfigError;
 use consortium_datadir::error::NodeError;
 use consortium_datadir::{keys, read_genesis};
 use tokio::sync::oneshot;
@@ -23,6 +23,7 @@ use super::member_files::{Options, name_of};
 use super::signals::{outlive_hangups, signalled};
 use crate::access::{self, Exposure};
 use crate::directory::Admission;
+use crate::http::server::HttpServer;
 use crate::http::startup::StartingMember;
 use crate::status::progress::Progress;
 use crate::threads::no_thread;
@@ -52,14 +53,10 @@ impl Launch {
     /// Fails if the genesis file or the identity key cannot be read, if the API's certificate or
     /// tokens cannot be used, or if the setting `api_open` forbids the API's address.
     pub fn new(options: &Options) -> Result<Self, NodeError> {
-        Self::with_gate(
-            options,
-            access::start(&options.dir, &settings_of(options)?)?,
-        )
+        Self::with_gate(options, access::start(&options.dir, &options.config)?)
     }
 
     /// Like [`Launch::new`], but with a certificate and tokens that are already loaded.
-    #[doc(hidden)]
     pub fn with_gate(options: &Options, gate: Arc<Gate>) -> Result<Self, NodeError> {
         let genesis = read_genesis(&options.dir, &options.config)?;
         let id = MemberId::of(&keys::identity(&options.dir)?.public());
@@ -74,15 +71,15 @@ impl Launch {
             progress: Arc::clone(&progress),
         };
 
-        let settings = settings_of(options)?;
+        let settings = &options.config;
         let hosts = api::AllowedHosts::new(settings.api_hosts.clone());
         Ok(Self {
             admission: settings.api_ledger_keys.then(|| Admission {
                 gate: Arc::clone(&gate),
-                settings,
+                settings: settings.clone(),
             }),
             gate: Arc::clone(&gate),
-            host_switch: Arc::new(HostSwitch::guarded(Arc::new(starting_member), hosts, gate)),
+            host_switch: Arc::new(HostSwitch::new(Arc::new(starting_member), hosts, gate)),
             progress,
         })
     }
@@ -177,9 +174,7 @@ pub async fn run(
         .map_err(named)?;
     let api_address = listener.local_addr().map_err(named)?;
 
-    let settings = settings_of(&options)?;
-    let idle = settings.api_idle();
-    let exposure = Exposure::at_start(&options.dir, &settings).map_err(ConfigError::from)?;
+    let exposure = Exposure::at_start(&options.dir, &options.config).map_err(ConfigError::from)?;
     let launch = Launch::new(&options)?;
     outlive_hangups();
 
@@ -187,17 +182,7 @@ pub async fn run(
         tracing::warn!("{warning}");
     }
 
-    let (close, closed) = oneshot::channel::<()>();
-    let closing = async move {
-        closed.await.ok(); // an error also means that the member has stopped
-    };
-    let host_switch = launch.entrance();
-    let server = tokio::spawn(api::serve_from_start_with(
-        listener,
-        host_switch,
-        idle,
-        closing,
-    ));
+    let server = HttpServer::spawn(listener, launch.entrance(), options.config.api_idle());
 
     let node = launch.start(options, signalled()).await;
     if let Ok(Some(node)) = &node {
@@ -205,8 +190,7 @@ pub async fn run(
         node.wait().await;
     }
 
-    drop(close);
-    server.await.ok(); // the server logs its own errors
+    server.stop().await;
     let Some(node) = node? else {
         return Ok(());
     };
@@ -218,13 +202,6 @@ pub async fn run(
         return Err(NodeError::Failed { reason });
     }
     Ok(())
-}
-
-/// Returns the settings in the member's directory, with the caller's own `Config`.
-fn settings_of(options: &Options) -> Result<Settings, ConfigError> {
-    let mut settings = load_beside_config(&options.dir)?;
-    settings.config = options.config.clone();
-    Ok(settings)
 }
 
 /// Shuts a member down without blocking the runtime's threads.

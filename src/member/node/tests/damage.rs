@@ -41,7 +41,9 @@ async fn put_all(node: &Node) {
 
 /// Every event that `node` gives.
 async fn events(node: &Node) -> Vec<u64> {
-    let stream = Host::events(&node.handle(), 0).await.expect("a stream");
+    let stream = super::all_events(&node.handle(), 0)
+        .await
+        .expect("a stream");
     let events = stream
         .take(COUNT)
         .map(|event| event.expect("an event").sequence);
@@ -166,7 +168,7 @@ async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
     // It says in which block the first event is.
     spoil(&dir, index::SEQUENCES, 0);
     let node = start(folder.path(), 0, free_socket()).expect("no start reads that row");
-    let mut stream = Host::events(&node.handle(), 0).await.ok();
+    let mut stream = super::all_events(&node.handle(), 0).await.ok();
     if let Some(stream) = &mut stream {
         let met = tokio::time::timeout(PATIENCE, stream.next()).await;
         assert!(

@@ -74,17 +74,19 @@ async fn write_through(node: &Node, sequence: u64, nodes: &[Node]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: twelve more members, which differ from those with brahms only in the overlay"]
 async fn members_with_few_links_follow_submit_and_join_the_committee_with_hyparview() {
     follow_submit_and_join("hyparview").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: twelve members, and the network's tests also open links on demand"]
 async fn members_with_few_links_follow_submit_and_join_the_committee_with_brahms() {
     follow_submit_and_join("brahms").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "twelve more members, which differ from those with brahms only in the sampler"]
+#[ignore = "long: twelve more members, which differ from those with brahms only in the sampler"]
 async fn members_with_few_links_follow_submit_and_join_the_committee_with_basalt() {
     // The links would lag behind a sample that changes.
     follow_submit_and_join("basalt:slot_life_rounds=1000000").await;
@@ -113,7 +115,7 @@ async fn follow_submit_and_join(overlay: &str) {
         let settings = fs::read_to_string(&file).expect("the settings");
         fs::write(file, format!("links_target = 8\n{settings}")).expect("writable");
         let mut options = Options::load(&dir).expect("valid settings");
-        // The first member keeps links to everybody, like a member of an earlier release.
+        // The first member keeps links to everybody.
         let overlay = [overlay, "full-gossip"][usize::from(number == 0)];
         options.config.neighbours.overlay = overlay.into();
         options.p2p = Some(socket);

@@ -1,4 +1,4 @@
-//! Takes the steps of a closing that need no decision of the member's company, from format 6.
+//! Takes the steps of a closing that need no decision of the member's company.
 //!
 //! The job consents if the company has written nothing under the prefix, and to the documents and
 //! lasting private fields of dropped records. If the prefix is frozen, it consents by confirming
@@ -13,9 +13,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use consortium_application::records::{Closing, Operation, Phase, Stamp};
-use consortium_datadir::config::Settings;
+use consortium_datadir::config::Config;
 
-use super::decision::{is_bystander, is_duty};
+use super::decision::is_bystander;
 use super::report::{Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, Subject};
@@ -36,11 +36,8 @@ pub(super) struct Question {
 impl<C: Connect> Keeper<C> {
     /// Returns whether the member keeps the book of the sealed `closing`.
     pub(super) fn keeps(&self, state: &State, closing: &Closing) -> bool {
-        let Some(member) = &state.member else {
+        if state.member.is_none() {
             return false;
-        };
-        if !state.has_single_consent {
-            return is_duty(closing, member);
         }
 
         closing.phase >= Phase::Dropping
@@ -144,7 +141,7 @@ impl<C: Connect> Keeper<C> {
         }
 
         if !has_consented {
-            let settings = Settings::load(&self.dir);
+            let settings = Config::load(&self.dir);
             let settings = settings.map_err(|error| Problem::new(Kind::Files, error))?;
             if settings.ask_before_closing {
                 return Ok(false);

@@ -12,7 +12,6 @@
 
 mod quorum;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,7 +21,7 @@ use consortium_bootstrap::Pin;
 use consortium_committee::{KeyProof, MemberId};
 use consortium_crypto::Digest;
 use consortium_datadir::Config;
-use consortium_datadir::config::{CONFIG_FILE, ConfigError, Settings};
+use consortium_datadir::config::{CONFIG_FILE, ConfigError};
 use consortium_datadir::keys::{self, KeyError, succession};
 use consortium_datadir::member_dir::{self, DirError, FileError, LockedData};
 use consortium_membership::register::Operation;
@@ -39,8 +38,8 @@ use crate::votes::{self, Change, VoteError};
 /// The highest port that needs a privilege, and that a member therefore does not serve itself.
 const PRIVILEGED_PORT_MAX: u16 = 1023;
 
-type History = procedure::History<Step, Infallible>;
-type Next = procedure::Next<Step, Infallible, Outcome>;
+type History = procedure::History<Step, !>;
+type Next = procedure::Next<Step, !, Outcome>;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -292,18 +291,20 @@ impl<'a> Rejoin<'a> {
     /// Writes a new `member.toml`, because the old one was lost with the disk.
     async fn restore_settings(&self) -> Result<Event, Error> {
         let own = self.own();
-        let config = setup::new_settings(self.dir, &own.name, address_of(own))?;
-        let mut settings = Settings::from(config);
+        let mut settings = setup::new_settings(self.dir, &own.name, address_of(own))?;
+        let genesis = self.ledger.genesis.as_ref();
+        let is_scratch_pad = genesis.is_some_and(|genesis| genesis.parameters.is_scratch_pad());
+        settings.api_ledger_keys = !is_scratch_pad;
         if let Some(port) = self.published_port().await {
-            settings.config.listen_api = (settings.config.listen_p2p.ip(), port).into();
+            settings.listen_api = (settings.listen_p2p.ip(), port).into();
             settings.api_ledger_keys = true;
         }
 
         let path = self.dir.join(CONFIG_FILE);
         create_file(&path, settings.to_toml().as_bytes()).map_err(FileError::at(&path))?;
         Ok(Event::SettingsCreated {
-            listen_p2p: settings.config.listen_p2p,
-            listen_api: settings.config.listen_api,
+            listen_p2p: settings.listen_p2p,
+            listen_api: settings.listen_api,
             serves_ledger_keys: settings.api_ledger_keys,
         })
     }
@@ -347,7 +348,7 @@ impl<'a> Rejoin<'a> {
 impl Procedure for Rejoin<'_> {
     type State = State;
     type Step = Step;
-    type Wait = Infallible;
+    type Wait = !;
     type Event = Event;
     type Outcome = Outcome;
     type Error = Error;

@@ -15,8 +15,8 @@ use consortium_committee::MemberId;
 use consortium_datadir::config::ConfigError;
 use consortium_datadir::member_dir::upgrade_files::{read_consent, write_consent};
 
-use super::{Event, Report, Responses, StatusError, predict_shortages};
-use crate::ledger::Ledger;
+use super::{Report, Responses};
+use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::votes::{self, VoteError};
 
@@ -44,7 +44,6 @@ pub(super) struct OwnMember {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    PredictShortages,
     Record { dir: PathBuf },
 }
 
@@ -57,9 +56,9 @@ pub enum Wait {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("none of the members is running, or their programs are too old")]
+    #[error("none of the members is running")]
     NoneRunning,
-    #[error("the member in {dir} is not running, or its program is too old")]
+    #[error("the member in {dir} is not running")]
     NotRunning { dir: PathBuf },
     #[error("the member in {dir} runs a program that supports only {supported}, not {wanted}")]
     Unsupported {
@@ -77,7 +76,7 @@ pub enum Error {
     #[error("the request is recorded, but the ledger has not completed it yet")]
     TimedOut,
     #[error(transparent)]
-    Status(#[from] StatusError),
+    Request(#[from] RequestError),
     #[error(transparent)]
     Identity(#[from] VoteError),
     #[error(transparent)]
@@ -117,9 +116,6 @@ pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error>
     }
 
     let consenting = consenting(state, &before)?;
-    if before.lacks_quotas() && !history.has_taken(&Step::PredictShortages) {
-        return Ok(Next::Step(Step::PredictShortages));
-    }
     for member in &consenting {
         if member.recorded != Some(wanted) {
             let dir = member.dir.clone();
@@ -200,11 +196,11 @@ impl Procedure for Consent<'_> {
     type State = State;
     type Step = Step;
     type Wait = Wait;
-    type Event = Event;
+    type Event = !;
     type Outcome = Report;
     type Error = Error;
 
-    async fn observe(&mut self, history: &History, _: Reporter<'_, Event>) -> Result<State, Error> {
+    async fn observe(&mut self, history: &History, _: Reporter<'_, !>) -> Result<State, Error> {
         let state = &mut self.state;
         for member in &mut state.own {
             // An invalid file is no consent, and is replaced.
@@ -224,16 +220,9 @@ impl Procedure for Consent<'_> {
         next_step(state, history)
     }
 
-    async fn execute(&mut self, step: &Step, warn: Reporter<'_, Event>) -> Result<(), Error> {
-        let state = &self.state;
-        match step {
-            Step::PredictShortages => {
-                let report = state.own_report(&state.before).ok_or(Error::NoneRunning)?;
-                predict_shortages(self.ledger, &report, warn).await;
-            }
-            Step::Record { dir } => write_consent(dir, state.wanted)?,
-        }
-        Ok(())
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, !>) -> Result<(), Error> {
+        let Step::Record { dir } = step;
+        Ok(write_consent(dir, self.state.wanted)?)
     }
 
     fn timeout(&self) -> Duration {

@@ -5,36 +5,28 @@
 
 pub mod consent;
 mod report;
-mod room;
 pub mod switch;
 
 use consortium_api::UpgradeStatus;
-use consortium_blocks::LedgerRules;
-use consortium_client::AskError;
+use consortium_blocks::{Feature, LedgerRules};
+use consortium_client::{Api, AskError};
 
 pub use self::report::{Entry, Report};
-pub use self::room::Shortage;
 use crate::ledger::{Ledger, RequestError};
-use crate::procedure::Reporter;
-
-/// A warning about the move from format 2 to format 3, which brings quotas.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
-    NoRoom(Shortage),
-    /// No member has reported the usage, so shortages cannot be predicted.
-    UsageUnknown,
-}
 
 /// The reason why the rules in effect are unknown or too old.
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {
-    #[error("the running program is too old to take part in an upgrade")]
-    OldProgram,
     #[error("this ledger uses {rules}, but format {needed} is needed")]
     OldFormat { rules: LedgerRules, needed: u8 },
     #[error(transparent)]
     Request(#[from] RequestError),
 }
+
+/// The ledger's format is too old for this program to change its spaces or records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this ledger must be upgraded to format 6 or later before it can be changed")]
+pub struct NeedsUpgrade;
 
 /// What the members report about their rules.
 #[derive(Clone, Debug)]
@@ -46,18 +38,13 @@ struct Responses {
 }
 
 impl Responses {
-    async fn read(ledger: &Ledger) -> Result<Self, StatusError> {
+    async fn read(ledger: &Ledger) -> Result<Self, RequestError> {
         let answers = ledger.every(async |api, limit| api.upgrade(limit).await);
         let answers = answers.await;
 
-        let errors = || answers.iter().filter_map(|answer| answer.as_ref().err());
-        let is_old =
-            |error: &AskError| matches!(error, AskError::Problem(why) if why.status == 404);
-        if answers.iter().all(Result::is_err) && errors().any(is_old) {
-            return Err(StatusError::OldProgram);
-        }
-
-        let is_any_slow = errors().any(|error| *error == AskError::Silent);
+        let is_any_slow = answers
+            .iter()
+            .any(|answer| matches!(answer, Err(AskError::Silent)));
         Ok(Self {
             statuses: ledger.responses(answers)?,
             is_any_slow,
@@ -65,35 +52,42 @@ impl Responses {
     }
 }
 
-/// Returns the progress of the next upgrade, and warns of its consequences.
-pub async fn status(ledger: &Ledger, warn: Reporter<'_, Event>) -> Result<Report, StatusError> {
-    let report = Report::of(&Responses::read(ledger).await?.statuses);
-    if report.lacks_quotas() {
-        predict_shortages(ledger, &report, warn).await;
-    }
-    Ok(report)
+/// Returns the rules in effect, and the progress of the next upgrade.
+pub async fn status(ledger: &Ledger) -> Result<Report, RequestError> {
+    Ok(Report::of(&Responses::read(ledger).await?.statuses))
 }
 
 /// Returns the rules in effect, or fails if their format is below `needed`.
 pub async fn require_format(ledger: &Ledger, needed: u8) -> Result<LedgerRules, StatusError> {
-    let rules = Report::of(&Responses::read(ledger).await?.statuses).rules;
+    let rules = status(ledger).await?.rules;
     if rules.format() < needed {
         return Err(StatusError::OldFormat { rules, needed });
     }
     Ok(rules)
 }
 
-/// Names the accounts whose writes would stop once the ledger has quotas.
-async fn predict_shortages(ledger: &Ledger, report: &Report, warn: Reporter<'_, Event>) {
-    let usage = ledger.first(async |api, limit| api.usage(limit).await);
-    let Ok(usage) = usage.await else {
-        warn(Event::UsageUnknown);
-        return;
-    };
-
-    for shortage in room::shortages(&usage, &report.voters()) {
-        warn(Event::NoRoom(shortage));
+/// Returns whether the ledger has a format on which this program writes.
+pub async fn is_writable(ledger: &Ledger) -> Result<bool, RequestError> {
+    if ledger.need_genesis()?.rules().has(Feature::Editions) {
+        return Ok(true);
     }
+
+    // The format has no proof, and one member must not be able to switch off our safeguards.
+    let ask = async |api: Api, limit| api.upgrade(limit).await;
+    let is_same = |a: &UpgradeStatus, b: &UpgradeStatus| a.rules == b.rules;
+    let status = ledger.agreed(ask, |status| status.height, is_same).await?;
+    Ok(status.rules.has(Feature::Editions))
+}
+
+/// Fails with [`NeedsUpgrade`] unless the ledger [`is_writable`].
+pub(crate) async fn require_writable<E>(ledger: &Ledger) -> Result<(), E>
+where
+    E: From<RequestError> + From<NeedsUpgrade>,
+{
+    if !is_writable(ledger).await? {
+        return Err(NeedsUpgrade.into());
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -17,19 +17,21 @@ const TAG_DIGITS: usize = 64;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--names", "alice"]).check(rows![
-        one_program_handles_every_kind_of_space,
-        a_confidential_entry_is_unreadable_for_others,
-        a_forgettable_value_is_withheld_on_request,
-        a_closed_key_is_neither_absent_nor_the_end_of_a_listing,
-        a_rejected_write_is_an_error,
-        a_write_with_an_id_executes_once,
-        one_transaction_spans_every_kind_of_space,
-        fields_are_set_once_in_every_kind_of_space,
-        a_value_that_looks_like_a_digest_is_never_mistaken_for_one,
-        a_mistyped_prefix_publishes_no_secret,
-        a_running_writer_publishes_nothing_after_its_space_is_removed,
-    ]);
+    Topic::new(&["--names", "alice"])
+        .quick_with(&[])
+        .check(rows![
+            one_program_handles_every_kind_of_space,
+            a_confidential_entry_is_unreadable_for_others,
+            a_forgettable_value_is_withheld_on_request,
+            a_closed_key_is_neither_absent_nor_the_end_of_a_listing,
+            a_rejected_write_is_an_error,
+            a_write_with_an_id_executes_once,
+            one_transaction_spans_every_kind_of_space,
+            fields_are_set_once_in_every_kind_of_space,
+            a_value_that_looks_like_a_digest_is_never_mistaken_for_one,
+            a_mistyped_prefix_publishes_no_secret,
+            a_running_writer_publishes_nothing_after_its_space_is_removed,
+        ]);
 }
 
 struct Space {
@@ -401,7 +403,7 @@ fn a_mistyped_prefix_publishes_no_secret(scene: &mut Scene<'_>) {
 
         let typed = people.key("1").replace("people/", "People/");
         let message = scene.fails(&write("entries.write", &typed, SECRET), "failed");
-        assert!(message.contains("nearly matches"), "{message}");
+        assert!(message.contains("lies in no space"), "{message}");
 
         let entry = scene.ok(&read("entries.read", &unknown));
         assert_eq!(entry["content"], "absent");
@@ -412,11 +414,8 @@ fn a_mistyped_prefix_publishes_no_secret(scene: &mut Scene<'_>) {
 }
 
 fn a_running_writer_publishes_nothing_after_its_space_is_removed(scene: &mut Scene<'_>) {
-    // The command line starts again for each call, so it remembers nothing.
-    if scene.is_command_line() {
-        return;
-    }
-
+    // With another protected space, the ledger does not become a scratch pad again.
+    spaces(scene, "shared");
     let prefix = scene.key("removed/");
     let key = format!("{prefix}2");
     scene.run(&format!(
@@ -428,15 +427,9 @@ fn a_running_writer_publishes_nothing_after_its_space_is_removed(scene: &mut Sce
     let count = scene.settle();
     for call in ["entries.write", "entries.transact"] {
         let message = scene.fails(&write(call, &key, SECRET), "failed");
-        assert!(message.contains("has been removed"), "{message}");
+        assert!(message.contains("lies in no space"), "{message}");
     }
     assert_eq!(scene.settle(), count, "nothing was sent");
-
-    // The old methods and deletions still pass, and so do the entries of a new client.
-    scene.ok(&write("put", &key, "public"));
-    scene.ok(&read("entries.delete", &key));
-    scene.connect_to_all();
-    scene.ok(&write("entries.write", &key, "public"));
 }
 
 /// Runs `calls` through a proxy, and asserts that the secret is in no path, no response and no

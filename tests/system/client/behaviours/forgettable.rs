@@ -17,7 +17,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_two_or_more().check(rows![
+    Topic::of_two_or_more().quick_with(&[]).check(rows![
         the_stated_size_limits_are_the_real_ones,
         a_short_value_is_charged_by_its_size_class,
         an_interrupted_forgettable_write_can_be_repeated,
@@ -29,8 +29,9 @@ fn all_clients_behave_alike() {
 }
 
 #[test]
+#[ignore = "long: variations with a faulty member"]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).check(rows![
+    Topic::of_four(&[]).quick_with(&["python"]).check(rows![
         a_plain_value_stays_out_of_a_recreated_space,
         a_forgettable_value_is_checked_against_its_digest,
     ]);
@@ -80,6 +81,7 @@ fn the_stated_size_limits_are_the_real_ones(scene: &mut Scene<'_>) {
     const OVERHEAD_BYTES: usize = 9;
     let (space, secret) = (scene.key("scans/"), scene.key("scans/1"));
     let plain = scene.key("large");
+    scene.run(&format!("space create {plain} --writers everybody"));
     let rules = "--writers everybody --forgettable";
     scene.run(&format!("space create {space} {rules}"));
     let room = LIMIT_BYTES - OVERHEAD_BYTES - plain.len();
@@ -314,7 +316,7 @@ fn nonce_files(scene: &Scene<'_>) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The ledger accepts unsigned operations for earlier clients, so they stand in for a quorum here.
+/// The ledger still accepts unsigned operations, so they stand in for a quorum here.
 fn unsigned_readers_and_reading_keys_stop_a_client(scene: &mut Scene<'_>) {
     // The command line cannot submit these operations.
     let unsigned = |scene: &Scene<'_>, operation: Operation| {

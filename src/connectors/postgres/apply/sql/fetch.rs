@@ -9,11 +9,10 @@
 //! - A value is stored only in rows that still have its reference. Erasing a row removes the
 //!   reference, so a download that was under way cannot undo a `forget`. Enforced by `store`.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::CLOSED_CODE;
+use consortium_api::ProblemCode;
 use consortium_client::AskError;
 use consortium_client::confidential::Fetched;
 use consortium_client::entries::Breach;
@@ -43,11 +42,7 @@ const ATTEMPTS_UNTIL_GONE: i32 = 6;
 const ATTEMPTS_FOR_FIELDS: i32 = 17;
 const GONE: &str = "the members no longer have the forgettable value";
 
-pub(super) async fn run(
-    plan: &Plan<'_>,
-    signals: &Signals,
-    client: &Client,
-) -> Result<Infallible, Halt> {
+pub(super) async fn run(plan: &Plan<'_>, signals: &Signals, client: &Client) -> Result<!, Halt> {
     let due = "SELECT number, space, stored_key, reference, attempts FROM consortium.wanted
         WHERE due_at <= now() ORDER BY due_at LIMIT 256";
     let wait = "SELECT extract(epoch FROM min(due_at) - now())::float8 FROM consortium.wanted";
@@ -144,7 +139,9 @@ async fn fetch(
         }
         Ok(Fetched::Forgotten) => Some(FORGOTTEN),
         Ok(Fetched::Absent) if is_late => Some(GONE),
-        Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE && is_late => Some(GONE),
+        Err(AskError::Problem(problem)) if problem.code == ProblemCode::Closed && is_late => {
+            Some(GONE)
+        }
         Ok(_) | Err(_) => return Ok(false),
     };
 
@@ -158,7 +155,7 @@ async fn fetch(
     Ok(true)
 }
 
-/// Like [`fetch`], for the erasable fields of the `record` that `reference` describes.
+/// Fetches the erasable fields of the `record` that `reference` describes.
 async fn fetch_fields(
     plan: &Plan<'_>,
     table: Table<'_>,

@@ -33,11 +33,10 @@ mod terms;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consortium_api::{DetailedEvent, SignerEntry};
+use consortium_api::{Event, SignerEntry};
 use consortium_application::records::{Query, Range, TABLES};
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::{AskError, ClientError, Page};
@@ -51,7 +50,7 @@ pub(super) use self::columns::COLUMNS_TRIGGER;
 use self::copies::Copies;
 use self::outbox::Outbox;
 pub use self::state::table_for;
-use super::{Plan, recent};
+use super::{Plan, migrate, recent};
 use crate::Halt;
 use crate::halt::plain;
 
@@ -144,7 +143,10 @@ impl<'a> Sql<'a> {
 
         rights::require_ownership(client).await?;
         let mut copies = Copies::open(plan, client, saved, &now, member.clone()).await?;
-        agreements::set_up(client, &mut copies.saved).await?;
+        if migrate::agreements(client).await? {
+            copies.saved.are_agreements_stale = true;
+            copies.saved.save(client).await?;
+        }
         let outbox = Outbox::open(plan, client, &now, member, &copies.saved).await?;
         // `upkeep` reports the problems that remain.
         rights::review(client, plan.report, outbox.is_some()).await?;
@@ -171,12 +173,12 @@ impl<'a> Sql<'a> {
     }
 
     /// Takes the next event, and returns whether it should be committed soon.
-    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+    pub(super) async fn take(&mut self, event: &Event) -> Result<bool, Halt> {
         let settles = self
             .outbox
             .as_mut()
             .is_some_and(|outbox| outbox.take(event));
-        self.plan.ledger.include(event.event.height);
+        self.plan.ledger.include(event.height);
         Ok(self.copies.take(event).await? || settles)
     }
 
@@ -262,7 +264,7 @@ pub(super) fn expect_tasks(plan: &Plan<'_>, sql: Option<&Sql<'_>>) {
 }
 
 /// Runs the tasks that work beside the writer. Their errors never stop the copies.
-pub(super) async fn work(plan: &Plan<'_>, signals: &Signals) -> Infallible {
+pub(super) async fn work(plan: &Plan<'_>, signals: &Signals) -> ! {
     tokio::select! {
         never = outbox::send(plan, signals), if plan.sql.has_outbox => never,
         never = upkeep::run(plan, signals) => never,
@@ -300,7 +302,7 @@ async fn own_signer(plan: &Plan<'_>) -> Option<SignerEntry> {
         .map(|entry| (*entry).clone())
 }
 
-/// Like [`problem_of`], for a failed read. A writer can make the members refuse a read for ever,
+/// Returns why a read was refused. A writer can make the members refuse a read for ever,
 /// for example by closing the key, and that must not stop the copies.
 fn problem_of_read(error: AskError) -> Result<String, Halt> {
     if let AskError::Problem(problem) = error {

@@ -21,9 +21,9 @@ use super::private::{MARKS, erasable_fields, without};
 use super::row::{Row, key_text};
 use super::state::Space;
 use crate::Halt;
+use crate::apply::alter::is_referenced;
 use crate::apply::copy::with_suffix;
 use crate::apply::fault::{Fault, Trouble, is_conflict, summary, without_values};
-use crate::apply::migrate::is_referenced;
 use crate::apply::skipped;
 use crate::connect::{qualified, quoted};
 use crate::halt::plain;
@@ -449,7 +449,7 @@ impl Table<'_> {
             .await
     }
 
-    /// Like [`Table::erase`], for the history.
+    /// Removes the erased values from the versions in the history.
     pub(super) async fn erase_history(self, erased: Erased<'_>, why: &str) -> Result<(), Trouble> {
         let scope = format!("space = {}", self.literal());
         self.erase_with(HISTORY, &scope, "is_deleted", erased, why)

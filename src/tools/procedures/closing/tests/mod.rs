@@ -2,8 +2,6 @@
 
 mod consent;
 
-use std::convert::Infallible;
-
 use consortium_application::records::{Operation, Query, Range, Rules, SpaceChange, Who, stand_in};
 use consortium_blocks::GENESIS_VERSION;
 use consortium_client::entries::{Content, Entries};
@@ -22,7 +20,7 @@ struct Runs {
     /// because they depend on the work in each block.
     steps: Vec<Step>,
     events: Vec<Event>,
-    result: Result<Outcome, Error<Infallible>>,
+    result: Result<Outcome, Error<!>>,
 }
 
 impl Runs {
@@ -224,6 +222,7 @@ async fn each_state_of_a_closing_has_one_next_step() {
     };
     let usual = State {
         closing: Some(sample.clone()),
+        is_writable: true,
         owner: Some(Who::Member(format!("{},bob", me.name))),
         location: Some(
             open_books(&scene.archive(0), Access::Read)
@@ -235,7 +234,7 @@ async fn each_state_of_a_closing_has_one_next_step() {
     let decide_after = |change: &dyn Fn(&mut State), taken: &[Step]| {
         let mut state = usual.clone();
         change(&mut state);
-        decision::next_step::<Infallible>(&state, &History::of(taken.to_vec(), Vec::new()))
+        decision::next_step::<!>(&state, &History::of(taken.to_vec(), Vec::new()))
     };
     let decide = |change: &dyn Fn(&mut State), taken: &[Step]| {
         decide_after(
@@ -366,6 +365,14 @@ async fn each_state_of_a_closing_has_one_next_step() {
     let closed = |state: &mut State| closing_of(state).phase = Phase::Closed;
     sample.phase = Phase::Closed;
     assert_decides(decide(&ready, &copying), step(Step::Drop));
+    let dropped_on_old_format = |state: &mut State| {
+        closed(state);
+        state.is_writable = false;
+    };
+    assert_decides(
+        decide(&dropped_on_old_format, &copying[..1]),
+        step(Step::CopyPages),
+    );
     assert_decides(decide(&dropping, &copying), step(Step::Drop));
     assert_decides(
         decide(&closed, &copying),
@@ -437,9 +444,9 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long: it interrupts every step of several closings"]
 async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
-    // From format 6, the first owner need not come back, which a system test covers.
-    let scene = Scene::of_format(2, 5).await;
+    let scene = Scene::start(2).await;
     let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
     scene.create_space("joint/", false).await;
     for key in ["joint/a/1", "joint/b/1"] {
@@ -471,7 +478,7 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     assert_eq!(runs.steps, steps);
     runs.closed();
 
-    // Otherwise the first owner freezes nothing, and must come back for its copy.
+    // Otherwise the first owner freezes nothing. Its request counts as its consent.
     let runs = scene.close(scene.options(0, "joint/b/")).await;
     assert_eq!(runs.steps, [scene.freeze()]);
     let owners = names[1..].to_vec();
@@ -482,7 +489,7 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
         runs.steps,
         [vec![scene.freeze()], scene.copying(1)].concat()
     );
-    assert!(matches!(runs.result, Ok(Outcome::WaitingForMembers(_))));
+    runs.closed();
 
     let mut borrowing = scene.options(0, "joint/b/");
     borrowing.archive = Some(scene.archive(1));
