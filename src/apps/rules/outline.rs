@@ -66,6 +66,31 @@ pub enum Term {
     Other(Vec<Term>),
 }
 
+impl Term {
+    /// Returns the expressions directly within this one.
+    pub fn operands(&self) -> &[Self] {
+        match self {
+            Self::Field(operand, _)
+            | Self::Has(operand, _)
+            | Self::Not(operand)
+            | Self::Signed(operand)
+            | Self::Lookup { key: operand, .. } => std::slice::from_ref(operand),
+            Self::Equal(pair) | Self::Order(pair) | Self::In(pair) | Self::Loop(pair) => &pair[..],
+            Self::Conditional(parts) => &parts[..],
+            Self::List(all) | Self::And(all) | Self::Or(all) | Self::Other(all) => all,
+            Self::Null
+            | Self::Bool(_)
+            | Self::Text(_)
+            | Self::Number
+            | Self::Failure
+            | Self::Old
+            | Self::New
+            | Self::Changes
+            | Self::Variable(_) => &[],
+        }
+    }
+}
+
 /// Returns the outline of each rule of `set`, which belongs to the space with the prefix `space`.
 /// The outline of `onForget(condition)` is that of its condition.
 pub fn outline(set: &RuleSet, space: &[u8]) -> Vec<Term> {

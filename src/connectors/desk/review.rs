@@ -15,7 +15,7 @@ use crate::problem::Problem;
 use crate::spaces::Book;
 
 /// Returns a space or field that the settings protect, but that does not fit the rulebook.
-pub(crate) fn unknown_name<'c>(config: &'c Config, book: &Book) -> Option<&'c String> {
+pub(crate) fn unknown_name<'c>(config: &'c Config, book: &'c Book) -> Option<&'c String> {
     let unhideable = config
         .groups
         .values()

@@ -17,13 +17,27 @@ pub(crate) struct Book {
     pub(crate) text: Bytes,
     /// For each space, what its rules look at.
     inputs: BTreeMap<String, BTreeSet<Input>>,
+    /// For each `SPACE.FIELD`, the fields that are derived from it, in the same form.
+    derived: BTreeMap<String, Vec<String>>,
 }
 
 impl Book {
     pub(crate) fn new(rulebook: Rulebook, text: Bytes) -> Self {
         let spaces = rulebook.spaces().iter();
         let inputs = spaces.map(|space| (space.name.clone(), inputs_of(&rulebook, space)));
+
+        let path = |(space, field): (&str, &str)| format!("{space}.{field}");
+        let mut derived = BTreeMap::new();
+        for space in rulebook.spaces() {
+            for field in &space.fields {
+                let fields = rulebook.derived_from(&space.name, &field.name);
+                let paths = fields.into_iter().map(path).collect();
+                derived.insert(path((&space.name, &field.name)), paths);
+            }
+        }
+
         Self {
+            derived,
             inputs: inputs.collect(),
             rulebook: Some(rulebook),
             text,
@@ -53,6 +67,10 @@ impl Book {
 
     pub(crate) fn inputs_of(&self, name: &str) -> impl Iterator<Item = &Input> {
         self.inputs.get(name).into_iter().flatten()
+    }
+
+    pub(crate) fn derived_from(&self, path: &str) -> &[String] {
+        self.derived.get(path).map_or(&[], Vec::as_slice)
     }
 
     /// Returns a digest of all that the rows of `space` depend on. A record's private fields and

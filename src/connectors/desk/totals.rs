@@ -56,6 +56,7 @@ impl Totals {
         self.count += 1;
         for (index, field) in numeric_fields(space).enumerate() {
             let value = match row.fields().and_then(|fields| fields.get(&field.name)) {
+                _ if row.is_in_breach() => None,
                 Some(Json::Number(digits)) => Decimal::parse(digits),
                 None if is_missing(row, field) => None,
                 None | Some(Json::Null) => continue,
@@ -111,5 +112,32 @@ impl Totals {
         let sums = numeric_fields(view.space()).zip(&self.sums);
         let shown = sums.filter(|(field, _)| view.shows(&field.name));
         shown.map(|(field, sum)| (field.name.clone(), *sum))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_rulebook::Rulebook;
+
+    use super::*;
+    use crate::access::rights::Right;
+    use crate::spaces::Book;
+
+    #[test]
+    fn a_sum_is_left_out_while_one_of_its_records_is_in_breach() {
+        let text = "[spaces.bills]\nowner = 'alice'\nfields.net = 'integer'";
+        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
+        let grant = toml::from_str("read = ['*']").unwrap();
+        let view = View::new(&grant, Right::Read, &book, "bills").unwrap();
+
+        let good = Row::with_fields(Json::parse(br#"{"net":7}"#).unwrap());
+        let mut bad = good.clone();
+        bad.key = "bills/2".into();
+        bad.breach = Some("the sum is below 5".into());
+
+        assert_eq!(Totals::of([&good], view.space()).show(&view)["net"], "7");
+        let totals = Totals::of([&good, &bad], view.space());
+        assert!(totals.show(&view).is_empty());
+        assert_eq!(totals.blocked_by(&view)["net"], "2");
     }
 }

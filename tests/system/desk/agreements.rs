@@ -268,6 +268,17 @@ async fn two_different_people_approve_what_they_saw() {
     );
     let shown = pharmacist.get(&path).await.unwrap();
     assert_eq!(shown["lapsed_approvals"], json!(["Pharmacist"]));
+
+    // Only a person's file has their name, so deleting that erases it here too.
+    let person = pharmacist.get("/v1/me").await.unwrap()["person"].take();
+    let file = format!("bob/desk/people/{}.json", text(&person));
+    let file = world.place.path(&file);
+    let saved = std::fs::read(&file).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    let shown = director.get(&path).await.unwrap();
+    assert_eq!(shown["lapsed_approvals"], json!([person]));
+    std::fs::write(&file, saved).unwrap();
+
     assert_eq!(
         pharmacist.decide(&id, "accept").await.unwrap()["state"],
         "executed"

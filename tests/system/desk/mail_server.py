@@ -31,7 +31,8 @@ class Mailboxes:
 
     async def handle_DATA(self, _server: SMTP, _session: Session, envelope: Envelope) -> str:
         if Path("refuse.DATA").exists():
-            return "554 5.2.252 sender denied"
+            # Exchange Online says this if the mailbox of the sender is full.
+            return "554 5.2.2 mailbox full"
         content = envelope.original_content or b""
         message = email.message_from_bytes(content, policy=email.policy.default)
         line = {"to": envelope.rcpt_tos, "headers": dict(message), "body": message.get_content()}

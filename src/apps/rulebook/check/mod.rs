@@ -8,6 +8,7 @@ mod actions;
 mod cases;
 mod formulas;
 mod operations;
+mod private_keys;
 mod rules;
 mod shapes;
 mod tokens;

@@ -7,6 +7,7 @@ use consortium_application::records::{Keep, Who};
 use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, Rule, Term, outline};
 
+use super::private_keys::has_private_key;
 use super::shapes::{Analysis, Notes, Write, can_sign};
 use super::types::simplify;
 use super::{Finding, Report};
@@ -20,6 +21,12 @@ const KEY_IN_PRIVATE_RULE: &str = "uses a private field, so it cannot name a key
 
 const PRIVATE_ERASURE_RULE: &str =
     "is about erasure, which the members decide, so it cannot use a private field";
+
+const PRIVATE_KEY: &str = "builds a key from a private field, which the member that is asked for \
+    that key would see. Use an ordinary field, or put the looked-up value into the rule";
+
+const NO_COMMON_READER: &str = "uses private fields that have no reader in common, so nobody may \
+    be able to check it. Split the rule, or give them a common reader";
 
 pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     let set = &space.whole_rules;
@@ -48,6 +55,12 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         }
         if is_private && rule.is_for_forget() {
             notes.mistakes.push(PRIVATE_ERASURE_RULE.into());
+        }
+        if has_private_key(book, space, term) {
+            notes.mistakes.push(PRIVATE_KEY.into());
+        }
+        if lacks_common_reader(space, rule) {
+            notes.mistakes.push(NO_COMMON_READER.into());
         }
         notes.doubts.extend(signer_doubts(book, &signers));
         let simplified = simplify(space, rule);
@@ -189,14 +202,6 @@ fn other_warnings(space: &Space, rule: &Rule) -> Vec<String> {
     if rule.is_for_forget() && !keeps_erasable {
         found.push(format!(
             "rule \"{}\" is about erasure, so it needs a forgettable space that keeps all versions",
-            rule.message()
-        ));
-    }
-
-    if lacks_common_reader(space, rule) {
-        found.push(format!(
-            "rule \"{}\" uses private fields that have no reader in common, so nobody may be able \
-             to check it. Split the rule, or give them a common reader",
             rule.message()
         ));
     }

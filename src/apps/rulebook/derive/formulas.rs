@@ -7,6 +7,7 @@ use consortium_application::records::unstable::{Measure, Total};
 
 use super::Flaw;
 use super::names::{Expanded, Input, Names, Purpose};
+use crate::book::Rulebook;
 use crate::compile::literal;
 use crate::field::{Derivation, Field, Kind};
 use crate::private::PrivateRule;
@@ -75,6 +76,43 @@ impl Space {
         self.settings.mode == Mode::Once
             || field.is_fixed && !field.is_optional
             || formulas.any(|formula| formula.field == name && formula.has_kept_inputs)
+    }
+}
+
+impl Rulebook {
+    /// Returns the fields, each with its space, that a formula or a default derives from the field
+    /// `name` of `space`. That can be through other fields, references and totals.
+    pub fn derived_from<'a>(&'a self, space: &'a str, name: &'a str) -> Vec<(&'a str, &'a str)> {
+        let mut found = vec![(space, name)];
+        let mut next = 0;
+        while let Some(&source) = found.get(next) {
+            for space in self.spaces() {
+                for formula in &space.formulas {
+                    let derived = (space.name.as_str(), formula.field.as_str());
+                    let mut inputs = formula.inputs.iter();
+                    if inputs.any(|input| self.reveals(input, source)) && !found.contains(&derived)
+                    {
+                        found.push(derived);
+                    }
+                }
+            }
+            next += 1;
+        }
+        found.split_off(1)
+    }
+
+    /// Returns whether `input` is the field `name` of `space`, or a total that uses it.
+    fn reveals(&self, input: &Input, (space, name): (&str, &str)) -> bool {
+        if !input.is_total {
+            return input.space == space && input.name == name;
+        }
+
+        let owners = self.spaces().iter().filter(|own| own.name == input.space);
+        owners.flat_map(|own| &own.totals).any(|total| {
+            total.name == input.name
+                && total.source == space
+                && total.inputs.iter().any(|field| field == name)
+        })
     }
 }
 

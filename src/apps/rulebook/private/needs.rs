@@ -46,43 +46,29 @@ impl Needs {
 
     /// Adds the needs of `term`. Unless it `is_used_whole`, it is only compared with `null`, or one
     /// of its fields is selected.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the others only have operands"
+    )]
     fn visit(&mut self, term: &Term, is_used_whole: bool) {
-        let operands = match term {
+        match term {
             Term::Old => {
                 self.old = true;
                 self.whole_old |= is_used_whole;
-                return;
             }
-            Term::New => {
-                self.whole_new |= is_used_whole;
-                return;
-            }
-            Term::Changes => {
-                self.changes = true;
-                return;
-            }
-            Term::Lookup { key, .. } => {
-                self.whole_others |= is_used_whole;
-                std::slice::from_ref(&**key)
-            }
+            Term::New => self.whole_new |= is_used_whole,
+            Term::Changes => self.changes = true,
+            Term::Lookup { .. } => self.whole_others |= is_used_whole,
             Term::Field(record, _) | Term::Has(record, _) => return self.visit(record, false),
-            Term::Equal(sides) => match &**sides {
-                [record, Term::Null] | [Term::Null, record] => return self.visit(record, false),
-                sides => &sides[..],
-            },
-            Term::Not(operand) | Term::Signed(operand) => std::slice::from_ref(&**operand),
-            Term::Order(pair) | Term::In(pair) | Term::Loop(pair) => &pair[..],
-            Term::Conditional(parts) => &parts[..],
-            Term::List(all) | Term::And(all) | Term::Or(all) | Term::Other(all) => all,
-            Term::Null
-            | Term::Bool(_)
-            | Term::Text(_)
-            | Term::Number
-            | Term::Failure
-            | Term::Variable(_) => &[],
-        };
+            Term::Equal(sides) => {
+                if let [record, Term::Null] | [Term::Null, record] = &**sides {
+                    return self.visit(record, false);
+                }
+            }
+            _ => {}
+        }
 
-        for operand in operands {
+        for operand in term.operands() {
             self.visit(operand, true);
         }
     }

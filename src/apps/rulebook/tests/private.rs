@@ -287,8 +287,8 @@ fn the_rules_of_a_group_are_frozen() {
 }
 
 #[test]
-fn a_rule_whose_fields_have_no_common_reader_gets_a_warning() {
-    for (readers, has_warning) in [("['bob']", true), ("['bob', 'holder']", false)] {
+fn a_rule_whose_fields_have_no_common_reader_is_refused() {
+    for (readers, is_refused) in [("['bob']", true), ("['bob', 'holder']", false)] {
         let text = format!(
             "[spaces.packs]
             owner = 'alice'
@@ -300,8 +300,47 @@ fn a_rule_whose_fields_have_no_common_reader_gets_a_warning() {
         );
         let report = super::checked(&text);
 
-        let mut messages = report.warnings.iter().map(|found| &found.message);
+        let mut messages = report.problems.iter().map(|found| &found.message);
         let is_found = messages.any(|message| message.contains("no reader in common"));
-        assert_eq!(is_found, has_warning, "{report:?}");
+        assert_eq!(is_found, is_refused, "{report:?}");
+    }
+}
+
+#[test]
+fn a_rule_that_builds_a_key_from_a_private_value_is_refused() {
+    for (rule, is_refused) in [
+        ("new.cents <= TARIFF(new.kind).cents", false),
+        ("new.illness != \"\" && TARIFF(new.kind) != null", false),
+        ("TARIFF((old == null ? new.kind : old.kind)) != null", false),
+        ("TARIFF(TARIFF(new.kind).next) != null", false),
+        ("[new.kind].all(name, TARIFF(name) != null)", false),
+        ("new.cents <= TARIFF(new.illness).cents", true),
+        ("old == null || TARIFF(old.illness) != null", true),
+        (
+            "TARIFF((new.illness == \"flu\" ? \"a\" : \"b\")) != null",
+            true,
+        ),
+        ("TARIFF(new[new.kind]) != null", true),
+        ("TARIFF(TARIFF(new.kind).code) != null", true),
+        ("[new.illness].all(name, TARIFF(name) != null)", true),
+    ] {
+        let rule = rule.replace("TARIFF(", "get(\"tariffs/\" + ");
+        let report = super::checked(&format!(
+            "[spaces.tariffs]
+            owner = 'alice'
+            fields.cents = 'integer'
+            fields.next = 'text'
+            fields.code = {{ type = 'text', readers = ['alice'] }}
+            [spaces.claims]
+            owner = 'alice'
+            fields.cents = 'integer'
+            fields.kind = 'text'
+            fields.illness = {{ type = 'text', readers = ['alice'] }}
+            rules.covered = '{rule}'"
+        ));
+
+        let mut messages = report.problems.iter().map(|found| &found.message);
+        let is_found = messages.any(|message| message.contains("builds a key"));
+        assert_eq!(is_found, is_refused, "{rule}: {report:?}");
     }
 }

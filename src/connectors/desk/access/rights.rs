@@ -104,11 +104,11 @@ impl Grant {
             None => Ok(()),
         };
 
-        let whole = || unless_hidden(self.hidden_in(name).next());
+        let whole = || unless_hidden(self.hidden_in(book, name).next());
         let no_hidden_input = || {
             unless_used(
                 book.inputs_of(name)
-                    .find_map(|input| self.hidden_input(input)),
+                    .find_map(|input| self.hidden_input(book, input)),
             )
         };
         let verdicts = || {
@@ -130,12 +130,12 @@ impl Grant {
         }
     }
 
-    /// Returns an entry of `hide` that names no field, or a field that the records' keys show.
-    pub(crate) fn unhideable(&self, book: &Book) -> Option<&String> {
+    /// Returns a hidden field that does not exist, or that the records' keys show.
+    pub(crate) fn unhideable<'a>(&'a self, book: &'a Book) -> Option<&'a String> {
         // Before the first rulebook, the settings may name the fields that it will have.
         book.rulebook.as_ref()?;
 
-        self.hide.iter().find(|path| {
+        self.hidden(book).find(|path| {
             let Some((space, field)) = field_at(path, book) else {
                 return true;
             };
@@ -144,10 +144,20 @@ impl Grant {
         })
     }
 
-    /// Returns the entries of `hide` for the space `name`.
-    pub(super) fn hidden_in(&self, name: &str) -> impl Iterator<Item = &String> {
-        self.hide
-            .iter()
+    /// Returns the entries of `hide`, and the fields that would reveal them by being derived from
+    /// them.
+    fn hidden<'a>(&'a self, book: &'a Book) -> impl Iterator<Item = &'a String> {
+        let derived = self.hide.iter().flat_map(|path| book.derived_from(path));
+        self.hide.iter().chain(derived)
+    }
+
+    /// Returns the hidden fields of the space `name`.
+    pub(super) fn hidden_in<'a>(
+        &'a self,
+        book: &'a Book,
+        name: &str,
+    ) -> impl Iterator<Item = &'a String> {
+        self.hidden(book)
             .filter(move |path| name == ALL_SPACES || split(path).0 == name)
     }
 
@@ -156,19 +166,19 @@ impl Grant {
         all.into_iter().any(|granted| covers(granted, name))
     }
 
-    fn hidden_input(&self, input: &Input) -> Option<&String> {
+    fn hidden_input<'a>(&'a self, book: &'a Book, input: &Input) -> Option<&'a String> {
         match input {
             Input::Existence { .. } => None,
-            Input::Field { space, field } => {
-                self.hidden_in(space).find(|path| split(path).1 == field)
-            }
-            Input::Record { space } => self.hidden_in(space).next(),
+            Input::Field { space, field } => self
+                .hidden_in(book, space)
+                .find(|path| split(path).1 == field),
+            Input::Record { space } => self.hidden_in(book, space).next(),
             Input::OtherChanges => self.hide.first(),
         }
     }
 
-    fn hidden_public_field(&self, book: &Book) -> Option<&String> {
-        self.hide.iter().find(|path| {
+    fn hidden_public_field<'a>(&'a self, book: &'a Book) -> Option<&'a String> {
+        self.hidden(book).find(|path| {
             field_at(path, book)
                 .is_some_and(|(space, field)| space.is_enforced() && !field.is_private())
         })

@@ -5,7 +5,6 @@
 //! the writer has named.
 
 use std::collections::BTreeSet;
-use std::slice;
 
 use consortium_application::records::unstable::is_total_key;
 use consortium_rulebook::{Field, Kind, Rulebook, Space, has_kind};
@@ -90,42 +89,34 @@ fn has_reference(field: &Field) -> bool {
 }
 
 impl Search<'_> {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the others only have operands"
+    )]
     fn visit(&mut self, term: &Term, usage: Usage<'_>) {
-        let operands = match term {
+        match term {
             // After a set, `new` also has the stored fields that the writer has not given.
-            Term::Old | Term::New => return self.add(&self.space.name, usage),
+            Term::Old | Term::New => self.add(&self.space.name, usage),
             Term::Changes => {
                 self.inputs.insert(Input::OtherChanges);
-                return;
             }
-            Term::Lookup { key, prefixes } => {
+            Term::Lookup { prefixes, .. } => {
                 for prefix in prefixes {
                     self.add_lookup(prefix, usage);
                 }
-                slice::from_ref(&**key)
             }
             Term::Field(record, name) | Term::Has(record, name) => {
                 return self.visit(record, Usage::Field(name));
             }
-            Term::Equal(sides) => match &**sides {
-                [record, Term::Null] | [Term::Null, record] => {
+            Term::Equal(sides) => {
+                if let [record, Term::Null] | [Term::Null, record] = &**sides {
                     return self.visit(record, Usage::Existence);
                 }
-                sides => &sides[..],
-            },
-            Term::Not(operand) | Term::Signed(operand) => slice::from_ref(&**operand),
-            Term::Order(pair) | Term::In(pair) | Term::Loop(pair) => &pair[..],
-            Term::Conditional(parts) => &parts[..],
-            Term::List(all) | Term::And(all) | Term::Or(all) | Term::Other(all) => all,
-            Term::Null
-            | Term::Bool(_)
-            | Term::Text(_)
-            | Term::Number
-            | Term::Failure
-            | Term::Variable(_) => &[],
-        };
+            }
+            _ => {}
+        }
 
-        for operand in operands {
+        for operand in term.operands() {
             self.visit(operand, Usage::Whole);
         }
     }

@@ -77,7 +77,7 @@ impl<'b> View<'b> {
         grant.decide(right, book, name)?;
 
         let mut fields = Vec::from_iter(&space.fields);
-        for path in grant.hidden_in(name) {
+        for path in grant.hidden_in(book, name) {
             fields.retain(|field| field.name != split(path).1);
         }
         Ok(Self {
@@ -238,5 +238,37 @@ mod tests {
 
         row.body = Body::Text(r#"{"sum":7,"sum":7}"#.into());
         assert_eq!(view.of(&row).text(), None);
+    }
+
+    #[test]
+    fn a_field_that_is_derived_from_a_hidden_one_is_hidden_too() {
+        let text = "edition = 2
+            [spaces.orders]
+            owner = 'alice'
+            fields.site = { type = 'text', fixed = true }
+            fields.net = { type = 'integer', fixed = true }
+            fields.tax = { type = 'integer', computed = 'net * 2' }
+            fields.gross = { type = 'integer', computed = 'tax + 1' }
+            totals.billed = { sum = 'bills.amount', by = 'order' }
+            [spaces.bills]
+            owner = 'alice'
+            fields.order = { refers_to = 'orders', fixed = true }
+            fields.amount = { type = 'integer', fixed = true }
+            fields.site = { type = 'text', computed = 'order.site' }
+            fields.cap = { type = 'integer', computed = 'order.gross' }
+            fields.before = { type = 'integer', computed = 'order.billed' }";
+        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
+
+        for (hidden, space, visible) in [
+            ("orders.net", "orders", "site"),
+            ("orders.tax", "orders", "site net"),
+            ("orders.net", "bills", "order amount site before"),
+            ("bills.amount", "bills", "order site cap"),
+        ] {
+            let grant = toml::from_str(&format!("read = ['*']\nhide = ['{hidden}']")).unwrap();
+            let view = View::new(&grant, Right::Read, &book, space).unwrap();
+            let names = Vec::from_iter(view.fields().map(|field| field.name.as_str()));
+            assert_eq!(names.join(" "), visible, "{space} without {hidden}");
+        }
     }
 }

@@ -18,9 +18,12 @@ pub(super) struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// Returns `None` if `row` has no readable record.
+    /// Returns `None` if `row` has no readable record, or one that is in breach.
     pub(super) fn of(action: &'a Action, row: &Row, book: &'a Book, now_s: u64) -> Option<Self> {
-        row.fields()?;
+        if row.fields().is_none() || row.is_in_breach() {
+            return None;
+        }
+
         let mut facts = Self {
             action,
             book,
@@ -38,6 +41,7 @@ impl<'a> Facts<'a> {
     pub(super) fn add_record(&mut self, key: Bytes, row: Option<&Row>) {
         let mut view = View::Unknown;
         if let Some(row) = row
+            && !row.is_in_breach()
             && let Some(inputs) = self.action.inputs.get(self.book.name_for(&key))
         {
             view = View::Value {
@@ -111,5 +115,32 @@ impl Desk {
             }
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_rulebook::Rulebook;
+
+    use super::*;
+
+    #[test]
+    fn a_record_in_breach_opens_no_action_and_gives_none_its_values() {
+        let text = r#"
+            [spaces.bills]
+            owner = "alice"
+            fields.status = { one_of = ["due", "paid"] }
+            actions.pay = { by = ["alice"], when = 'status == "due"', sets.status = "paid" }
+        "#;
+        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
+        let pay = &book.spaces()[0].actions[0];
+        let mut row = Row::with_fields(Json::parse(br#"{"status":"due"}"#).unwrap());
+        row.key = "bills/1".into();
+        let mut facts = Facts::of(pay, &row, &book, 0).unwrap();
+
+        row.breach = Some("the total is too high".into());
+        assert!(Facts::of(pay, &row, &book, 0).is_none());
+        facts.add_record("bills/2".into(), Some(&row));
+        assert_eq!(facts.known.others[&b"bills/2"[..]].1, View::Unknown);
     }
 }

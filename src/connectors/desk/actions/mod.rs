@@ -157,6 +157,10 @@ impl Desk {
         }
 
         let row = Row::of(entry, prepared.space);
+        if row.is_in_breach() {
+            let message = "this record breaks a private rule, so correct it first";
+            return Err(book.locate(Code::Rule.because(message), &key));
+        }
         if self.availability(prepared.action, &row, &book).await? == Availability::Unavailable {
             let message = format!(
                 "'{}' is not open to {} on this record",

@@ -102,11 +102,8 @@ impl Recount<'_> {
 
             let sum = groups.entry(group.as_bytes().to_vec()).or_insert(Some(0));
             let record = only_fields(row, inputs);
-            if row
-                .hidden_fields
-                .iter()
-                .any(|field| inputs.contains(&field.name))
-            {
+            let mut hidden = row.hidden_fields.iter();
+            if row.is_in_breach() || hidden.any(|field| inputs.contains(&field.name)) {
                 *sum = None;
             } else if let Some(before) = *sum {
                 let share = share_in(self.declared, &row.key, record.as_bytes());

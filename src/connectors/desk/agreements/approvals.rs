@@ -21,7 +21,8 @@ pub(super) struct Approvals {
     /// The digest of the terms that the approvers were shown.
     pub(super) digest: Option<Digest>,
     pub(super) by: Vec<Caller>,
-    /// The names of those who had approved before a record changed, and have not approved again.
+    /// Those who had approved before a record changed, and have not approved again. These are
+    /// their names on the ledger, so that an erased person's real name is not kept here.
     pub(super) lapsed: BTreeSet<String>,
 }
 
@@ -32,7 +33,7 @@ struct Saved {
     /// How often each approver had been signed out by the operator, by their subjects.
     sign_outs: BTreeMap<String, u64>,
     #[serde(default)]
-    lapsed: BTreeSet<String>,
+    lapsed_people: BTreeSet<String>,
 }
 
 impl Approvals {
@@ -46,14 +47,14 @@ impl Approvals {
         self.by
             .retain(|earlier| earlier.identity.is_comparable_with(&caller.identity));
         self.by.push(caller.clone());
-        self.lapsed.remove(&caller.name);
+        self.lapsed.remove(&caller.identity.person);
     }
 
     /// Lets these approvals lapse unless they were given for the terms with `digest`.
     pub(super) fn keep_only_for(&mut self, digest: Digest) {
         if self.digest.is_some_and(|approved| approved != digest) {
-            let names = self.by.drain(..).map(|approver| approver.name);
-            self.lapsed.extend(names);
+            let people = self.by.drain(..).map(|approver| approver.identity.person);
+            self.lapsed.extend(people);
         }
     }
 }
@@ -80,14 +81,14 @@ impl Desk {
         Ok(Approvals {
             digest: saved.digest,
             by,
-            lapsed: saved.lapsed,
+            lapsed: saved.lapsed_people,
         })
     }
 
     pub(super) async fn save_approvals(&self, id: &Digest, all: Approvals) -> Result<(), Problem> {
         let mut saved = Saved {
             digest: all.digest,
-            lapsed: all.lapsed,
+            lapsed_people: all.lapsed,
             ..Saved::default()
         };
         for approver in all.by {

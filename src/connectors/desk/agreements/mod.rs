@@ -107,7 +107,11 @@ impl Desk {
                 .into_iter()
                 .map(|approver| approver.name)
                 .collect(),
-            lapsed_approvals: approvals.lapsed,
+            lapsed_approvals: approvals
+                .lapsed
+                .into_iter()
+                .map(|person| self.files.resolve(&person).unwrap_or(person))
+                .collect(),
             may_decide,
             may_reject: case.is_undecided() && self.may_reject(caller, &book, &case),
             obstacle,

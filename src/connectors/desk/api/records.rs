@@ -104,7 +104,7 @@ pub(crate) struct Records {
     /// The exact sum of each numeric field. A sum that needs more than 38 digits is left out.
     pub(crate) totals: BTreeMap<String, String>,
     /// The fields whose sums are left out, because they have too many digits, a value is not a
-    /// number, or the desk lacks a private value that its company may read.
+    /// number, a record is in breach, or the desk lacks a private value that its company may read.
     pub(crate) totals_left_out: Vec<String>,
     /// For such a field, the key of one record whose value cannot be added. A filter can skip it.
     pub(crate) totals_blocked_by: BTreeMap<String, String>,

@@ -86,9 +86,11 @@ impl<'a> Server<'a> {
 
         // The library itself refuses an address whose letters the server does not support.
         let reason = error.to_string();
-        if error.is_client() || MAILBOX_CODES.iter().any(|code| reason.contains(code)) {
+        if error.is_client() {
             return Err(Refusal::Address(reason));
         }
+
+        // The error may answer any command, and even a full mailbox can be the sender's.
         let probe = Box::pin(self.refuses_only(&envelope.to()[0]));
         match timeout(RESPONSE_TIME_MAX, probe).await {
             Ok(Ok(true)) => Err(Refusal::Address(reason)),
@@ -96,8 +98,10 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// Compares `address` with the postmaster, whom every domain must have (RFC 5321), because
-    /// servers use the same codes for a wrong address and for a refusal to relay. Nothing is sent.
+    /// Returns whether the server's response to RCPT blames `address`. Nothing is sent.
+    ///
+    /// Servers use the same codes for a wrong address and for a refusal to relay, so it also tries
+    /// the postmaster, whom every domain must have (RFC 5321).
     async fn refuses_only(&self, address: &Address) -> Result<bool, Failure> {
         let postmaster = Address::new("postmaster", address.domain())?;
         let sender = self.config.from.email.clone();
@@ -107,7 +111,12 @@ impl<'a> Server<'a> {
         let other = smtp.command(Rcpt::new(postmaster, Vec::new())).await;
         let own = smtp.command(Rcpt::new(address.clone(), Vec::new())).await;
         Connection(smtp).close().await;
-        Ok(other.is_ok() && own.is_err())
+
+        let Err(refusal) = own else {
+            return Ok(false);
+        };
+        let reason = refusal.to_string();
+        Ok(other.is_ok() || MAILBOX_CODES.iter().any(|code| reason.contains(code)))
     }
 
     async fn sign_in(&self) -> Result<AsyncSmtpConnection, Failure> {

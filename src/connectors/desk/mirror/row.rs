@@ -49,7 +49,7 @@ const FORGOTTEN: RecordState = RecordState::Forgotten;
 impl Row {
     pub(crate) fn of(entry: Entry, space: &Space) -> Self {
         let has_erasable_value = has_erasable_value(&entry);
-        let is_unchecked = entry
+        let mut is_unchecked = entry
             .breach
             .as_ref()
             .is_some_and(|breach| breach.is_unchecked);
@@ -61,6 +61,7 @@ impl Row {
                     && let Err(mismatch) = space.check_value(&entry.key, value)
                 {
                     breach = Some(mismatch.message);
+                    is_unchecked = false;
                 }
                 Body::of(value, space)
             }
@@ -146,6 +147,11 @@ impl Row {
 
     pub(crate) fn is_absent(&self) -> bool {
         matches!(self.body, Body::Lacking(ABSENT))
+    }
+
+    /// Returns whether the record is known to break a rule, so that nothing may rely on its values.
+    pub(crate) fn is_in_breach(&self) -> bool {
+        self.breach.is_some() && !self.is_unchecked
     }
 
     /// Returns whether this stands for all records under a prefix that the members have dropped.

@@ -107,7 +107,9 @@ impl Verifier {
     }
 
     pub(super) fn logout_token(&self, token: &str) -> Result<Logout, Invalid> {
-        let claims = self.claims_of_type(token, &["logout+jwt"])?;
+        // The standard only recommends the first type. The event and the absent nonce are what
+        // keeps an ID token from passing.
+        let claims = self.claims_of_type(token, &["logout+jwt", "jwt"])?;
         if !claims["events"][LOGOUT_EVENT].is_object() {
             return Err(Invalid::Claim { name: "events" });
         }
@@ -359,7 +361,10 @@ mod tests {
             ("logout+jwt", json!({"nonce": "n"}), wrong("nonce")),
             ("logout+jwt", json!({"events": {}}), wrong("events")),
             ("logout+jwt", json!({"aud": "app"}), Some(Invalid::Client)),
-            ("JWT", json!({}), Some(Invalid::Format)),
+            ("JWT", json!({}), None),
+            ("JWT", json!({"events": null}), wrong("events")),
+            ("JWT", json!({"nonce": "n"}), wrong("nonce")),
+            ("at+jwt", json!({}), Some(Invalid::Format)),
         ];
         for (media_type, change, expected) in cases {
             let header = json!({"alg": "HS256", "typ": media_type});
