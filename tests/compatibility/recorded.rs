@@ -99,6 +99,12 @@ pub(crate) fn upgrade(place: &Place, expected: &Value) {
 pub(crate) fn needs_upgrade(place: &Place, line: &str) {
     let output = place.run(&words(&format!("{line} --dir ledger")));
     assert_error(&err(&output), "needs_upgrade");
+
+    place.until("a warning of that", || {
+        let status = place.run(&words("status --dir ledger -o json"));
+        let status = String::from_utf8_lossy(&status.stdout);
+        status.contains(r#""needs_upgrade""#).then_some(())
+    });
 }
 
 /// Stops the members once they agree, and replays the old and the new blocks of one of them.

@@ -193,11 +193,11 @@ fn denied(signer: &PublicKey, space: Option<&Space>) -> NextStep {
 
     next![
         format!(
-            "only {} may write to this space. Sign as a writer {SIGN}, or ask its owner {} to run ",
+            "only {} may write to this space. Sign as a writer {SIGN}, or propose a rulebook with \
+             this writer. Without a rulebook, ask the owner {} to run ",
             writers.join(", "),
             space.owner
         ),
         for_partner(format!("space change {prefix} --add-writers {signer}")),
-        ". If the ledger has a rulebook, propose one with that writer instead",
     ]
 }

@@ -130,8 +130,8 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
         ErrorName::Absent,
         what,
         next![
-            "check the spelling, or write the key with ",
-            on_ledger("submit put KEY VALUE")
+            "check the spelling, or see the keys with ",
+            on_ledger("list")
         ],
     )))
 }

@@ -11,7 +11,8 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::terminal;
 
-const CORRECT: &str = "correct the file. docs/reference/rulebook.md describes its form";
+const CORRECT: &str = "correct the file. docs/reference/rulebook.md describes its form, and \
+                       docs/operate/upgrade.md how to replace one without an edition";
 
 /// Reads and compiles the file. Its text has plain line feeds, so that partners on different
 /// systems propose and approve the same bytes.

@@ -92,7 +92,9 @@ fn help(admission: &Admission, key: &[u8], reason: &Undeclared) -> String {
         if matches!(reason, Undeclared::Proposed { .. }) {
             return "wait for the last approval, which `consortium rulebook show` tells you".into();
         }
-        return "correct the key, or create its space with `consortium space create`".into();
+        return "correct the key, or create its space with `consortium space create`. If the \
+                prefix already has records, see docs/operate/upgrade.md#records-outside-spaces"
+            .into();
     };
 
     match reason {

@@ -23,7 +23,7 @@ use super::SPACES_AGE;
 use super::checks::steps;
 use crate::{AskError, Client, ClientError, Shared, TrustRoot, lock};
 
-const UPGRADE_FORMAT: &str = "have every member run `consortium upgrade consent`";
+const UPGRADE_FORMAT: &str = "have every member run `consortium upgrade consent --dir MEMBER_DIR`";
 const UPGRADE_RULEBOOK: &str = "save the rulebook with `consortium rulebook export`, and have the \
     members approve it with `consortium rulebook propose` and `edition = 2`";
 const UPGRADE_EITHER: &str = "have every member run `consortium upgrade consent`, or adopt a \

@@ -40,6 +40,7 @@ pub(super) mod signed_reply;
 pub(super) mod signers;
 pub(super) mod startup;
 mod upgrade;
+mod upgrade_warnings;
 mod usage;
 mod values;
 mod view_status;

@@ -601,8 +601,8 @@ pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String
     let text = format!("It needs the approval of {}.", missing_in_words(&missing));
     if consent.needs_vote {
         return text
-            + " That includes as many members as a ballot needs, because it relaxes terms, \
-               overrules an owner or changes the edition.";
+            + " That includes as many members as a ballot needs, because it is the first rulebook \
+               of edition 2, relaxes terms or overrules an owner.";
     }
 
     let mut with_vote = consent.clone();

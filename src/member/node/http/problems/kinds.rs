@@ -19,7 +19,8 @@ use super::judge::{Check, Kind, Source};
 use super::resources::{Resources, Use};
 use crate::handle::Parts;
 use crate::http::{
-    blocked_spaces, closed, jobs, peer_warnings, retention, rulebook_warnings, usage,
+    blocked_spaces, closed, jobs, peer_warnings, retention, rulebook_warnings, upgrade_warnings,
+    usage,
 };
 use crate::status::commit_latency::{SLOW, SLOW_PERCENT_MAX};
 use crate::status::members;
@@ -118,6 +119,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::warning("key_rotation", Recorded),
     Kind::warning("closed_books", Recorded),
     Kind::warning("blocked_space", LedgerState(blocked_spaces::warnings)),
+    Kind::warning("needs_upgrade", LedgerState(upgrade_warnings::warnings)),
     Kind::warning("rulebook", LedgerState(rulebook_warnings::warnings)),
     Kind::warning("totals", LedgerState(rulebook_warnings::incomplete_totals)),
     Kind::warning("closing", LedgerState(waiting_closings)),

@@ -1,0 +1,51 @@
+//! Warns if the ledger is so old that clients refuse its writes with `needs_upgrade`.
+
+use consortium_application::records::unstable::DECLARATIONS;
+use consortium_application::records::{Query, RULEBOOK_PARTIES, Range};
+use consortium_blocks::Feature;
+
+use super::records::newest_answer;
+use crate::handle::Parts;
+
+const MOVE: &str = "Have every member run: consortium upgrade consent --dir MEMBER_DIR";
+
+pub(super) fn warnings(parts: &Parts) -> Vec<String> {
+    Vec::from_iter(warning(parts))
+}
+
+/// Also returns `None` if the application is not `records`, because it answers no queries then.
+fn warning(parts: &Parts) -> Option<String> {
+    let exists = |key: &'static str| {
+        let answer = newest_answer(parts, &Query::Get(key.into(), None))?;
+        Some(!answer.entries.is_empty())
+    };
+    let has_rulebook = exists(RULEBOOK_PARTIES)?;
+    let rules = parts.shared_status.register().1.rules_in_effect();
+
+    if !rules.has(Feature::Editions) {
+        return Some(format!(
+            "clients refuse new values, because the ledger's format is older than 6. {MOVE}"
+        ));
+    }
+    if has_rulebook {
+        let warning = "clients refuse new values, because the rulebook has edition 1. Replace it \
+                       as docs/operate/upgrade.md describes";
+        return (!exists(DECLARATIONS)?).then(|| warning.to_owned());
+    }
+    if rules.has(Feature::FinalErasures) {
+        return None;
+    }
+
+    let mut next = Some(Query::Spaces(Range::of("")));
+    while let Some(query) = next {
+        let answer = newest_answer(parts, &query)?;
+        if answer.spaces.iter().any(|space| space.rules.is_forgettable) {
+            return Some(format!(
+                "clients refuse forgettable values, because an erasure is not final on format 6 \
+                 without a rulebook. {MOVE}"
+            ));
+        }
+        next = query.after(&answer);
+    }
+    None
+}
