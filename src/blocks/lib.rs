@@ -3,7 +3,7 @@
 //! A client signs a group of transactions ([`SignedGroup`]), and a member collects groups into a
 //! [`Batch`]. The leader puts batches or a control body (such as a reconfiguration) into a
 //! [`Proposal`], on which the committee votes. Executing the decided proposals in order determines
-//! each [`Header`], and a quorum of signatures over a header is a [`BlockCertificate`]. A
+//! each [`Header`], and a quorum of signatures over a header is a block certificate. A
 //! [`proof::Proof`] connects a result to a certificate and, through the [`ViewChain`], to the
 //! [`Genesis`] document.
 //!

@@ -18,7 +18,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns [`ClientError::Unproved`] if the client's [`TrustRoot`] has no
+    /// Returns [`ClientError::Unproved`] if the client's [`crate::TrustRoot`] has no
     /// genesis file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the
     /// request or all deny access, and otherwise [`ClientError::TimedOut`] or
     /// [`ClientError::Unreachable`].

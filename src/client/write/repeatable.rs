@@ -27,7 +27,7 @@ impl Client {
         self.submit_with(None, salted, &values).await
     }
 
-    /// Returns the salted digest that [`Client::submit_repeatably`] writes for `value`.
+    /// Returns the salted digest that a write with repeatable salts has for `value`.
     pub fn repeatable_digest(
         &self,
         space: &ForgettableSpace,
