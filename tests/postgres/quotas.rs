@@ -3,7 +3,6 @@
 use super::{assert_says, pair};
 
 #[test]
-#[ignore = "long: it fills a quota"]
 fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
     let Some(mut rig) = pair() else { return };
     rig.alter(

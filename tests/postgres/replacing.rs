@@ -3,7 +3,6 @@
 use crate::pair;
 
 #[test]
-#[ignore = "long: it combines an audience with a new key"]
 fn an_audience_continues_after_the_key_of_share_is_replaced() {
     let Some(mut rig) = pair() else { return };
     rig.alter("CREATE TABLE item (id int PRIMARY KEY); INSERT INTO item VALUES (1), (2)");

@@ -35,7 +35,6 @@ fn it_writes_reads_and_follows_real_members() {
 }
 
 #[test]
-#[ignore = "long: variations of the behaviour `concurrent`"]
 fn it_signs_concurrent_puts_together() {
     if has_node("groups in the JavaScript client") {
         run(&[], "clients/javascript/test/groups.js");
@@ -50,7 +49,6 @@ fn its_reads_are_current_or_say_so() {
 }
 
 #[test]
-#[ignore = "long: waits for several committees"]
 fn it_fetches_each_past_committee_once() {
     if has_node("views in the JavaScript client") {
         run(&[], "clients/javascript/test/views.js");
@@ -58,7 +56,6 @@ fn it_fetches_each_past_committee_once() {
 }
 
 #[test]
-#[ignore = "long: variations of the shared behaviours"]
 fn it_uses_rules_agreements_and_confidential_spaces() {
     if has_node("format 3 in the JavaScript client") {
         run(&[], "clients/javascript/test/format3.js");
@@ -66,7 +63,6 @@ fn it_uses_rules_agreements_and_confidential_spaces() {
 }
 
 #[test]
-#[ignore = "long: variations of the shared behaviours"]
 fn it_uses_the_same_calls_for_entries_in_every_kind_of_space() {
     if has_node("entries in the JavaScript client") {
         run(&[], "clients/javascript/test/entries.js");
@@ -82,7 +78,6 @@ fn it_reads_plain_values_under_private_from_format_2() {
 }
 
 #[test]
-#[ignore = "long: the vectors already fix the encryption"]
 fn all_three_clients_read_each_others_confidential_values() {
     let what = "confidential values between the three clients";
     let python = crate::python::interpreter();
@@ -100,7 +95,6 @@ fn it_finds_the_members_despite_a_faulty_one() {
 }
 
 #[test]
-#[ignore = "long: variations of the behaviour `keys`"]
 fn it_uses_tls_and_tokens() {
     if has_node("credentials in the JavaScript client") {
         run(&[], "clients/javascript/test/access.js");
@@ -108,7 +102,6 @@ fn it_uses_tls_and_tokens() {
 }
 
 #[test]
-#[ignore = "long: packs and installs the package"]
 fn its_package_installs_and_does_what_the_pages_show() {
     let what = "the package of the JavaScript client";
     if has_node(what) && has(&["npm", "--version"], what, "npm") {

@@ -60,7 +60,6 @@ fn client_of(place: &Place, name: &str) -> Client {
 }
 
 #[test]
-#[ignore = "long: variations of the behaviour `updates`"]
 fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "maker,haulier"]);

@@ -62,7 +62,6 @@ impl Machine<'_> {
 }
 
 #[test]
-#[ignore = "long: a variation of replacing a key, with several companies"]
 fn a_replacement_takes_one_command_at_each_company() {
     let ledger = &Ledger::start(&["--names", "alice,bob,carol"]);
     let machine = |home, member| Machine {

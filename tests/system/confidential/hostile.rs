@@ -50,7 +50,6 @@ impl Ledger {
 }
 
 #[test]
-#[ignore = "long: tries many lies of members and writers"]
 fn readers_change_safely_although_members_lie_and_a_writer_is_hostile() {
     let (four, runtime) = (Ledger::start(&FOUR), Runtime::new().expect("a runtime"));
     // Its old state must age for five seconds, which the other checks use.

@@ -39,7 +39,6 @@ fn apis(place: &Place, name: &str) -> Vec<Api> {
 }
 
 #[test]
-#[ignore = "long: every kind of call with a prefix token"]
 fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     let place = Place::new();
     place.found(&["--members", "4"]);

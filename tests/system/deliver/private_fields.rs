@@ -16,7 +16,6 @@ fn changes(ledger: &Ledger, options: &str) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "long: it combines a delivery with private fields"]
 fn a_record_is_delivered_whole_with_its_hidden_fields_and_its_breach() {
     let ledger = &invoices();
     let place = &ledger.place;

@@ -63,7 +63,6 @@ fn accept(world: &World, id: &str, number: &str, count: u32) {
 }
 
 #[tokio::test]
-#[ignore = "long: a second import, into the lines of a record"]
 async fn a_bill_becomes_an_order_that_both_parties_sign() {
     // Two of the project's companies are enough.
     let rulebook = RULEBOOK.replace("mason", "alice").replace("sparks", "bob");

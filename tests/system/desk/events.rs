@@ -85,7 +85,6 @@ async fn a_wrong_clock_does_not_make_the_desk_forget_a_write() {
 }
 
 #[tokio::test]
-#[ignore = "long: it combines drafts with other features"]
 async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
     let world = World::new();
     let desk = world.desk("alice", "two_people = ['packs', 'visits']\nmemory_mib = 1");
@@ -212,7 +211,6 @@ async fn a_renamed_space_still_needs_two_people() {
 }
 
 #[tokio::test]
-#[ignore = "long: it combines lists with closings"]
 async fn lists_name_the_closed_records_that_they_lack() {
     let world = World::new();
     let mut desk = world.desk("alice", "");

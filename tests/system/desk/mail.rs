@@ -185,7 +185,6 @@ async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart
 }
 
 #[tokio::test]
-#[ignore = "long: a variation of sending email"]
 async fn a_refusing_relay_fails_the_health_check_but_a_wrong_address_does_not() {
     if !Path::new(PYTHON).exists() {
         return consortium_testing::skip("aiosmtpd is not installed");

@@ -15,7 +15,6 @@ fn salary(key: &str, version: u64, cents: i64) -> Value {
 }
 
 #[tokio::test]
-#[ignore = "long: a variation of requiring two people"]
 async fn a_change_above_the_limit_waits_for_two_people() {
     let world = World::new();
     let desk = world.desk("alice", SETTINGS);

@@ -9,7 +9,6 @@ use crate::support::err;
 const INTERNALS: [&str; 3] = ["_fields/", "#private-fields", "\"_private\""];
 
 #[test]
-#[ignore = "long: docs/use/private-fields.md runs the main commands"]
 fn the_commands_work_with_whole_records() {
     let shell = Shell::with_invoices();
     each_company_sees_its_own_fields(&shell);

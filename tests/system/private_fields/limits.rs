@@ -25,7 +25,6 @@ fields.running = { type = "integer", computed = "net + order.owed" }
 "#;
 
 #[test]
-#[ignore = "long: a variation of private limits"]
 fn an_unknown_input_passes_no_limit_and_causes_no_breach() {
     let shell = Shell::start();
     shell.adopt(RULEBOOK);

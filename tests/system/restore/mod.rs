@@ -202,7 +202,6 @@ fn lost(put: &[&str]) -> Ledger {
 }
 
 #[test]
-#[ignore = "long: a variation of a restore from an archive"]
 fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     let put = [
         "submit", "--key", "payer", "--id", "order-17", "put", "order", "paid",

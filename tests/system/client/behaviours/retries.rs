@@ -15,7 +15,6 @@ const CONFLICT: &str = "another operation";
 const IN_USE: &str = "cannot tell whether";
 
 #[test]
-#[ignore = "long: variations of the tests in `ids`"]
 fn a_retry_survives_a_new_key_and_a_closing() {
     Topic::new(&[])
         .quick_with(&[])
