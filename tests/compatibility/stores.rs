@@ -49,7 +49,8 @@ fn a_ledger_of_format_2_is_upgraded_with_its_names_spaces_history_and_proofs() {
         json!({"format": GENESIS_VERSION, "revision": 0})
     );
     repeats_its_answers(&place);
-    repeats_its_id(&place);
+    // The members may have pruned the write's block by now, and its digest with it.
+    repeat_its_id(&place);
     fails(&place, &put("former"), "writer");
     run(&place, &put("billing"));
     place.agree(&["--dir", "ledger"], MEMBERS);
@@ -213,15 +214,20 @@ fn says_what_it_said(place: &Place) {
 
 /// Checks that the stored id still refers to the transaction that has executed.
 fn repeats_its_id(place: &Place) {
-    let id = ["submit", "--id", "order-17", "put", "greeting", "hello"];
-    let (again, before) = (
-        place.json(&[&id[..], &["--dir", "ledger"]].concat()),
-        told(place, "id"),
-    );
-    for field in ["client", "sequence", "height", "index", "block", "result"] {
+    assert_eq!(repeat_its_id(place)["block"], told(place, "id")["block"]);
+}
+
+/// Repeats the stored write, checks that it gets its first result, and returns the response.
+fn repeat_its_id(place: &Place) -> Value {
+    let again = place.json(&words(
+        "submit --id order-17 put greeting hello --dir ledger",
+    ));
+    let before = told(place, "id");
+    for field in ["client", "sequence", "height", "index", "result"] {
         let is_same = still_says(&again[field], &before[field]);
         assert!(is_same, "{field}: {again:#}");
     }
+    again
 }
 
 /// Whether `now` says all that `before` said; an object may have more fields since.
