@@ -264,6 +264,8 @@ fn google(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_url(address)
         .with_config(plain, "false")
+        // Objects are deleted one at a time, so a batch request would gain nothing.
+        .with_disable_bulk_delete(true)
         .with_retry(retry());
     if let Some(file) = environment.get("SERVICE_ACCOUNT") {
         builder = builder.with_service_account_path(file);
