@@ -88,12 +88,12 @@ impl Importer<'_> {
             }
 
             // These checks come before any request, because the key may have a private value.
-            if let Some(rulebook) = &self.judge.rulebook {
-                let Some(space) = rulebook.space_of(&entry.key) else {
-                    return Err(Error::OutsideSpace { line: entry.line });
-                };
-                private_columns.refuse(&entry.key, space)?;
+            let rulebook = self.judge.rulebook.as_ref();
+            let space = rulebook.and_then(|rulebook| rulebook.space_of(&entry.key));
+            if rulebook.is_some() && space.is_none() {
+                return Err(Error::OutsideSpace { line: entry.line });
             }
+            private_columns.refuse(&entry.key, space)?;
 
             self.judge.match_spelling(&mut entry).await?;
             if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
