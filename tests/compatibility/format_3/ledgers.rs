@@ -139,7 +139,10 @@ fn a_ledger_that_was_upgraded_to_format_3_resumes() {
 
     upgrade(&place, &expected);
     fails(&place, "submit --as bob put notes/1 today", "both sign");
-    fails(&place, "submit --as bob put bob/3 today", "no space");
+
+    // This ledger admits any key, so it stays a scratch pad.
+    run(&place, "submit --as bob put bob/3 today");
+    assert_eq!(run(&place, "get bob/3"), "today\n");
     stop(&place, dev);
 }
 

@@ -104,7 +104,7 @@ fn a_ledger_that_was_upgraded_to_format_5_resumes_with_its_spaces_of_format_4() 
     }
 
     upgrade(&place, &expected);
-    fails(&place, "submit --as alice put used/9 0", "positive");
+    needs_upgrade(&place, "submit --as alice put used/9 0");
     run(&place, "forget visits/later/2 --as alice");
     fails(&place, "forget visits/early/1 --as alice", "a vote");
     stop(&place, dev);

@@ -186,7 +186,13 @@ fn survive_an_outage(stores: &[Store]) {
         "space create people/ --writers everybody --forgettable --as alice",
     );
     ledger.json("alice", "submit put people/17 Lovelace");
-    ledger.put(&"x".repeat(60_000));
+    let height = ledger.put(&"x".repeat(60_000));
+
+    // A checkpoint that came between the two runs would count among the bytes of the second.
+    place.until("the checkpoints so far", || {
+        let checkpoint = number(&ledger.status("alice"), "checkpoint_height");
+        (checkpoint == height - height % 8).then_some(())
+    });
     for archive in &archives {
         assert!(number(&archive.write("alice"), "bytes") > 60_000);
     }

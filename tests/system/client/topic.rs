@@ -136,6 +136,7 @@ impl Topic {
         let source = ["--archive", &archive, "--genesis", &genesis];
         place.done(&[&["restore", "--dir", DIR], &source[..]].concat());
         copy("ledger/member-0/genesis.json", "ledger/genesis.json").expect("copied");
+        place.open_api(DIR);
         let member = place.start(DIR);
         place.done(&["client", "restore", "--dir", DIR]);
 

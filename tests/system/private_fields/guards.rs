@@ -297,13 +297,13 @@ async fn readers_mark_a_breach_and_parties_do_not_accept_one() {
 #[ignore = "long: a variation of the rules that readers check"]
 async fn a_rule_that_has_lost_a_value_does_not_pass() {
     let rule = r#""the contact is that of the order" = '''
-        !has(new.terms) || has(get("invoices/" + new.terms).contact)'''
+        new.status != "paid" || has(get("invoices/1").contact)'''
         "the contact is not empty" = '!has(new.contact) || new.contact != ""'"#;
     let ledger = Companies::with_rulebook(&format!("{RULEBOOK}{rule}\n"));
     let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| ledger.identity(name));
 
     let by_order = invoice(json!({"total": 9, "order": "old/1"}));
-    let by_contact = invoice(json!({"total": 9, "terms": "1"}));
+    let by_contact = invoice(json!({"total": 9, "status": "paid"}));
     for (key, record) in [
         ("invoices/old/1", &invoice(json!({"total": 9}))),
         (

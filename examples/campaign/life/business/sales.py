@@ -162,9 +162,13 @@ class Sales(Feature):
             present = [it for it in version.parties if it in self.life.companies]
             if version.contact and present:
                 company = self.life.random.choice(present)
-                self._any_reader(company).run("forget", sale.key).succeeded()
+                outcome = self._any_reader(company).run("forget", sale.key)
                 for other in sale.versions:
                     other.contact = None if company in other.parties else other.contact
+                if any(other.contact for other in sale.versions):
+                    outcome.failed_with("erasure_incomplete")
+                else:
+                    outcome.succeeded()
 
     def check(self) -> None:
         life = self.life
