@@ -616,13 +616,23 @@ test("the page says when its member has lost the quorum", async () => {
 test("a ledger of format 2 has tables and spaces, and no rules or agreements", async (t) => {
   const old = await Ledger.start("--names", "alice", "--members", "1", "--format", "2");
   t.after(() => old.stop());
+  const run = (line) => old.run("--dir", old.members[0].dir, ...line.split(" "));
+  await run("client add share");
+  const token = (await run("token add share --may sign-as:share --may read")).trim();
+  const post = (operation) => old.post(operation, token);
   for (const prefix of ["_tables/alice/", "_private/alice/_tables/plain/"]) {
-    await old.post({ create_space: { prefix, writers: ["alice"] } });
+    await post({ create_space: { prefix, writers: ["alice"] } });
   }
   const signer = {
-    transact: (steps) => old.post({ transact: { do: steps.do.map((put) => ({ put })) } }),
+    transact: (steps) => post({ transact: { do: steps.do.map((put) => ({ put })) } }),
   };
   await share(signer, "alice", { "schema/t": schema(INVOICE, ["id"]), "table/t/1": { id: "1" } });
+
+  await browser.open(old.apis[0]);
+  await browser.sees(/This member requires a token/);
+  await browser.run(() => document.getElementById("secret").select());
+  await browser.enter(token);
+  await browser.sees(/Throughput/);
   for (const [place, pattern] of Object.entries({
     tables: /^(?!.*encrypted).*t\s+alice\s+id, customer/s,
     "row/alice/t/1": /1 inserted/,

@@ -97,9 +97,13 @@ export class Ledger {
     return (await exec(PROGRAM, words, this.#options)).stdout;
   }
 
-  /** Has the first member sign a JSON operation, which works even in formats that clients refuse. */
-  async post(operation) {
+  /**
+   * Has the first member sign a JSON operation, which works even in formats that clients refuse.
+   * With a `token`, it signs as that token's client.
+   */
+  async post(operation, token) {
     const headers = { "content-type": "application/json" };
+    if (token) headers.authorization = `Bearer ${token}`;
     const init = { method: "POST", headers, body: JSON.stringify({ operation }) };
     const told = await (await fetch(`${this.apis[0]}/v1/transactions`, init)).json();
     if (told.result?.code !== 0) throw new Error(JSON.stringify(told));
