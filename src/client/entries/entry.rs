@@ -49,8 +49,7 @@ pub struct Entry {
     pub stale_reason: Option<StaleReason>,
     /// The private fields of the record that are missing from its value, sorted by name.
     pub hidden_fields: Vec<HiddenField>,
-    /// Why the record's private fields cannot be trusted. The ledger cannot check them, so each
-    /// reader does.
+    /// The details if the content is [`Unreadable::Breach`].
     pub breach: Option<Breach>,
     pub(super) has_erasable_value: bool,
 }
@@ -125,7 +124,8 @@ impl Hidden {
 }
 
 /// A version of a record breaks a private rule, has a private field that does not decrypt, or
-/// cannot be checked.
+/// cannot be checked. The ledger cannot notice that, so each reader refuses the record's value
+/// until a correction replaces it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Breach {
@@ -136,6 +136,13 @@ pub struct Breach {
     /// Whether the rule may also be met, because it needs a value that is closed, erased or
     /// otherwise out of reach. The message then begins with `not checked: `.
     pub is_unchecked: bool,
+    /// The names of all who signed that version.
+    pub signers: Vec<String>,
+    /// The time of that version, in microseconds since the Unix epoch.
+    pub time_us: Option<u64>,
+    /// The entry's own record, as far as the reader can open it. It serves only to show the fault
+    /// and to prepare a correction, so never act on it.
+    pub disputed: Option<Bytes>,
 }
 
 impl Breach {
@@ -148,15 +155,28 @@ impl Breach {
             version,
             message,
             is_unchecked: false,
+            signers: Vec::new(),
+            time_us: None,
+            disputed: None,
         }
     }
 
+    /// Describes a breach by the write of `entry`.
     #[cfg(feature = "confidential")]
-    pub(super) fn unchecked(version: Option<u64>, why: &str) -> Self {
+    pub(super) fn by(entry: &Entry, message: String) -> Self {
         Self {
-            version,
-            message: format!("{}{why}", Self::NOT_CHECKED),
+            signers: entry.signers.clone(),
+            time_us: entry.time_us,
+            ..Self::new(entry.version, message)
+        }
+    }
+
+    /// Describes why the write of `entry` cannot be checked.
+    #[cfg(feature = "confidential")]
+    pub(super) fn unchecked(entry: &Entry, why: &str) -> Self {
+        Self {
             is_unchecked: true,
+            ..Self::by(entry, format!("{}{why}", Self::NOT_CHECKED))
         }
     }
 }
@@ -207,6 +227,9 @@ pub enum Unreadable {
     /// The space no longer retains the version that the key had at that height or time.
     #[error("its version is no longer retained")]
     NotRetained,
+    /// The record breaks a private rule, or cannot be checked. See [`Entry::breach`].
+    #[error("it breaks a private rule or cannot be checked, and needs a correction")]
+    Breach,
 }
 
 impl Entry {

@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 
 use super::{Breach, Content, Entry, Error, Follower, HiddenField};
-use crate::feed::Change;
+use crate::feed::{Change, Kind};
 
-/// A change whose value is the whole record, as far as the reader may see it.
+/// A change whose value is the whole record, as far as the reader may see it. The put of a record
+/// in breach becomes [`Kind::Unreadable`], so that nobody takes it for a value or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OpenedChange {
@@ -22,6 +23,12 @@ impl OpenedChange {
         if let (Some(value), Content::Value(whole)) = (&mut change.value, entry.content) {
             *value = whole;
         }
+        if let Some(breach) = &entry.breach {
+            change.kind = Kind::Unreadable;
+            change.problem = Some(breach.to_string());
+            change.value = None;
+        }
+
         Self {
             change,
             hidden_fields: entry.hidden_fields,
@@ -39,7 +46,11 @@ impl OpenedChange {
                 .collect();
         }
         if let Some(breach) = &self.breach {
-            line["breach"] = json!({"version": breach.version, "message": breach.message});
+            line["breach"] = json!({
+                "version": breach.version,
+                "message": breach.message,
+                "signers": breach.signers,
+            });
         }
         line
     }

@@ -51,6 +51,10 @@ impl Found {
 
     /// Returns whether the stored value is a public record, from which the entry's value differs.
     fn is_record(&self) -> bool {
+        if self.entry.breach.is_some() {
+            return true;
+        }
+
         let (Content::Value(value), Some(stored)) = (&self.entry.content, &self.stored_value)
         else {
             return false;
@@ -416,7 +420,7 @@ impl Entries {
 
     async fn proof_file(&self, found: &Found) -> Result<String, Error> {
         let entry = &found.entry;
-        let has_value = matches!(entry.content, Content::Value(_));
+        let has_value = matches!(entry.content, Content::Value(_)) || entry.breach.is_some();
         // The state of a closed key does not show a later erasure.
         let shows_no_value = matches!(entry.content, Content::Absent | Content::Forgotten)
             && found.stored_value.is_none();

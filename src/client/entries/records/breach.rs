@@ -102,7 +102,7 @@ impl Opening {
         };
         if is_newest && number > VERSIONS_MAX {
             let message = format!("more than {VERSIONS_MAX} versions cannot be checked");
-            return Ok(Some(Breach::new(Some(number), message)));
+            return Ok(Some(Breach::by(&newest.entry, message)));
         }
 
         // The versions from `oldest` on are needed, and the one before it as its old value.
@@ -178,7 +178,7 @@ impl Opening {
         let mut hidden = version.record.iter().flat_map(|record| &record.hidden);
         if let Some((name, _)) = hidden.find(|(_, reason)| **reason == Hidden::Unreadable) {
             let message = format!("{name} does not decrypt");
-            return Ok(Some(Breach::new(entry.version, message)));
+            return Ok(Some(Breach::by(entry, message)));
         }
 
         let new = version.seen();
@@ -198,8 +198,8 @@ impl Opening {
         };
         let finding = self.check_rules(space, &write).await?;
         Ok(finding.map(|finding| match finding {
-            Finding::Broken(rule) => Breach::new(entry.version, rule.message),
-            Finding::Unchecked(rule) => Breach::unchecked(entry.version, &rule.message),
+            Finding::Broken(rule) => Breach::by(entry, rule.message),
+            Finding::Unchecked(rule) => Breach::unchecked(entry, &rule.message),
         }))
     }
 

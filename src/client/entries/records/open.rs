@@ -469,7 +469,15 @@ impl Opening {
         let mut read_parts = record.sources.values();
         entry.has_erasable_value |=
             read_parts.any(|name| record.references[name].space.is_erasable);
-        entry.content = Content::Value(record.fields.to_json());
+
+        let json = record.fields.to_json();
+        entry.content = match &mut entry.breach {
+            Some(breach) => {
+                breach.disputed = Some(json);
+                Content::Unreadable(Unreadable::Breach)
+            }
+            None => Content::Value(json),
+        };
         Ok(())
     }
 }
