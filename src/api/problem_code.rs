@@ -64,6 +64,8 @@ pub enum ProblemCode {
     NoSpace,
     /// The member does not serve this host name or operation.
     NotAllowed,
+    /// No quorum has confirmed that the member's state is current.
+    NotCurrent,
     /// The member does not have the item.
     NotFound,
     /// The ledger does not admit the client.
@@ -86,6 +88,8 @@ pub enum ProblemCode {
     Pruned,
     /// The caller has exceeded its rate.
     RateLimited,
+    /// The transaction has executed, but the ledger rejected it and nothing changed.
+    Rejected,
     /// The client sent its request too slowly.
     SlowBody,
     /// The client read the event stream too slowly.
