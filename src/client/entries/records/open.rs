@@ -581,6 +581,7 @@ pub(super) fn state_of(content: &Content, is_party: bool) -> Result<Object, Hidd
         Content::Withheld => Hidden::Withheld,
         Content::Absent | Content::Closed => Hidden::Unavailable,
         Content::Unreadable(Unreadable::NoReader) => Hidden::NotParty,
+        Content::Unreadable(Unreadable::Breach) => Hidden::Unreadable,
         Content::Unreadable(Unreadable::Undelivered | Unreadable::NotRetained) => {
             Hidden::Unavailable
         }
