@@ -158,7 +158,7 @@ impl Health {
                         .copy
                         .record(Task::Copy, Reading::Confirmed(applied.into()));
                 }
-                if let Some(page) = page.ok().filter(|page| page.stale_for.is_none()) {
+                if let Ok(page) = page {
                     seen = page.sequence;
                     desk.store.note_ledger_time(page.time_us);
                     if let Some((time_us, absent_at)) = previous.replace((page.time_us, asked_at))

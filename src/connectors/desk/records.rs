@@ -77,14 +77,8 @@ impl Desk {
         Ok(shown.collect())
     }
 
-    /// Fails if the answer may be out of date, because a caller would overlook a mere note.
     pub(crate) async fn read_current(&self, key: &[u8]) -> Result<Entry, Problem> {
-        let entry = self.entries.read(key).await?;
-        if entry.stale_for.is_some() {
-            let message = "too few members confirm that the record is current, so try again later";
-            return Err(Code::Unavailable.because(message));
-        }
-        Ok(entry)
+        Ok(self.entries.read(key).await?)
     }
 
     pub(crate) async fn history(

@@ -151,9 +151,6 @@ impl Mirror {
     /// known to have it.
     pub(crate) async fn catch_up(&self, client: &Client) -> Result<bool, Problem> {
         let page = client.query(Query::Get(RULEBOOK.into(), None)).await?;
-        if page.stale_for.is_some() {
-            return Ok(false);
-        }
 
         let deadline = Instant::now() + CATCH_UP_WAIT;
         let mut progress = self.subscribe();

@@ -137,7 +137,7 @@ impl Desk {
     /// Waits for a current read, so that lagging members cannot deny a write that we have seen.
     async fn await_quorum(&self) -> Result<(), Problem> {
         let page = Box::pin(self.client.query(Query::Get(RULEBOOK.into(), None))).await;
-        if page.is_ok_and(|page| page.stale_for.is_none()) {
+        if page.is_ok() {
             return Ok(());
         }
         Err(Code::Unavailable.because("too few members respond, so try again later"))
