@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use consortium_application::records::Query;
-use consortium_client::{Page, StaleReason};
+use consortium_client::Page;
 use tokio::time::{Instant, sleep};
 
 use super::super::Halt;
@@ -23,8 +23,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs `query` on a state that includes all events with sequence numbers below `next`. If
-/// `may_be_older` is set, an older state is accepted too, provided that enough members confirm it
-/// as current. Tells the operator if the state may be out of date.
+/// `may_be_older` is set, an older state is accepted too.
 pub(super) async fn page(
     plan: &Plan<'_>,
     query: &Query,
@@ -44,20 +43,10 @@ pub(super) async fn page(
             "the newest state that the members can prove (block {height}) is older than the \
              copies in this database"
         );
-        let is_confirmed = page.stale_reason.is_none_or(StaleReason::is_tolerable);
-        if !may_be_older || !is_confirmed {
+        if !may_be_older {
             return Err(Halt::passing(older));
         }
         plan.report.note(&older);
     }
-
-    if let Some((age, reason)) = page.stale_for.zip(page.stale_reason) {
-        let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
-        plan.report.note(&format!(
-            "the ledger's state may be out of date: it is from block {height}, made {age} ago, and \
-             {reason}"
-        ));
-    }
-
     Ok(page)
 }
