@@ -3,9 +3,10 @@
 
     python3 verify_proof.py genesis.json paid.proof
 
-If the proof is valid, this prints what it proves and exits with 0. Otherwise it prints the reason
-and exits with 4. Unlike `consortium verify`, it accepts any formatting of the JSON, so that you can
-save a proof from an HTTP response with your own JSON library.
+If the proof is valid, this prints what it proves and exits with 0, or with 1 if it proves that a
+transaction was rejected. Otherwise it prints the reason and exits with 4. Unlike
+`consortium verify`, it accepts any formatting of the JSON, so that you can save a proof from an
+HTTP response with your own JSON library.
 
 The checks are those of the Python client in clients/python/consortium. Its modules proofs.py,
 proof_file.py, records.py and crypto.py follow docs/reference/formats.md, and are a good starting
@@ -54,6 +55,9 @@ def main(genesis_file: str, proof_file: str) -> None:
     if attachment:
         told["attachment"] = dataclasses.asdict(attachment)
     print(json.dumps(told, indent=2, default=written))
+
+    if isinstance(shown, Result) and shown.code != 0:
+        sys.exit(f"rejected: the transaction changed nothing ({shown.code_name})")
 
 
 if __name__ == "__main__":

@@ -40,12 +40,12 @@ export class AttachedRecords {
 
   /**
    * Returns the page for `query` in the state of `absence`, which is therefore just as current.
-   * @param {{certified: {height: number}, stale?: string}} absence @param {Query} query
+   * @param {{certified: {height: number}}} absence @param {Query} query
    */
-  confirming({ certified, stale }, query) {
+  confirming({ certified }, query) {
     for (const proof of this.#proofs.filter(({ header }) => header.height === certified.height)) {
       try {
-        return { ...this.#verifier.page(proof, query), stale };
+        return this.#verifier.page(proof, query);
       } catch (error) {
         if (!(error instanceof ProofError)) throw error;
       }

@@ -64,8 +64,6 @@ export class Client {
   #key;
   /** The newest certified block that was seen. */
   #seen;
-  /** The height of the last read that was reported as stale. */
-  #warnedAt = -1;
   /** Whether the members have said that the credentials may not read every key. */
   #isScoped = false;
   #connection;
@@ -579,8 +577,8 @@ export class Client {
     const { at } = options;
     const query = { name: "record", key: bytes(key), at: momentOf(at) };
     const { value: page } = await this.#opener.pages(query).next();
-    const { entries, certified, proof, stale } = page;
-    return { entry: entries.at(0) ?? null, certified, proof, ...(stale && { stale }) };
+    const { entries, certified, proof } = page;
+    return { entry: entries.at(0) ?? null, certified, proof };
   }
 
   /**
@@ -740,7 +738,7 @@ export class Client {
     // If the height is fixed, one valid proof is enough.
     if (state !== undefined) return this.#members.any(prove);
     return this.#newest(prove).catch(async (error) => {
-      const { closing, time, stale } = await closingOf((it) => this.#page(it), query, error);
+      const { closing, time } = await closingOf((it) => this.#page(it), query, error);
       // A wider listing goes on to keys that are still open.
       const isInside = startsWith(query.key ?? query.prefix, closing.prefix);
       const since = isInside ? closing.closedBy.time : time;
@@ -748,8 +746,7 @@ export class Client {
       return this.#members.any(async (ask) => {
         const page = await prove(ask);
         need(page.certified.time >= since, "the proof is from an old state");
-        // Its open keys are only as current as the read of the closings.
-        return stale ? { ...page, stale } : page;
+        return page;
       });
     });
   }
@@ -782,7 +779,7 @@ export class Client {
   }
 
   /**
-   * Returns the newest verified response, and warns if it may be out of date.
+   * Returns the newest verified response, or throws `NotCurrent`.
    * @template {Proved} T @param {(ask: Ask) => Promise<T>} prove
    * @param {boolean} [mayBeAbsent] @param {number} [signingLeast] See `readNewest`.
    */
@@ -790,12 +787,7 @@ export class Client {
     const newTally = async () => new Tally(this.verifier, await randomBytes(32));
     const members = this.#members;
     const proved = await readNewest(members, seen, newTally, prove, mayBeAbsent, signingLeast);
-    this.#saw(proved);
-    if (proved.stale && proved.certified.height !== this.#warnedAt) {
-      this.#warnedAt = proved.certified.height;
-      globalThis.process?.emitWarning?.(proved.stale, "StaleWarning");
-    }
-    return proved;
+    return this.#saw(proved);
   }
 
   /** Records that the ledger has reached this block. @template {Proved} T @param {T} proved */

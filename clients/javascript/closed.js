@@ -52,11 +52,11 @@ export async function closingAt(read, key) {
 /** @param {(query: Query) => Promise<ProvedPage>} read @param {Uint8Array} key */
 async function readClosing(read, key) {
   const range = { prefix: key.subarray(0, KEY_BYTES_MAX), from: bytes(""), limit: 1 };
-  const { closings, certified, stale } = await read({ name: "closings", ...range });
+  const { closings, certified } = await read({ name: "closings", ...range });
   const [closing] = closings ?? [];
   const isDropped = closing?.phase === "dropping" || closing?.phase === "closed";
   if (!isDropped || !startsWith(key, closing.prefix)) return null;
-  return { closing, time: certified.time, sequence: certified.sequence, stale };
+  return { closing, time: certified.time, sequence: certified.sequence };
 }
 
 /** Returns the first key after all those of `closing`, or null. @param {Closing} closing */

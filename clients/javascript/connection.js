@@ -18,7 +18,7 @@
  * @property {(query: Query) => Promise<ProvedPage>} page
  * @property {(query: Query, skipsClosed?: boolean) => AsyncGenerator<ProvedPage>} pages
  * @property {(key: Uint8Array) => Promise<{value: Uint8Array | null, certified: {height: number} |
- *   null, proof: string | null, stale?: string}>} storedValue Also works with a narrow token.
+ *   null, proof: string | null}>} storedValue Also works with a narrow token.
  * @property {(key: Uint8Array, digest: Uint8Array) => Promise<boolean>} isWanted Returns whether
  *   the members still need the value behind a salted digest.
  * @property {<T>(question: Question<T>) => Promise<{answer: T, height: number}>} agreed

@@ -21,7 +21,6 @@ import { noSpace, notReader } from "./keyring.js";
 /** @import { Opened } from "./entry.js" */
 /** @import { Keyring } from "./keyring.js" */
 /** @import { Opener } from "./opening.js" */
-/** @import { ProvedPage } from "./proofs.js" */
 /** @import { Moment, Query } from "./queries.js" */
 /** @import { Confidential } from "./readers.js" */
 /** @import { Entry as Version } from "./records.js" */
@@ -181,12 +180,12 @@ export class EntryReader {
       return { entry: closed(target), opened: { content: "closed" }, proof: null };
     }
 
-    const { proof, stale, certified } = page;
+    const { proof, certified } = page;
     const version = place === "unused" ? undefined : page.entries.at(0);
     if (!version) {
       /** @type {Opened} */
       const opened = { content: "absent", key };
-      const entry = new Entry(storedKeyOf(target), opened, { version: 0, stale });
+      const entry = new Entry(storedKeyOf(target), opened, { version: 0 });
       return { entry, opened, proof };
     }
 
@@ -194,7 +193,7 @@ export class EntryReader {
     const opened = await this.#contents.ofVersion(version, certified.height, mode.isWithholding);
     const hasNoValue = version.state === "deleted" || version.state === "forgotten";
     const isProved = hasNoValue || opened.content === "value";
-    const entry = entryOf(version, { ...opened, key }, page);
+    const entry = entryOf(version, { ...opened, key });
     return { entry, opened, proof: isProved ? proof : null };
   }
 
@@ -215,7 +214,7 @@ export class EntryReader {
    * @param {Uint8Array} key @param {Mode} mode @returns {Promise<Found>}
    */
   async #lookUpInMap(key, { isWithholding }) {
-    const { value, certified, proof, stale } = await this.#ledger.storedValue(key);
+    const { value, certified, proof } = await this.#ledger.storedValue(key);
 
     /** @type {Opened} */
     let opened = { content: "absent" };
@@ -225,7 +224,7 @@ export class EntryReader {
     }
 
     const isProved = !value || opened.content === "value";
-    return { entry: new Entry(key, opened, { stale }), opened, proof: isProved ? proof : null };
+    return { entry: new Entry(key, opened), opened, proof: isProved ? proof : null };
   }
 
   /**
@@ -255,7 +254,7 @@ export class EntryReader {
       const open = async (/** @type {Version} */ version) => {
         const { height } = page.certified;
         const opened = await this.#contents.ofVersion(version, height, isWithholding);
-        return entryOf(version, { ...opened, ...named }, page);
+        return entryOf(version, { ...opened, ...named });
       };
       for (let start = 0; start < page.entries.length; start += FETCHES_MAX) {
         yield* await Promise.all(page.entries.slice(start, start + FETCHES_MAX).map(open));
@@ -270,8 +269,8 @@ const storedKeyOf = ({ asked, sent, place }) => (place === "unused" ? asked : se
 /** @param {Target} target */
 const closed = (target) => new Entry(storedKeyOf(target), { content: "closed", key: target.asked });
 
-/** @param {Version} version @param {Opened} opened @param {ProvedPage} page */
-function entryOf(version, opened, { stale }) {
-  if (version.state === "not_kept") return new Entry(version.key, opened, { stale });
-  return new Entry(version.key, opened, { ...version, signers: signersIn(version.signer), stale });
+/** @param {Version} version @param {Opened} opened */
+function entryOf(version, opened) {
+  if (version.state === "not_kept") return new Entry(version.key, opened);
+  return new Entry(version.key, opened, { ...version, signers: signersIn(version.signer) });
 }

@@ -20,13 +20,12 @@ import { momentOf } from "./queries.js";
  * @property {boolean} [isDecrypted]
  */
 /**
- * @typedef {object} Facts What is known about the write, and about the state that was read.
+ * @typedef {object} Facts What is known about the write.
  * @property {number | null} [version]
  * @property {number} [height]
  * @property {string} [time]
  * @property {string | null} [client]
  * @property {string[]} [signers]
- * @property {string} [stale]
  */
 
 /** @type {Record<Content, string>} */
@@ -57,7 +56,6 @@ export class Entry {
     this.timeUs = moment && "microseconds" in moment ? Number(moment.microseconds) : null;
     this.client = facts.client ?? null;
     this.signers = facts.signers ?? [];
-    this.stale = facts.stale ?? null;
   }
 
   /** The companies that can read each group of private fields, which the value lacks. */

@@ -54,6 +54,20 @@ export class LedgerError extends Error {
   }
 }
 
+/** No quorum has confirmed that a read has the newest state, so it returned nothing. */
+export class NotCurrent extends LedgerError {
+  name = "NotCurrent";
+
+  /** @param {string} details @param {number | null} height That of the newest proved state. */
+  constructor(details, height) {
+    const message = `no quorum has confirmed that the answer is current (${details})`;
+    const past = height === null ? "" : `, or read the past with the option at: ${height}`;
+    super("not_current", message, `Try again when the members are back${past}.`);
+    this.status = 503;
+    this.height = height;
+  }
+}
+
 /**
  * Refuses a proof for `what` unless `holds`.
  * @param {unknown} holds

@@ -6,34 +6,28 @@
 // newer was durable (attestations.js). A client that reaches a quorum asks it directly. Otherwise a
 // member relays the question to the others.
 //
-// If the attestations are too few, an ordinary read still succeeds, but says so. A check before
-// signing keeps trying instead, because an old state could make the client publish a secret.
+// If the attestations stay too few, a read throws `NotCurrent` after a few seconds. A check before
+// signing keeps trying for as long as its write may take.
 
 import { AccessError, checkAccess, denial, isWithheld } from "./access.js";
 import { isClosed } from "./closed.js";
 import { LedgerError, ProofError } from "./errors.js";
-import { attemptWith, backoffMs, isRefusal, open, pause, request, silence } from "./members.js";
-import { GRACE_MS, Round } from "./read-round.js";
+import { attemptWith, backoffMs, isRefusal, pause, request, silence } from "./members.js";
+import { ATTEST_MS, GRACE_MS, Round } from "./read-round.js";
 
 /** @import { Tally } from "./attestations.js" */
 /** @import { Ask, Members } from "./members.js" */
-/** @import { Certified, Proved } from "./proofs.js" */
+/** @import { Proved } from "./proofs.js" */
 
 /** The time that slow members get in the first round, so that a fast liar cannot outrun them. */
 const PATIENCE_MS = 5000;
-const STATUS_MS = 2000;
 
 /** When a member last held up a read. Such members are asked last. @type {WeakMap<URL, number>} */
 const passedOver = new WeakMap();
-/** The stale responses that lack only a witness. @type {WeakSet<Proved>} */
-const explained = new WeakSet();
-
-/** @param {Proved} proved */
-export const isExplained = (proved) => explained.has(proved);
 
 /**
- * Returns the newest response, which is never from below the height `seen.height`. It has the field
- * `stale`, a sentence for the user, if it may be out of date.
+ * Returns the newest response, which is never from below the height `seen.height`, if it is current
+ * or about the past.
  * @template {Proved} T
  * @param {Members} members
  * @param {{height: number, seats: number}} seen The newest block that the client has verified.
@@ -41,12 +35,15 @@ export const isExplained = (proved) => explained.has(proved);
  * @param {(ask: Ask) => Promise<T>} prove Fetches a member's response and verifies it.
  * @param {boolean} [mayBeAbsent] Members withhold their proof because the key is absent. If f + 1
  *   of them do, a value that fewer members prove is returned only if it is current.
- * @param {number} [signingLeast] Makes this a check before signing, which must be current. If a
- *   short list of addresses rules that out, so many members must respond instead.
- * @returns {Promise<T & {stale?: string}>}
+ * @param {number} [signingLeast] Makes this a check before signing, which gives up early only if
+ *   fewer than so many members accept the credentials.
+ * @returns {Promise<T>}
  */
 export async function readNewest(members, seen, newTally, prove, mayBeAbsent, signingLeast) {
-  const deadline = performance.now() + members.timeoutMs;
+  const start = performance.now();
+  let deadline = start + members.timeoutMs;
+  /** The last round that had a proof but no quorum. @type {Round<T> | undefined} */
+  let unconfirmed;
   const leftMs = () => deadline - performance.now();
   /** @type {Map<URL, LedgerError | ProofError>} */
   const failures = new Map();
@@ -58,8 +55,7 @@ export async function readNewest(members, seen, newTally, prove, mayBeAbsent, si
     for (const url of failures.keys()) if (!members.urls.includes(url)) failures.delete(url);
     read.denied = deniedIn(failures);
     const { answers, faults, isFresh } = read;
-    const [newest] = answers;
-    if (read.isCurrent) return newest.proved;
+    if (read.isComplete) return read.accepted;
     const withheld = withheldIn(failures, faults, members.urls.length);
     if (withheld && (!isFresh || (mayBeAbsent && answers.length <= faults))) throw withheld;
     // An unconfirmed answer may show a closed key before it got its last value.
@@ -67,13 +63,11 @@ export async function readNewest(members, seen, newTally, prove, mayBeAbsent, si
     if (answers.length <= faults && closed.length >= Math.min(faults + 1, members.urls.length)) {
       throw closed[0];
     }
+    if (read.accepted) return read.accepted;
+    if (isFresh) unconfirmed = read;
+    if (isFresh && !signingLeast) deadline = Math.min(deadline, start + ATTEST_MS);
+
     const least = signingLeast ?? 1;
-    if (isFresh && (!signingLeast || (await maySign(read, least)))) {
-      const why = signingLeast ? read.shortfall : await doubt(read);
-      const proved = { ...newest.proved, stale: staleness(newest.proved.certified, why) };
-      if (read.isAttested) explained.add(proved);
-      return proved;
-    }
     for (const { url, proved } of answers) {
       if (proved.certified.height >= seen.height) continue;
       const message = `the member is at height ${proved.certified.height}, behind ${seen.height}`;
@@ -83,15 +77,17 @@ export async function readNewest(members, seen, newTally, prove, mayBeAbsent, si
     checkAccess(errors, members.urls.length, least);
     const left = read.serving;
     const lies = errors.filter((error) => error instanceof ProofError);
-    if (lies.length === left || (lies.length > 0 && leftMs() <= 0 && !signingLeast)) throw lies[0];
+    const isLateRead = leftMs() <= 0 && !signingLeast;
+    if (lies.length === left || (lies.length > 0 && isLateRead && !unconfirmed)) throw lies[0];
     const refusal = answers.length === 0 && errors.find(isRefusal);
     const alike = refusal ? errors.filter(({ code }) => code === refusal.code) : [];
     if (alike.length >= least) throw refusal;
     if (leftMs() <= 0) {
+      if (unconfirmed && !signingLeast) throw unconfirmed.notCurrent;
       const each = [...failures].map(([url, error]) => `${url.host}: ${error.message}`);
-      const message = isFresh
+      const message = unconfirmed
         ? `the newest state was not confirmed within ${members.timeoutMs} ms, so nothing was ` +
-          `sent: ${[read.shortfall, ...each].join("; ")}`
+          `sent: ${[unconfirmed.shortfall, ...each].join("; ")}`
         : `no response within ${members.timeoutMs} ms (${each.join("; ")})`;
       const help = "Check that the members are running, or list more of them.";
       throw new LedgerError("timed_out", message, help, { cause: new AggregateError(errors) });
@@ -158,7 +154,7 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
   const start = performance.now();
   let [hedges, firstMs] = [0, 0];
   try {
-    while (!read.isCurrent) {
+    while (!read.isComplete) {
       read.denied = deniedIn(failures);
       const patienceMs = read.patienceMs(firstMs, scale);
       if (patienceMs < limitMs) ends.push(after(patienceMs, "end"));
@@ -207,7 +203,7 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
     if (!failures.has(url)) failures.set(url, silence(url));
   }
   // The next read should begin with members that make it current in one round trip.
-  for (const url of [...(read.isCurrent ? useless : []), ...(hedges > 0 ? silent.reverse() : [])]) {
+  for (const url of [...(read.isComplete ? useless : []), ...(hedges > 0 ? silent.reverse() : [])]) {
     passedOver.set(url, performance.now());
   }
   for (const url of silent) {
@@ -215,68 +211,4 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
     if (waitedMs >= GRACE_MS) members.nearest.distrust(url);
   }
   if (read.answers.length > 0) members.prefer(order.find(hasAnswered));
-}
-
-/**
- * Returns whether a check before signing may go on, although its read is not current.
- * @param {Round<Proved>} read @param {number} least
- */
-async function maySign(read, least) {
-  const { answers, confirming, serving } = read;
-  // If the whole quorum has answered, the other addresses may belong to no member at all.
-  if (read.isAttested) return isInContact(answers[0].url);
-
-  const needed = Math.max(least, Math.min(confirming, serving));
-  if (serving >= read.count.quorum || answers.length < needed) return false;
-  return isInContact(answers[0].url);
-}
-
-/**
- * Returns why a read is not current, which a client with few members asks one of them.
- * @param {Round<Proved>} read
- */
-async function doubt(read) {
-  // Even in a committee that tolerates no fault, one member can be cut off.
-  const hasFew = read.serving < Math.max(read.count.quorum, read.confirming);
-  if (hasFew && !(await isInContact(read.answers[0].url))) return NO_QUORUM;
-  return read.shortfall;
-}
-
-/** Returns whether a member says that it has a quorum and has caught up. @param {URL} url */
-async function isInContact(url) {
-  const signal = AbortSignal.timeout(STATUS_MS);
-  const [status, isCatchingUp] = await Promise.all([
-    request(url, "v1/status", { signal }).catch(() => null),
-    open(url, "readyz", { signal }).then(
-      (response) => {
-        response.body?.cancel().catch(() => {});
-        return response.status === 503;
-      },
-      () => false,
-    ),
-  ]);
-  return hasQuorum(status?.json) && !isCatchingUp;
-}
-
-export const NO_QUORUM = "the member has lost contact with a quorum";
-
-/** Returns whether a member reports that it is in contact with a quorum. @param {any} status */
-export function hasQuorum(status) {
-  const { condition, reachable } = status?.views ?? {};
-  const isCounted = typeof reachable === "number" && typeof status.quorum === "number";
-  return condition === "live" && isCounted && reachable >= status.quorum;
-}
-
-/** Says how old a response is. @param {Certified} certified @param {string} why */
-export function staleness({ height, time }, why) {
-  const age = duration((Date.now() - Date.parse(time)) / 1000);
-  return `this answer may be out of date: it is from block ${height}, made ${age} ago, and ${why}`;
-}
-
-/** Writes a duration in its two largest units, for example `3m 20s`. @param {number} seconds */
-function duration(seconds) {
-  const count = (/** @type {number} */ unit) => Math.floor(Math.max(seconds, 0) / unit);
-  if (count(86400) > 0) return `${count(86400)}d ${count(3600) % 24}h`;
-  if (count(3600) > 0) return `${count(3600)}h ${count(60) % 60}m`;
-  return count(60) > 0 ? `${count(60)}m ${count(1) % 60}s` : `${count(1)}s`;
 }

@@ -146,6 +146,13 @@ export class Guard {
 
   /** @param {Steps} steps @param {string} name */
   async #transaction(steps, name) {
+    // The ledger would reject these operations, but their values would stay in the block.
+    for (const { key } of ["put", "cas", "update"].includes(name) ? steps.do : []) {
+      if (startsWith(key, bytes("_tables/"))) {
+        throw undeclared(key, "it is reserved for shared tables", "Choose another prefix.");
+      }
+    }
+
     const all = [...steps.if, ...steps.do];
     if (all.some(({ value }) => value)) {
       await this.#needWritable();

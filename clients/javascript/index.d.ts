@@ -160,8 +160,6 @@ export interface Proved {
   certified: Certified;
   /** The content of a proof file. */
   proof: string;
-  /** If no quorum has confirmed that a read is current, a message that says why. */
-  stale?: string;
   /** The verified content that the file carried, which `proof` omits. A large row is JSON. */
   attachment?: { kind: "forgettable value" | "large row"; key: Uint8Array; value: Uint8Array };
 }
@@ -202,7 +200,6 @@ export interface ReportedAbsence {
   value: null;
   certified: null;
   proof: null;
-  stale?: undefined;
 }
 
 /** One version of a key. */
@@ -678,8 +675,6 @@ export interface PlainEntry {
   readonly client: string | null;
   /** The names of all who signed the write. A key without a name is not listed. */
   readonly signers: string[];
-  /** If the read may be out of date, a message that gives its age. */
-  readonly stale: string | null;
   /** The companies that can read each group of private fields, which the value lacks. */
   readonly privateGroups: Record<string, string[]>;
   /** Returns null if the key is absent. Other content without a value is thrown as the `code`. */
@@ -978,6 +973,14 @@ export class LedgerError extends Error {
   status: number | undefined;
   /** How long that member asked the client to wait. */
   retryAfterMs: number;
+}
+
+/** No quorum has confirmed that a read has the newest state. Its `code` is `not_current`. */
+export class NotCurrent extends LedgerError {
+  constructor(details: string, height: number | null);
+  /** The height of the newest proved state, if any. A read `at` that height needs no quorum. */
+  height: number | null;
+  status: 503;
 }
 
 /** Too few members are left, because the others rejected the credentials or failed TLS. */

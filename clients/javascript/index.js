@@ -6,7 +6,7 @@ export { Client } from "./client.js";
 export { Credentials } from "./credentials.js";
 export { ConfidentialError } from "./disclosure.js";
 export { Reload } from "./entry.js";
-export { LedgerError, printable, ProofError } from "./errors.js";
+export { LedgerError, NotCurrent, printable, ProofError } from "./errors.js";
 export { JsonNumber } from "./json.js";
 export { Key } from "./key.js";
 export { Verifier } from "./proofs.js";

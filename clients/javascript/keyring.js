@@ -11,7 +11,6 @@ import { bytes, hex, startsWith, unhex } from "./bytes.js";
 import { ReadingSecret } from "./confidential.js";
 import { ConfidentialError, PRIVATE, shown } from "./disclosure.js";
 import { need } from "./errors.js";
-import { isExplained } from "./freshness.js";
 import { searchEntries } from "./key-search.js";
 import { transact } from "./operations.js";
 import { changed, revokedReader } from "./pins.js";
@@ -183,7 +182,8 @@ export class Keyring {
   async #confirmed(key) {
     let view = await this.existing(key);
     // A single member could show a state from a time when the ledger tolerated no fault.
-    if (!this.#isConfirmed(view.page) || this.#ledger.members.urls.length === 1) {
+    const listed = this.#ledger.members.urls.length;
+    if (listed <= Math.max(faultsOf(view.page.certified.seats), 1)) {
       // Its block did not exist before this call, and later reads are at least as new as it.
       await this.#ledger.submit(transact({ do: [] }));
       view = await this.existing(key);
@@ -202,13 +202,6 @@ export class Keyring {
     const view = await this.find(key);
     if (!view || view.space.isRemoved) throw noSpace(key);
     return view;
-  }
-
-  /** Returns whether an epoch may be chosen from a page. @param {ProvedPage} page */
-  #isConfirmed(page) {
-    const listed = this.#ledger.members.urls.length;
-    const isSettled = !page.stale || isExplained(page);
-    return isSettled && listed > faultsOf(Math.max(page.certified.seats, listed));
   }
 
   /**

@@ -6,7 +6,7 @@
 import { AccessError, checkAccess, denial, denialIn, tlsFailureIn } from "./access.js";
 import { join, parseExactly } from "./bytes.js";
 import { fetchFrom, isBare, memberUrls, redact } from "./credentials.js";
-import { LedgerError, ProofError } from "./errors.js";
+import { LedgerError, NotCurrent, ProofError } from "./errors.js";
 import { Nearest } from "./nearest.js";
 
 /** A proof file of 64 MiB, and the rest. */
@@ -327,6 +327,10 @@ export class Members {
       await pause(Math.min(backoffMs(round, Math.max(...wishes.flat())), leftMs()));
     }
     const said = failures.flatMap((error, place) => `${urls[place].host}: ${error.message}`);
+    // A write that has been sent may still execute, which only `timed_out` tells its caller.
+    if (!isWrite && failures.some(({ code }) => code === "not_current")) {
+      throw new NotCurrent(said.join("; "), null);
+    }
     const got =
       answers.size > 0 ? `${answers.size} of ${least} required responses` : "no response";
     const message = `${got} within ${this.timeoutMs} ms (${said.join("; ")})`;

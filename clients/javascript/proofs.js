@@ -43,9 +43,8 @@ import { certifiers, KnownSteps, ViewChain } from "./views.js";
  * @property {number} seats How many could have.
  */
 /**
- * @typedef {{certified: Certified, proof: string, stale?: string, attachment?:
- *   import("./attachment.js").Attachment}} Proved `proof` is the text of
- *   its file. A read that may be out of date has `stale`, which says why.
+ * @typedef {{certified: Certified, proof: string, attachment?:
+ *   import("./attachment.js").Attachment}} Proved `proof` is the text of its file.
  */
 /**
  * @typedef {Proved & {kind: "transaction", client: string, clientSequence: bigint, sequence:
@@ -486,8 +485,7 @@ function valueOf(checked, key) {
 }
 
 /** Returns the value that the result of a `record` query shows. @param {ProvedPage} page */
-export function valueIn({ query, entries, certified, proof, stale, attachment }) {
+export function valueIn({ query, entries, certified, proof, attachment }) {
   const [kind, value] = [/** @type {const} */ ("value"), entries.at(0)?.value ?? null];
-  const optional = { ...(stale && { stale }), ...(attachment && { attachment }) };
-  return { kind, key: query.key, value, certified, proof, ...optional };
+  return { kind, key: query.key, value, certified, proof, ...(attachment && { attachment }) };
 }

@@ -140,9 +140,9 @@ export class Agreements {
       page = await this.#ledger.page({ name: "agreement-terms", id });
     }
 
-    const { agreements, certified, proof, stale } = page;
+    const { agreements, certified, proof } = page;
     const agreement = agreements?.length ? await this.#open(agreements[0], certified.height) : null;
-    return { agreement, certified, proof, ...(stale && { stale }) };
+    return { agreement, certified, proof };
   }
 
   /**

@@ -221,7 +221,8 @@ export class PutQueue {
 
 /** Returns whether the members have given no valid response in time. @param {unknown} error */
 const isTimeout = (error) =>
-  error instanceof ProofError || (error instanceof LedgerError && error.code === "timed_out");
+  error instanceof ProofError ||
+  (error instanceof LedgerError && ["timed_out", "not_current"].includes(error.code));
 
 /** @param {Promise<ProvedTransaction>} result @returns {Promise<ProvedTransaction | Error>} */
 const caught = (result) => result.catch((error) => error);

@@ -3,15 +3,18 @@
 //
 // The rules here do no I/O. freshness.js sends the requests, and attestations.js counts the seats.
 
+import { timeOf } from "./bytes.js";
+import { NotCurrent } from "./errors.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Attestation, Tally } from "./attestations.js" */
 /** @import { Proved } from "./proofs.js" */
+/** @import { Moment } from "./queries.js" */
 
 /** The hedge: the silence after which further members are asked. */
 export const GRACE_MS = 350;
 /** The wait for attestations. A member may itself wait for a certificate, and then for peers. */
-const ATTEST_MS = 3000;
+export const ATTEST_MS = 3000;
 /** Each answer carries a proof, so relaying is cheaper for a larger quorum. */
 const DIRECT_QUORUM_MAX = 11;
 
@@ -63,7 +66,23 @@ export class Round {
     return this.answers.length > 0 && this.answers[0].proved.certified.height >= this.#seen.height;
   }
 
-  get isCurrent() {
+  /** The answer that the read may return. Nothing else decides whether a read is current. */
+  get accepted() {
+    if (!this.isFresh) return null;
+    const { proved } = this.answers[0];
+    return this.isAttested || isAboutPast(proved) ? proved : null;
+  }
+
+  /** The error for a round that has an answer, but has not accepted it. */
+  get notCurrent() {
+    const { height, time } = this.answers[0].proved.certified;
+    const age = duration((Date.now() - Date.parse(time)) / 1000);
+    const proved = `the newest proved state is block ${height}, made ${age} ago`;
+    return new NotCurrent(`${this.#tallied}; ${proved}`, height);
+  }
+
+  /** Whether no further answer is worth waiting for. */
+  get isComplete() {
     return this.isAttested && this.answers.length >= this.#answersMin;
   }
 
@@ -88,13 +107,11 @@ export class Round {
 
   /** Says why the read is not current. */
   get shortfall() {
-    let responded = this.count.confirmed;
-    let needed = this.count.quorum;
-    if (responded >= needed) {
-      responded = this.answers.length;
-      needed = Math.max(this.#answersMin, this.faults + 1);
-    }
-    return `too few members responded to confirm it (only ${responded} of the ${needed} needed)`;
+    return `too few members responded to confirm it (${this.#tallied})`;
+  }
+
+  get #tallied() {
+    return `only ${this.count.confirmed} of the ${this.count.quorum} needed`;
   }
 
   /** Returns how many requests should be under way after so many hedges. @param {number} hedges */
@@ -120,7 +137,7 @@ export class Round {
   }
 
   /**
-   * How many members must answer, whatever the attestations say. The committee may have grown. A
+   * How many members to wait for, whatever the attestations say. The committee may have grown. A
    * faulty founder of a ledger that began with one member could otherwise attest the first view all
    * by itself.
    */
@@ -128,4 +145,26 @@ export class Round {
     const needed = Math.min(this.confirming, this.#urls.length);
     return needed > this.count.quorum ? needed : 1;
   }
+}
+
+/**
+ * Returns whether a query names only moments that its proved state already includes. No later block
+ * can change such an answer, so it needs no quorum.
+ * @param {Proved & {query?: {name: string, at?: Moment, since?: Moment, until?: Moment}}} proved
+ */
+function isAboutPast({ query, certified }) {
+  const moments = query?.name === "diff" ? [query.since, query.until] : [query?.at];
+  return moments.every((moment) => {
+    if (!moment) return false;
+    if ("height" in moment) return moment.height <= certified.height;
+    return timeOf(moment.microseconds) < certified.time;
+  });
+}
+
+/** Writes a duration in its two largest units, for example `3m 20s`. @param {number} seconds */
+function duration(seconds) {
+  const count = (/** @type {number} */ unit) => Math.floor(Math.max(seconds, 0) / unit);
+  if (count(86400) > 0) return `${count(86400)}d ${count(3600) % 24}h`;
+  if (count(3600) > 0) return `${count(3600)}h ${count(60) % 60}m`;
+  return count(60) > 0 ? `${count(60)}m ${count(1) % 60}s` : `${count(1)}s`;
 }

@@ -91,8 +91,8 @@ export class Confidential {
   async space(key, ...surplus) {
     checkNoSurplus("confidential.space(key)", surplus);
     const { space, page } = await this.#keyring.existing(privateKey(key));
-    const { certified, proof, stale } = page;
-    return { space, certified, proof, ...(stale && { stale }) };
+    const { certified, proof } = page;
+    return { space, certified, proof };
   }
 
   /** Accepts the space as it is now. @param {Data} prefix @param {unknown[]} surplus */

@@ -36,8 +36,8 @@ export class BusinessRules {
     checkCall("rules.get(prefix", ["at"], options, surplus);
     const query = { prefix: bytes(prefix), at: momentOf(options.at) };
     const page = await this.#ledger.page({ name: "rules", ...query });
-    const { ruleSet = null, areRulesDropped = false, certified, proof, stale } = page;
-    return { ruleSet, areRulesDropped, certified, proof, ...(stale && { stale }) };
+    const { ruleSet = null, areRulesDropped = false, certified, proof } = page;
+    return { ruleSet, areRulesDropped, certified, proof };
   }
 
   /**
@@ -69,10 +69,10 @@ export class BusinessRules {
       version: options.version ?? null,
     };
     const page = await this.#ledger.page({ name: "provenance", ...query });
-    const { provenance: found, certified, proof, stale } = page;
+    const { provenance: found, certified, proof } = page;
     const entry = found && (await this.#opener.entry(found.entry, certified.height));
     const provenance = found ? { ...found, entry } : null;
-    return { provenance, certified, proof, ...(stale && { stale }) };
+    return { provenance, certified, proof };
   }
 
   /**

@@ -192,11 +192,11 @@ test("who may write stands below the block of its own proof", async () => {
   assert.equal(Number(space), height);
 });
 
-test("a member without a quorum says how old its data is", async () => {
-  const key = "key/invoices/2026-0417";
-  front.meddle = changing((body) => body.replace(/"reachable":\d+/, '"reachable":1'));
-  await visit(key, /may be out of date: it is from block \d+, made [\dms ]+ ago.*lost contact/);
-  await browser.picture("stale");
+test("a value that no quorum has confirmed is not shown", async () => {
+  front.meddle = changing((body) => body.replace('"attestations"', '"other"'));
+  const text = await visit("key/invoices/2026-0417", /no quorum has confirmed.*block \d+, made/);
+  assert.doesNotMatch(text, /paid|Checked/);
+  await browser.picture("not-current");
 });
 
 test("a member's own text cannot reorder the page", async () => {

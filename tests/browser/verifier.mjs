@@ -112,7 +112,7 @@ async function assertProof(name, pattern, genesis) {
   const shown = await choose("proof", name);
   assert.match(shown, pattern, name);
   const { ok, proof } = await report(name, genesis);
-  assert.equal(CHECKED.test(shown), ok, name);
+  assert.equal(shown.includes("✓ Checked"), ok, name);
   for (const { message, result } of proof?.record?.rules ?? []) {
     const row = `${message} ${result.replace("_", " ")}`;
     assert.ok(shown.replace(/\s+/g, " ").includes(row), `${name} lacks "${row}": ${shown}`);
@@ -212,6 +212,10 @@ test("each kind of proof is shown, and users' text stays text", async () => {
 
   await assert.rejects(run("get nothing --proof absent.proof"), /is proved absent/);
   await assertProof("absent.proof", /nothing had no value/);
+
+  await assert.rejects(run("submit --proof rejected.proof --as bob del people/1"), /denied/);
+  await assertProof("rejected.proof", /Rejected: this transaction changed nothing/);
+  assert.deepEqual(await browser.texts("#proof .good"), []);
 });
 
 test("a proof says nothing about a time after its block", async () => {

@@ -1,11 +1,11 @@
-// A read is current if a quorum of seats attests it, and otherwise says so.
+// A read is current if a quorum of seats attests it, and otherwise fails.
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { Tally } from "../attestations.js";
 import { bytes, hex } from "../bytes.js";
-import { Key, text, Verifier } from "../index.js";
+import { Key, NotCurrent, text, Verifier } from "../index.js";
 import { viewChainOf } from "../proofs.js";
 import { GRACE_MS, Round } from "../read-round.js";
 import { Front, Ledger, unchallenged, until } from "./support.js";
@@ -94,13 +94,31 @@ function roundOf(count, listed, answers) {
   return round;
 }
 
-test("a sole founder needs a witness if the client lists one", () => {
+test("a read from a sole founder waits for a witness if the client lists one", () => {
   const count = { confirmed: 1, quorum: 1, seats: 1 };
-  assert.ok(roundOf(count, 1, 1).isCurrent);
+  assert.ok(roundOf(count, 1, 1).isComplete);
   for (const listed of [2, 3, 4]) {
     const alone = roundOf(count, listed, 1);
-    assert.deepEqual([alone.isCurrent, alone.isAttested], [false, true]);
-    assert.ok(roundOf(count, listed, 2).isCurrent);
+    assert.deepEqual([alone.isComplete, alone.isAttested], [false, true]);
+    assert.ok(roundOf(count, listed, 2).isComplete);
+  }
+});
+
+test("without a quorum, only a query of moments that the state includes is accepted", () => {
+  const certified = { height: 10, seats: 4, time: "1970-01-01T00:00:01.000000Z" };
+  for (const [query, isAccepted] of [
+    [undefined, false],
+    [{ name: "list", at: null }, false],
+    [{ name: "list", at: { height: 10 } }, true],
+    [{ name: "list", at: { height: 11 } }, false],
+    [{ name: "record", at: { microseconds: 999_999 } }, true],
+    [{ name: "record", at: { microseconds: 1_000_000 } }, false],
+    [{ name: "diff", since: { height: 1 }, until: null }, false],
+    [{ name: "diff", since: { height: 1 }, until: { height: 2 } }, true],
+  ]) {
+    const round = roundOf({ confirmed: 2, quorum: 3, seats: 4 }, 4, 0);
+    round.add(new URL("http://127.0.0.1/0"), { certified, query }, []);
+    assert.equal(round.accepted !== null, isAccepted, JSON.stringify(query));
   }
 });
 
@@ -119,12 +137,11 @@ test("a write waits briefly once a correct member has denied access", () => {
 test("a member relays for a client that reaches no quorum", async () => {
   for (const members of [[ledger.apis[3]], [ledger.apis[3], await mute(), await mute()]]) {
     await writer.put("relayed", String(members.length));
-    const { value, stale } = await read(members, "relayed");
-    assert.deepEqual([text(value), stale], [String(members.length), undefined]);
+    assert.equal(text((await read(members, "relayed")).value), String(members.length));
   }
 });
 
-test("a repeated answer is outvoted or marked", async () => {
+test("a repeated answer is outvoted or refused", async () => {
   const old = new Map();
   const repeater = await proxy(0, (path, forward) => {
     if (!path.includes("certified=")) return forward();
@@ -135,28 +152,26 @@ test("a repeated answer is outvoted or marked", async () => {
   await read(repeater, "repeated");
   await writer.put("repeated", "new");
   const outvoted = await read([repeater, ...ledger.apis.slice(1)], "repeated");
-  assert.deepEqual([text(outvoted.value), outvoted.stale], ["new", undefined]);
-  const marked = await read(repeater, "repeated");
-  assert.equal(text(marked.value), "old");
-  assert.match(marked.stale, /may be out of date/);
+  assert.equal(text(outvoted.value), "new");
+  await assert.rejects(read(repeater, "repeated"), NotCurrent);
 });
 
-test("a huge attested height neither blocks nor marks a read", async () => {
+test("a huge attested height does not block a read", async () => {
   const boasting = await proxy(0, async (path, forward) => {
     const [told, nonce] = [await forward(), /nonce=(\w+)/.exec(path)?.[1]];
     const attestations = [await attest(0, { nonce, view: 2 ** 40, height: 2 ** 50 })];
     return { ...told, body: JSON.stringify({ ...JSON.parse(told.body), attestations }) };
   });
   await writer.put("huge", "1");
-  const { value, stale } = await read([boasting, ...ledger.apis.slice(1)], "huge");
-  assert.deepEqual([text(value), stale], ["1", undefined]);
+  const { value } = await read([boasting, ...ledger.apis.slice(1)], "huge");
+  assert.equal(text(value), "1");
 });
 
 test("two addresses of one member are one seat", async () => {
   await writer.put("seats", "1");
   const members = [];
   for (const place of [0, 0, 1, 1]) members.push(await notRelaying(place));
-  assert.match((await read(members, "seats")).stale, /too few members .*only 2 of the 3/);
+  await assert.rejects(read(members, "seats"), { code: "not_current", message: /only 2 of the 3/ });
   await assertSignsNothing(members);
 });
 

@@ -172,7 +172,7 @@ const CALLS = {
 
 const warnings = [];
 process.on("warning", ({ name, message }) => {
-  if (["SigningWarning", "StaleWarning"].includes(name)) warnings.push(`warning: ${message}\n`);
+  if (name === "SigningWarning") warnings.push(`warning: ${message}\n`);
 });
 
 for await (const line of createInterface({ input: process.stdin })) {

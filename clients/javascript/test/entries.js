@@ -48,6 +48,16 @@ const describe = (entry) =>
 
 const described = async (items) => (await all(items)).map(describe);
 
+test("a value for the prefix of shared tables is not sent", async () => {
+  const key = "_tables/alice/t/1";
+  for (const write of [
+    () => client.put(key, "1"),
+    () => client.compareAndSet(key, null, "1"),
+  ]) {
+    await assert.rejects(write, { code: "undeclared", message: /reserved for shared tables/ });
+  }
+});
+
 async function take(follower, count) {
   const found = [];
   for await (const change of follower) if (found.push(describe(change)) === count) break;

@@ -32,9 +32,7 @@ const entriesOf = async (pages) => (await all(pages)).flatMap(({ entries }) => e
 const pairs = (entries) => entries.map(({ key, value }) => `${text(key)}=${text(value)}`);
 
 /** Makes a member report no quorum, and attest nothing. */
-const withoutContact = changing((body) =>
-  body.replace('"live"', '"stalled"').replace('"attestations"', '"other"'),
-);
+const withoutContact = changing((body) => body.replace('"attestations"', '"other"'));
 
 /** Waits until a member has certified what `client` and `billing` wrote. */
 async function reaches(members) {
@@ -228,27 +226,38 @@ test("a member that lies is found out, and another is asked", async () => {
   assert.equal(await textAt("b", lagging), "true");
 });
 
-test("a read that too few members confirm says how old it is", async () => {
+test("without a quorum, only the past can be read", async () => {
   await reaches(ledger.apis[0]);
-  const age = /block \d+, made [\dms ]+ ago, and /.source;
   const alone = await meddled(withoutContact);
-  assert.match((await alone.get("b")).stale, RegExp(`${age}.*lost contact`));
-  const four = await meddled(withoutContact, ledger.apis.slice(1));
-  assert.equal((await four.get("b")).stale, undefined);
+  const entries = alone.entries();
+  const reads = [
+    alone.get("b"),
+    entries.read("b"),
+    entries.prove("b"),
+    Array.fromAsync(entries.list("b")),
+    Array.fromAsync(entries.history("b")),
+    entries.at("2999-01-01").read("b"),
+  ];
+  const refusal = { code: "not_current", message: /block \d+, made [\dms ]+ ago/ };
+  await Promise.all(reads.map((read) => assert.rejects(read, refusal)));
+  const { height } = await reads[0].catch((error) => error);
+  assert.equal((await entries.at(height).read("b")).text(), "true");
+
+  await (await meddled(withoutContact, ledger.apis.slice(1))).get("b");
   const notRelaying = (path, forward) => forward(path.replace("&relay=true", ""));
   const two = await meddled(notRelaying, [`${front.url}/nothing`]);
-  assert.match((await two.record("b")).stale, RegExp(`${age}too few members .*only 1 of the 3`));
+  await assert.rejects(two.record("b"), { code: "not_current", message: /only 1 of the 3/ });
 });
 
-test("a read says how old it is even if no fault is tolerated", async (t) => {
+test("a read needs an attestation even if no fault is tolerated", async (t) => {
   const small = await Ledger.start("--members", "1");
   const proxy = await Front.before(small.apis[0]);
   t.after(() => (proxy.stop(), small.stop()));
   const reader = await small.client({ members: [proxy.url] });
   await reader.put("a", "1");
-  assert.equal((await reader.get("a")).stale, undefined);
+  await reader.get("a");
   proxy.meddle = withoutContact;
-  assert.match((await reader.get("a")).stale, /lost contact/);
+  await assert.rejects(reader.get("a"), { code: "not_current" });
 });
 
 test("a member's text cannot control a terminal", async () => {

@@ -47,7 +47,7 @@ const holders: number = (await client.putForgettable("people/1", "Ann")).holders
 await client.forget("people/1");
 
 const read = await client.get("a");
-if (read.proof !== null) console.log(read.certified.time, read.stale, holders, hex(read.key));
+if (read.proof !== null) console.log(read.certified.time, holders, hex(read.key));
 const { entry } = await client.record("a", { at: new Date() });
 if (entry && entry.state !== "not_kept") {
   await client.transact({ if: [entry, { key: "b", version: 2n }], do: [entry] });

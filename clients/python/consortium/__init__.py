@@ -33,11 +33,11 @@ from .errors import (
     Error,
     Forgotten,
     Incomplete,
+    NotCurrent,
     ProofError,
     Refused,
     Rejected,
     SigningWarning,
-    StaleWarning,
     Unreachable,
 )
 from .event_proofs import AgreementStep, Event
@@ -90,6 +90,7 @@ __all__ = [
     "Key",
     "Listing",
     "NoValue",
+    "NotCurrent",
     "Page",
     "Pages",
     "PendingListing",
@@ -105,7 +106,6 @@ __all__ = [
     "SigningWarning",
     "Space",
     "SpaceReader",
-    "StaleWarning",
     "Stamp",
     "Step",
     "Transaction",

@@ -539,14 +539,14 @@ class Client:
             self._saw(height) if has_keys and wanted > 2 * faulty > 0 else max(height, self._seen)
         )
 
-    def _present_page(self, query: Query, *, warns: bool = True) -> Page[Any] | None:
+    def _present_page(self, query: Query) -> Page[Any] | None:
         """Returns a page whose height may stand for `_present`, or None if there is none."""
         if self._is_scoped:
             return None
         self._members.nearest.measure(self._members.order, self.genesis.chain)
         read = self._reading(*asking(query, None))
         try:
-            page = read.for_signing(self._members.convincing(self.genesis.seats), warns=warns)
+            page = read.for_signing(self._members.convincing(self.genesis.seats))
         except AccessError as error:
             if error.code not in ("forbidden", "proof_withheld"):
                 raise
@@ -608,7 +608,7 @@ class Client:
     def get(self, key: Text) -> Value:
         """Returns the current value of `key`. Its `value` is None if the key is absent.
 
-        Like every read of the newest state, it issues a `StaleWarning` unless a quorum confirms it.
+        Like every read of the newest state, it raises `NotCurrent` unless a quorum confirms it.
         """
         key, opener = raw(key), Opener(self)
         if not opener.is_confidential(key):
@@ -784,13 +784,6 @@ class Client:
         # Few members may have the archive. Closed keys never change, so one proof is enough.
         [page] = self._members.ask(self._prover(path, check_frozen), is_read=True)
         return page
-
-    def _newest_page(self, query: Query) -> tuple[Page[Any], bool]:
-        """Like `page`, but also returns whether an epoch may be chosen from it."""
-        read = self._reading(*asking(query, None))
-        page = read.newest()
-        self._saw(page.height)
-        return page, read.is_confirmed()
 
     def _verifier(
         self, check: Callable[[object], Proved]

@@ -91,6 +91,20 @@ class Unreachable(Error):
     signed: bytes | None = None
 
 
+class NotCurrent(Unreachable):
+    """No quorum has confirmed that a read has the newest state, so it returned nothing.
+
+    `height` is that of the newest proved state, if there is one. A read `at` that height needs no
+    quorum.
+    """
+
+    code = "not_current"
+
+    def __init__(self, details: str, height: int | None = None) -> None:
+        super().__init__(f"no quorum has confirmed that the answer is current ({details})")
+        self.height = height
+
+
 class Incomplete(Error):
     """Some puts of `put_many` failed. `results` has each put's result or error, in order."""
 
@@ -106,10 +120,6 @@ class Forgotten(Error):
 
 class UnusableHome(Error, OSError):
     """The client cannot keep its files."""
-
-
-class StaleWarning(UserWarning):
-    """A read is verified, but may be out of date. The message says why."""
 
 
 class EpochWarning(UserWarning):

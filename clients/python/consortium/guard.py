@@ -10,7 +10,7 @@ Invariants:
 
 import re
 import time
-from functools import cached_property, partial
+from functools import cached_property
 
 from . import private_fields, terms, updates
 from .agreement import agreed
@@ -35,7 +35,8 @@ CREATION_SECONDS = 600
 prefix can take many blocks, and no query shows that it is in progress."""
 TAG = re.compile(b"[0-9a-f]{64}")
 """What the ledger stores in place of a hidden name."""
-MARKERS = (b"_by/", b"_size/", b"_tables/", b"_title/", b"_update/")
+TABLES = b"_tables/"
+MARKERS = (b"_by/", b"_size/", TABLES, b"_title/", b"_update/")
 """The prefixes of the keys that tell the ledger something, such as a title or a size class."""
 LEDGER_OPERATION = b"\0"
 """The tag of the ledger's own operations, such as ballots, which work in every format."""
@@ -94,8 +95,7 @@ class Guard:
         return spaces
 
     def _read_declarations(self) -> None:
-        # The read of the spaces already warns if the members cannot show that they are current.
-        read_page = partial(self._client._present_page, warns=False)
+        read_page = self._client._present_page
         may_have_edition_1 = self._may_have_edition_1()
         self._declarations = read_declarations(read_page, may_have_edition_1=may_have_edition_1)
         self._client._declarations = self._declarations
@@ -189,6 +189,12 @@ class Guard:
                 self._client._creations.pop(prefix, None)
 
     def _transaction(self, transaction: Transaction, name: str) -> None:
+        # The ledger would reject these operations, but their values would stay in the block.
+        for step in transaction.changes if name in ("put", "cas", "update") else ():
+            if step.key.startswith(TABLES):
+                why = "it is reserved for shared tables"
+                raise undeclared(step.key, why, "choose another prefix")
+
         if any(step.value is not None for step in transaction.steps):
             self._need_writable()
             self.prepare()

@@ -113,11 +113,11 @@ class Keyring:
         """Reads the space that contains `stored_key`, which is sent to the members."""
         reader = bytes.fromhex(self.reader) if self.reader else None
         query = Query("confidential", stored_key, start, GRANTS_PER_PAGE, reader=reader)
-        page, is_confirmed = self.client._newest_page(query)
+        page = self.client.page(query)
         if not page.items:
             return None
         until = page.next if isinstance(page.next, int) else math.inf
-        view = View(page.items[0], page.height, is_confirmed, start, until)
+        view = View(page.items[0], page.height, start, until)
         return remember(self.cache.views, view.space.prefix, view)
 
     def find(self, key: bytes, *, is_prefix: bool = False) -> View | None:
@@ -151,7 +151,7 @@ class Keyring:
         is_public = is_prefix and key == base
         query: Query | None = Query("spaces", base, None, PAGE_SPACES)
         while query:
-            page, _ = self.client._newest_page(query)
+            page = self.client.page(query)
             for space in page.items:
                 if key.startswith(space.prefix):
                     return Place(self.load(space.prefix, 0), key)
@@ -266,7 +266,8 @@ class Keyring:
         """Like `current`, but ignores the pin."""
         view = self.existing(key)
         # A single member could show a state from a time when the ledger tolerated no fault.
-        if not view.is_confirmed or len(self.client._members.order) == 1:
+        members = self.client._members
+        if len(members.order) <= max(members.faults(self.client.genesis.seats), 1):
             # Its block did not exist before this call, and later reads are at least as new as it.
             self.client.submit(Transaction((), ()).to_bytes())
             view = self.existing(key)

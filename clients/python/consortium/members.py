@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from .cancellation import sleep
 from .credentials import Address, Credentials
-from .errors import AccessError, Error, ProofError, Refused, Unreachable
+from .errors import AccessError, Error, NotCurrent, ProofError, Refused, Unreachable
 from .member import Member
 from .nearest import Nearest, distrust
 from .parallel import alongside
@@ -71,6 +71,11 @@ def stays(error: Exception) -> bool:
         return False
     # A member that lags may have the missing item a moment later.
     return error.status not in (408, 429) and error.code not in ("absent", "not_found")
+
+
+def lacks_quorum(error: Exception) -> bool:
+    """Returns whether a member has refused a read because no quorum confirms its state."""
+    return isinstance(error, Refused) and error.code == NotCurrent.code
 
 
 def ask_together(
@@ -247,4 +252,6 @@ class Members:
             raise lies[0]
         if is_late:
             each = "; ".join(f"{member.host}: {error}" for member, error in errors.items())
+            if any(map(lacks_quorum, errors.values())):
+                raise NotCurrent(each)
             raise Unreachable(f"too few members responded within {self.timeout} s ({each})")

@@ -6,8 +6,9 @@ takes the greatest height among the answers, and asks until a quorum has atteste
 was durable (attestations.py). A client that reaches a quorum asks it directly. Otherwise a member
 relays the question to the others.
 
-If the attestations are too few, an ordinary read still succeeds, but warns. A check before signing
-keeps trying instead, because an old state could make the client publish a secret.
+`Read._collect` is the only place that accepts a response as current. If the attestations stay too
+few, a read raises `NotCurrent` after a few seconds. A check before signing keeps trying for as long
+as its write may take.
 """
 
 import queue
@@ -21,7 +22,7 @@ from typing import Any, Generic, TypeVar
 
 from .attestations import Attestation, Count, Tally
 from .cancellation import Cancelled
-from .errors import AccessError, Refused, StaleWarning, Unreachable, warn_caller
+from .errors import AccessError, NotCurrent, Refused, Unreachable
 from .member import Member
 from .members import FAILURES, PATIENCE, Members, denial
 from .nearest import distrust
@@ -69,45 +70,33 @@ class Read(Generic[T]):
         self._is_for_signing = False
 
     def newest(self) -> T:
-        """Returns the newest response, and warns unless it is current."""
-        newest = self._collect(1, is_for_signing=False)
-        if self._is_current():
-            return newest
+        """Returns a response that is current or about the past, or raises `NotCurrent`."""
+        return self._collect(1)
 
-        why = self._doubt()
-        age = duration((datetime.now(UTC) - newest.time).total_seconds())
-        made = f"it is from block {newest.height}, made {age} ago"
-        warn_caller(f"this answer may be out of date: {made}, and {why}", StaleWarning)
-        return newest
+    def for_signing(self, least: int) -> T:
+        """Returns a current response, or raises `Unreachable` when the time is up."""
+        self._is_for_signing = True
+        return self._collect(least)
 
-    def for_signing(self, least: int, *, warns: bool = True) -> T:
-        """Returns a current response, or raises when the time is up.
-
-        If a short list of addresses rules that out, it warns and returns the newest of at least
-        `least` responses.
-        """
-        newest = self._collect(least, is_for_signing=True)
-        if warns and not self._is_current():
-            what = "the state that was checked before signing may be out of date"
-            warn_caller(f"{what}, because {self._shortfall()}", StaleWarning)
-        return newest
-
-    def is_confirmed(self) -> bool:
-        """Returns whether an epoch may be chosen from the result."""
-        return self._is_attested() and len(self._members.order) > self._faults()
-
-    def _collect(self, least: int, *, is_for_signing: bool) -> T:
+    def _collect(self, least: int) -> T:
         """Gives up as soon as fewer than `least` members accept the credentials."""
         members = self._members
-        self._is_for_signing = is_for_signing
-        deadline, scale = time.monotonic() + members.timeout, 1.0
+        start = time.monotonic()
+        deadline = start + members.timeout
+        scale = 1.0
+        unconfirmed: Unreachable | None = None
         while True:
             self._ask(min(scale * READ_PATIENCE, max(deadline - time.monotonic(), GRACE)), scale)
-            if not self._is_current():
+            if not self._is_complete():
                 self._raise_if_outvoted()
-            is_fresh = self._has_fresh_answer()
-            if is_fresh and (not is_for_signing or self._may_sign(least)):
-                return self._answers[self._newest_member()]
+
+            if self._has_fresh_answer():
+                newest = self._answers[self._newest_member()]
+                if self._is_attested() or is_about_past(newest):
+                    return newest
+                unconfirmed = self._unconfirmed(newest)
+                if not self._is_for_signing:
+                    deadline = min(deadline, start + ATTEST_PATIENCE)
 
             for member, answer in self._answers.items():
                 if answer.height < self._floor:
@@ -115,22 +104,23 @@ class Read(Generic[T]):
                     self._errors[member] = Unreachable(why)
             members.check_access(self._errors, least)
             is_late = time.monotonic() >= deadline
-            if is_fresh and is_late:
-                raise self._unconfirmed()
-            members.judge(self._errors, is_late, is_read=not is_for_signing)
+            if unconfirmed and is_late:
+                raise unconfirmed
+            members.judge(self._errors, is_late, is_read=not self._is_for_signing)
             members.pause(self._errors, deadline)
             scale *= 2
 
     # --- What the answers are worth ---
 
-    def _is_current(self) -> bool:
+    def _is_complete(self) -> bool:
+        """Returns whether no further answer is worth waiting for."""
         return self._is_attested() and len(self._answers) >= self._answers_min()
 
     def _is_attested(self) -> bool:
         return self._count.confirmed >= self._count.quorum and self._has_fresh_answer()
 
     def _answers_min(self) -> int:
-        """Returns how many members must answer, whatever the attestations say.
+        """Returns how many members to wait for, whatever the attestations say.
 
         The committee may have grown. A faulty founder of a ledger that began with one member could
         otherwise attest the first view all by itself.
@@ -147,36 +137,17 @@ class Read(Generic[T]):
         denied = sum(isinstance(error, AccessError) for error in self._errors.values())
         return len(self._members.order) - denied
 
-    def _may_sign(self, least: int) -> bool:
-        if self._is_current():
-            return True
-        # If the whole quorum has answered, the other addresses may belong to no member at all.
-        if self._is_attested():
-            return has_quorum(self._newest_member())
+    def _unconfirmed(self, newest: T) -> Unreachable:
+        shortfall = f"only {self._count.confirmed} of the {self._count.quorum} needed"
+        if self._is_for_signing:
+            what = f"the newest state was not confirmed within {self._members.timeout} s"
+            why = f"too few members responded to confirm it ({shortfall})"
+            each = "".join(f"; {member.host}: {error}" for member, error in self._errors.items())
+            return Unreachable(f"{what}, so nothing was sent: {why}{each}")
 
-        serving = self._serving()
-        has_few = serving < self._count.quorum
-        if not has_few or len(self._answers) < max(least, min(self._confirming(), serving)):
-            return False
-        return has_quorum(self._newest_member())
-
-    def _doubt(self) -> str:
-        """Returns why a read is not current, which a client with few members asks one of them."""
-        has_few = self._serving() < max(self._count.quorum, self._confirming())
-        if has_few and not has_quorum(self._newest_member()):
-            return "the member has lost contact with a quorum"
-        return self._shortfall()
-
-    def _shortfall(self) -> str:
-        responded, needed = self._count.confirmed, self._count.quorum
-        if responded >= needed:
-            responded, needed = len(self._answers), max(self._answers_min(), self._faults() + 1)
-        return f"too few members responded to confirm it (only {responded} of the {needed} needed)"
-
-    def _unconfirmed(self) -> Unreachable:
-        what = f"the newest state was not confirmed within {self._members.timeout} s"
-        each = "".join(f"; {member.host}: {error}" for member, error in self._errors.items())
-        return Unreachable(f"{what}, so nothing was sent: {self._shortfall()}{each}")
+        age = duration((datetime.now(UTC) - newest.time).total_seconds())
+        proved = f"the newest proved state is block {newest.height}, made {age} ago"
+        return NotCurrent(f"{shortfall}; {proved}", newest.height)
 
     def _raise_if_outvoted(self) -> None:
         """Raises if a correct member has refused the read, and the answers do not outweigh that."""
@@ -247,7 +218,7 @@ class Read(Generic[T]):
         end = start + seconds
         first_took = 0.0
         hedges = 0
-        while not self._is_current() and (now := time.monotonic()) < end:
+        while not self._is_complete() and (now := time.monotonic()) < end:
             if (patience := self._patience(first_took, scale)) is not None:
                 end = min(end, now + patience)
             hedges = int((now - start) / GRACE)
@@ -280,7 +251,7 @@ class Read(Generic[T]):
         for member in silent:
             self._errors.setdefault(member, Unreachable("timed out"))
         # The next read should begin with members that make it current in one round trip.
-        for member in useless if self._is_current() else ():
+        for member in useless if self._is_complete() else ():
             self._members.pass_over(member)
         for member in reversed(silent) if hedges else ():
             self._members.pass_over(member)
@@ -351,16 +322,18 @@ class Read(Generic[T]):
         return max(patience, 4 * first_took)
 
 
-def has_quorum(member: Member) -> bool:
-    """Returns whether a member reports that it is in contact with a quorum and has caught up."""
-    with suppress(*FAILURES):
-        with member.open("/readyz", PATIENCE) as response:
-            if response.status == 503:
-                return False
-        status = member.ask("/v1/status", PATIENCE)
-        views = status["views"]
-        return bool(views["condition"] == "live" and views["reachable"] >= status["quorum"])
-    return False
+def is_about_past(proved: Value | Page[Any]) -> bool:
+    """Returns whether a query names only moments that its proved state already includes.
+
+    No later block can change such an answer, so it needs no quorum.
+    """
+    if not isinstance(proved, Page) or proved.query.at is None:
+        return False
+    return all(
+        moment < proved.time if isinstance(moment, datetime) else moment <= proved.height
+        for moment in (proved.query.since, proved.query.at)
+        if moment is not None
+    )
 
 
 def duration(seconds: float) -> str:

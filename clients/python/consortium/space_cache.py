@@ -21,8 +21,6 @@ class View:
 
     space: ConfidentialSpace
     height: int
-    is_confirmed: bool
-    """Whether the read was current."""
     start: int
     until: float
     """`space.grants` has this client's grants for the epochs from `start` up to this one."""

@@ -18,7 +18,6 @@ from consortium import (
     ProofError,
     Rejected,
     SigningWarning,
-    StaleWarning,
     printable,
 )
 from consortium.entries import Entries, Entry, Reload
@@ -221,7 +220,6 @@ def main(genesis: str) -> None:
             else:
                 with warnings.catch_warnings(record=True) as caught:
                     warnings.simplefilter("always", SigningWarning)
-                    warnings.simplefilter("always", StaleWarning)
                     reply["ok"] = perform(client, call)
                 reply["stderr"] = "".join(f"warning: {it.message}\n" for it in caught)
         except (Error, ValueError) as error:

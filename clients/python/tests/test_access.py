@@ -13,7 +13,6 @@ import threading
 import time
 import traceback
 import unittest
-import warnings
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
@@ -30,7 +29,6 @@ from consortium import (
     ProofError,
     Refused,
     Rejected,
-    StaleWarning,
     Unreachable,
 )
 from consortium.members import Denials
@@ -522,7 +520,6 @@ class ProtectedSpaces(Guarded):
         for entry in self.credentials():
             while self.connect([entry]).get("any").height < height:
                 time.sleep(0.05)
-        self.enterContext(warnings.catch_warnings(action="error", category=StaleWarning))
         self.assertIsNone(self.connect(credentials).get("mine/open/gone").value)
         self.assertEqual(self.connect(credentials).get("mine/open/kept").value, b"1")
         ledger = self.connect(credentials)

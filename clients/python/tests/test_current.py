@@ -1,14 +1,13 @@
-"""A read is current if a quorum of seats attests it, and otherwise says so."""
+"""A read is current if a quorum of seats attests it, and otherwise fails."""
 
 import asyncio
 import json
 import unittest
-import warnings
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock, patch
 
-from consortium import AccessError, AsyncClient, Genesis, Key, StaleWarning, Unreachable
+from consortium import AccessError, AsyncClient, Genesis, Key, NotCurrent, Unreachable
 from consortium.attestations import ATTESTATIONS_MAX, Count, Tally
 from consortium.crypto import digest
 from consortium.encoding import fixed
@@ -96,21 +95,12 @@ class Rules(unittest.TestCase):
         read._errors = {member: AccessError("forbidden", {}) for member in order[listed - denied :]}
         return read
 
-    def test_a_sole_founder_needs_a_witness_but_its_absence_stops_no_write(self) -> None:
-        self.assertTrue(self.read(Count(1, 1), listed=1, answers=1)._is_current())
+    def test_a_read_from_a_sole_founder_waits_for_a_witness(self) -> None:
+        self.assertTrue(self.read(Count(1, 1), listed=1, answers=1)._is_complete())
         for listed in (2, 3, 4):
-            self.assertTrue(self.read(Count(1, 1), listed, answers=2)._is_current())
+            self.assertTrue(self.read(Count(1, 1), listed, answers=2)._is_complete())
             alone = self.read(Count(1, 1), listed, answers=1)
-            self.assertFalse(alone._is_current())
-            for is_in_contact in (True, False):
-                with patch("consortium.reads.has_quorum", return_value=is_in_contact):
-                    self.assertEqual(alone._may_sign(1), is_in_contact)
-
-    def test_members_that_deny_access_do_not_count_as_listed(self) -> None:
-        read = self.read(Count(1, 4), listed=4, answers=1, denied=3)
-        with patch("consortium.reads.has_quorum", return_value=True):
-            self.assertTrue(read._may_sign(1))
-            self.assertFalse(self.read(Count(1, 4), listed=4, answers=1)._may_sign(1))
+            self.assertEqual((alone._is_complete(), alone._is_attested()), (False, True))
 
     def test_a_write_waits_briefly_once_a_correct_member_has_denied_access(self) -> None:
         for denied, patience in ((1, None), (2, GRACE)):
@@ -124,9 +114,6 @@ class Rules(unittest.TestCase):
 
 
 class Reads(Ledger):
-    def setUp(self) -> None:
-        self.enterContext(warnings.catch_warnings(action="error", category=StaleWarning))
-
     def mute(self) -> str:
         return self.liar(tell=lambda *_: b"")
 
@@ -143,22 +130,21 @@ class Reads(Ledger):
             self.client().put("relayed", str(number))
             self.assertEqual(self.client(urls).get("relayed").value, b"%d" % number)
 
-    def test_a_repeated_answer_is_outvoted_or_marked(self) -> None:
+    def test_a_repeated_answer_is_outvoted_or_refused(self) -> None:
         repeater = self.liar(tell=repeating(lambda path: "certified" in path))
         self.client().put("repeated", "old")
         self.client([repeater]).get("repeated")
         self.client().put("repeated", "new")
         self.assertEqual(self.client([repeater, *self.urls[1:]]).get("repeated").value, b"new")
-        with self.assertWarnsRegex(StaleWarning, "may be out of date"):
-            self.assertEqual(self.client([repeater]).get("repeated").value, b"old")
+        self.assertRaises(NotCurrent, self.client([repeater]).get, "repeated")
 
         async def get() -> None:
             async with AsyncClient(repeater, self.genesis(), timeout=TIMEOUT) as ledger:
                 await ledger.get("repeated")
 
-        self.assertRaises(StaleWarning, asyncio.run, get())
+        self.assertRaises(NotCurrent, asyncio.run, get())
 
-    def test_a_huge_attested_height_neither_blocks_nor_marks_a_read(self) -> None:
+    def test_a_huge_attested_height_does_not_block_a_read(self) -> None:
         key = Key.load(Path(self.members[0]["dir"], "identity.key"), self.folder / "home")
         chain = self.genesis().chain.hex()
 
@@ -174,7 +160,7 @@ class Reads(Ledger):
     def test_two_addresses_of_one_member_are_one_seat(self) -> None:
         self.client().put("seats", "1")
         urls = [self.not_relaying(member) for member in (0, 0, 1, 1)]
-        with self.assertWarnsRegex(StaleWarning, "too few members .*only 2 of the 3"):
+        with self.assertRaisesRegex(NotCurrent, "only 2 of the 3"):
             self.client(urls).get("seats")
         self.assert_signs_nothing(urls)
         self.assertEqual(self.client([self.liar() for _ in urls]).get("seats").value, b"1")

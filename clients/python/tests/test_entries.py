@@ -40,6 +40,15 @@ class Entries(Ledger):
         self.alice = self.enterContext(self.member(0))
         self.entries = self.alice.entries()
 
+    def test_a_value_for_the_prefix_of_shared_tables_is_not_sent(self) -> None:
+        key = "_tables/alice/t/1"
+        for write in (
+            lambda: self.entries.write(key, "1"),
+            lambda: self.entries.set(key, {"a": 1}),
+            lambda: self.alice.cas(key, None, "1"),
+        ):
+            self.assertRaisesRegex(Refused, "reserved for shared tables", write)
+
     def spaces(self, name: str) -> list[str]:
         """Creates a plain, a forgettable and a confidential space, and one that is both."""
         kinds: dict[str, dict[str, Any]] = {

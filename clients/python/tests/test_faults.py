@@ -4,29 +4,27 @@ import json
 import pickle
 import signal
 import time
-import warnings
+from datetime import UTC, datetime
 
-from consortium import Client, Error, Genesis, Key, Refused, StaleWarning, Unreachable
+from consortium import Client, Error, Genesis, Key, NotCurrent, Refused, Unreachable
 from consortium.proofs import read_group
 
 from .ledger import TIMEOUT, Ledger, repeating
 
 
 def without_contact(_: str, told: bytes) -> bytes:
-    """Makes a member report no quorum, and attest nothing."""
-    return told.replace(b'"live"', b'"stalled"').replace(b'"attestations"', b'"other"')
+    """Makes a member attest nothing."""
+    return told.replace(b'"attestations"', b'"other"')
 
 
 class OneMember(Ledger):
     names, flags = "alice", ("--members", "1")
 
-    def test_a_read_says_how_old_it_is_even_if_no_fault_is_tolerated(self) -> None:
+    def test_a_read_needs_an_attestation_even_if_no_fault_is_tolerated(self) -> None:
         self.client().put("aged", "1")
-        with warnings.catch_warnings(action="error", category=StaleWarning):
-            self.client().get("aged")
+        self.client().get("aged")
         cut_off = self.liar(tell=without_contact)
-        with self.assertWarnsRegex(StaleWarning, "lost contact"):
-            self.client([cut_off]).get("aged")
+        self.assertRaises(NotCurrent, self.client([cut_off], timeout=1).get, "aged")
 
 
 class Faults(Ledger):
@@ -114,15 +112,29 @@ class Faults(Ledger):
                 self.assertIsNone(self.client([liar, *self.urls[1:]]).get("absent").value)
                 self.assertRaises(Unreachable, self.client([liar], timeout=0.3).get, "absent")
 
-    def test_a_read_that_too_few_members_confirm_says_how_old_it_is(self) -> None:
+    def test_without_a_quorum_only_the_past_can_be_read(self) -> None:
         self.everywhere(self.client().put("aged", "1").height)
         cut_off = self.liar(tell=without_contact)
         alone = self.liar(lambda path: path.replace("&relay=true", ""))
-        for urls, why in (([cut_off], "lost contact"), ([alone, self.saying(b"")], "1 of")):
-            with self.assertWarnsRegex(StaleWarning, rf"block \d+, made [\dms ]+ ago, .*{why}"):
-                self.assertEqual(self.client(urls).get("aged").value, b"1")
-        with warnings.catch_warnings(action="error", category=StaleWarning):
-            self.client([cut_off, *self.urls[1:]]).get("aged")
+        for urls in ([cut_off], [alone, self.saying(b"")]):
+            ledger = self.client(urls, timeout=1)
+            with self.assertRaisesRegex(NotCurrent, r"block \d+, made [\dms ]+ ago") as caught:
+                ledger.get("aged")
+            self.assertEqual(
+                ledger.entries().at(caught.exception.height or 0).read("aged").text(), "1"
+            )
+
+        ledger = self.client([cut_off], timeout=1)
+        for read in (
+            lambda: ledger.entries().read("aged"),
+            lambda: ledger.entries().list("aged"),
+            lambda: ledger.entries().history("aged"),
+            lambda: ledger.entries().prove("aged"),
+            lambda: ledger.entries().at(datetime(2999, 1, 1, tzinfo=UTC)).read("aged"),
+            lambda: ledger.diff(0),
+        ):
+            self.assertRaises(NotCurrent, read)
+        self.client([cut_off, *self.urls[1:]]).get("aged")
 
     def test_json_that_repeats_a_field_is_rejected(self) -> None:
         twice = self.liar(tell=lambda _, told: told.replace(b'{"', b'{"x":1,"\\u0078":2,"', 1))

@@ -85,13 +85,11 @@ def read_cells(samples: list[ReadSample], reads: Reads) -> list[str]:
 
 
 def print_read_rows(releases: list[Release], client: str, reads: Reads, rounds: int) -> None:
-    """Measures the releases in turn, and exits if the first one marks a read as stale."""
+    """Measures the releases in turn."""
     samples: list[list[ReadSample]] = [[] for _ in releases]
     for _ in range(rounds):
         for release, taken in zip(releases, samples, strict=True):
             taken.append(release.ledger.read(release, client, reads))
-        if marks := samples[0][-1].stale_marks:
-            sys.exit(f"a read was marked as stale ({reads.title}, {client}): {marks[0]}")
     for name, taken in zip(("New", "Baseline"), samples, strict=False):
         cells = [reads.title, client, name, *read_cells(taken, reads)]
         print(f"| {' | '.join(cells)} |", flush=True)

@@ -61,9 +61,7 @@ def count_delays(
     delays: list[float] = []
     for _ in range(options.rounds):
         with release.ledger.repeating(release, client, call, urls) as run:
-            latencies, stale_marks = run()
-        if stale_marks:
-            sys.exit(f"a read was marked as stale ({client}): {stale_marks[0]}")
+            latencies = run()
         delays += [2000 * seconds / options.round_trip_ms for seconds in latencies]
 
     if min(delays) < DELAYS_MIN[call]:

@@ -46,8 +46,8 @@ class Reads(NamedTuple):
 
 
 Call = Literal["put", "get", "absent"]
-Timings = tuple[list[float], list[str]]
-"""The seconds that each call took, and the messages of the reads that were marked as stale."""
+Timings = list[float]
+"""The seconds that each call took."""
 
 
 class Work(NamedTuple):
@@ -60,7 +60,6 @@ class Work(NamedTuple):
 
 class ReadSample(NamedTuple):
     latencies: list[float]
-    stale_marks: list[str]
     work: Work
 
 
@@ -139,11 +138,11 @@ class Ledger:
             requests = self._requests()
             used = self._processor_seconds()
             with self._pausing() if reads.has_paused_member else nullcontext():
-                latencies, stale_marks = run()
+                latencies = run()
                 used = self._processor_seconds() - used
             requests = self._requests() - requests - (requests - first)
             blocks = max(self.statuses("height")) - height
-        return ReadSample(latencies, stale_marks, Work(requests, blocks, used))
+        return ReadSample(latencies, Work(requests, blocks, used))
 
     @contextmanager
     def repeating(
@@ -163,8 +162,8 @@ class Ledger:
         """Returns the options that make a command use exactly these addresses."""
         return ["--api", ",".join(urls), "--genesis", str(self.directory / "genesis.json")]
 
-    def _command(self, program: str, call: Call, urls: list[str]) -> list[str]:
-        """Runs the command line once, and returns its note if it has marked a value as stale."""
+    def _command(self, program: str, call: Call, urls: list[str]) -> None:
+        """Runs the command line once, and exits if its result is wrong."""
         value = "v" * VALUE_BYTES
         command = [program, "-o", "json", *self.only_at(urls)]
         if call == "put":
@@ -183,16 +182,14 @@ class Ledger:
             is_right = outcome.returncode == 0 and (call == "put" or found.get("value") == value)
         if not is_right:
             sys.exit(f"the call '{call}' of {program} has a wrong result:\n{outcome.stderr}")
-        return [outcome.stderr] if "stale_seconds" in found else []
 
     def _repeat_command(self, program: str, call: Call, urls: list[str]) -> Timings:
         latencies: list[float] = []
-        stale_marks: list[str] = []
         deadline = time.monotonic() + self._seconds
         while (start := time.monotonic()) < deadline:
-            stale_marks += self._command(program, call, urls)
+            self._command(program, call, urls)
             latencies.append(time.monotonic() - start)
-        return latencies, stale_marks
+        return latencies
 
     @contextmanager
     def _writing(self, clients: Path) -> Iterator[None]:
@@ -245,8 +242,8 @@ def await_timings(process: subprocess.Popen[str]) -> Timings:
     output, _ = process.communicate()
     if process.returncode:
         sys.exit(f"the calls have failed: {process.args!r}")
-    latencies, stale_marks = json.loads(output)
-    return latencies, stale_marks
+    latencies: Timings = json.loads(output)
+    return latencies
 
 
 def children_seconds() -> float:

@@ -1,13 +1,12 @@
-"""Repeats one call with the Python client, and prints the latencies and any stale marks."""
+"""Repeats one call with the Python client, and prints the latencies."""
 
 import json
 import secrets
 import sys
 import time
-import warnings
 from typing import Any
 
-from consortium import Client, Genesis, Key, StaleWarning
+from consortium import Client, Genesis, Key
 
 
 def call(client: Client, settings: dict[str, Any]) -> None:
@@ -24,10 +23,7 @@ def main() -> None:
     genesis = Genesis.load(settings["genesis"])
     key = Key(secrets.token_bytes(32)) if settings["call"] == "put" else None
     latencies: list[float] = []
-    with (
-        warnings.catch_warnings(record=True, action="always") as caught,
-        Client(settings["members"], genesis, key) as client,
-    ):
+    with Client(settings["members"], genesis, key) as client:
         call(client, settings)
         print(flush=True)
         sys.stdin.read()
@@ -37,8 +33,7 @@ def main() -> None:
             call(client, settings)
             latencies.append(time.monotonic() - start)
 
-    marks = [str(note.message) for note in caught if note.category is StaleWarning]
-    print(json.dumps([latencies, marks]))
+    print(json.dumps(latencies))
 
 
 if __name__ == "__main__":

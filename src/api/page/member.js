@@ -6,7 +6,6 @@
 import { Tally } from "./attestations.js";
 import { timeOf } from "./bytes.js";
 import { ProofError } from "./errors.js";
-import { staleness } from "./freshness.js";
 import { request } from "./members.js";
 import { Verifier } from "./proofs.js";
 import { pathOf } from "./queries.js";
@@ -89,7 +88,7 @@ export class Member {
   }
 
   /**
-   * Reads the newest state. It has `stale` unless the member relays a quorum's attestations.
+   * Reads the newest state. It fails unless the member relays a quorum's attestations.
    * @template {import("./proofs.js").Proved} T
    * @param {string} path @param {(proof: any) => T} verify @returns {Promise<T>}
    */
@@ -100,8 +99,8 @@ export class Member {
     const { proved, attestations } = await tally.fetch(askMember, true, prove);
     const read = new Round([BASE], { height: 0, seats: proved.certified.seats }, tally);
     read.add(BASE, proved, attestations);
-    if (read.isCurrent) return proved;
-    return { ...proved, stale: staleness(proved.certified, read.shortfall) };
+    if (!read.accepted) throw read.notCurrent;
+    return proved;
   }
 
   /** @param {import("./queries.js").Query} query @param {number} [state] */

@@ -4,7 +4,6 @@
 // member or an address; "Checked" is said here and nowhere else.
 
 import { asking, button, el, link, note, remark, save } from "./dom.js";
-import { hasQuorum, NO_QUORUM, staleness } from "./freshness.js";
 import { BASE } from "./member.js";
 import { to } from "./places.js";
 import { blockLink, listed, short, time, words } from "./shown.js";
@@ -71,18 +70,23 @@ export function trustBar(changed) {
 
 /**
  * Says what `proved` is worth, and offers its file.
- * @param {{genesis: {chain: string}, status?: any}} member
- * @param {import("./proofs.js").Proved} proved
+ * @param {{genesis: {chain: string}}} member
+ * @param {import("./proofs.js").Proved & {kind?: string, code?: number}} proved
  * @param {string} [file] Without it, the proof cannot be saved.
  */
-export function verdict({ genesis, status }, { certified, proof, stale }, file) {
+export function verdict({ genesis }, { certified, proof, kind, code }, file) {
   const { signers, seats, height } = certified;
   const who = signers.length <= 7 && [" (", listed(signers), ")"].flat(2);
   const how = [`${signers.length} of ${seats} members`, who, " certified this in block "];
   const when = [blockLink(height), ", ", time(certified.time), "."];
   const isChecked = trusted === genesis.chain;
+  // A valid proof of a rejection must not look like that of a write.
+  const isRejected = kind === "transaction" && code !== 0;
+  const lead = isRejected
+    ? "Rejected: this transaction changed nothing. Checked in your browser."
+    : "✓ Checked in your browser.";
   const said = isChecked
-    ? el("span", {}, el("strong", {}, "✓ Checked in your browser."), " ", ...how, when)
+    ? el("span", {}, el("strong", {}, lead), " ", ...how, when)
     : el(
         "span",
         {},
@@ -94,9 +98,7 @@ export function verdict({ genesis, status }, { certified, proof, stale }, file) 
   const saving = button("Save proof", () =>
     save(new Blob([proof], { type: "application/json" }), `${file}-${height}.proof.json`),
   );
-  const warning = status && !hasQuorum(status) ? staleness(certified, NO_QUORUM) : stale;
-  if (warning) said.append(el("br", {}), el("strong", {}, "Warning:"), ` ${warning}.`);
-  const tone = warning ? "open" : isChecked ? "good" : "plain";
+  const tone = isRejected ? "bad" : isChecked ? "good" : "plain";
   return el("div", { class: `verdict note row ${tone}` }, said, file && saving);
 }
 
@@ -117,17 +119,14 @@ export function verdictIfProved(member, proved, file) {
  * @param {import("./proofs.js").Proved | null} proved The proof of that entry.
  * @param {boolean} isCurrent @param {import("./dom.js").Content} statement
  */
-export function verdictOfDocument({ genesis, status }, proved, isCurrent, statement) {
+export function verdictOfDocument({ genesis }, proved, isCurrent, statement) {
   const isChecked = proved !== null && trusted === genesis.chain;
   const what = isCurrent ? "The file matches" : "The file matches only an earlier version";
   if (!isChecked) {
     const how = proved ? " Enter the chain id to check the record." : " The record has no proof.";
     return note("open", `${what}, according to this member.`, statement, how);
   }
-  const warning = hasQuorum(status) ? proved.stale : staleness(proved.certified, NO_QUORUM);
-  const stale = Boolean(warning) && ` Warning: ${warning}.`;
-  const isGood = isCurrent && !stale;
-  return note(isGood ? "good" : "open", `${isGood ? "✓ " : ""}${what}.`, statement, stale);
+  return note(isCurrent ? "good" : "open", `${isCurrent ? "✓ " : ""}${what}.`, statement);
 }
 
 /**
@@ -137,8 +136,7 @@ export function verdictOfDocument({ genesis, status }, proved, isCurrent, statem
  */
 export function verdictOfAll(member, proofs, file) {
   const [{ certified }] = [...proofs].sort((a, b) => a.certified.height - b.certified.height);
-  const stale = proofs.find((proved) => proved.stale)?.stale;
-  return verdict(member, { certified, proof: proofs[0].proof, stale }, file);
+  return verdict(member, { certified, proof: proofs[0].proof }, file);
 }
 
 /**
@@ -148,7 +146,6 @@ export function verdictOfAll(member, proofs, file) {
  */
 export function verdictOfFile({ genesis }, proved, statement) {
   const lead = `This file ${trusted === genesis.chain ? "proves" : "claims"} that `;
-  // Without the status there is no warning about this member, which did not supply the file.
   return [verdict({ genesis }, proved), el("p", { class: "note statement" }, lead, statement)];
 }
 

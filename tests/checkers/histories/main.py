@@ -24,7 +24,7 @@ COMPLETED_MIN = {
     ("list", "done"): 50,
 }
 EACH_CLIENT_MIN = 20
-"""A client that warned about every read would otherwise pass."""
+"""A client that refused every read would otherwise pass."""
 
 
 def has_enough(workload: Workload) -> bool:
@@ -61,7 +61,7 @@ def summarise(workload: Workload) -> None:
 
     clients = Counter(record.client for record in workload.history)
     for number, role in enumerate(ROLES):
-        unjudged = f"{workload.unjudged[role]} reads with a warning or an error"
+        unjudged = f"{workload.unjudged[role]} failed reads"
         print(f"{role}: {clients[number]} operations, and {unjudged}")
     print(f"{workload.cluster.front.told.total()} responses were lies")
 

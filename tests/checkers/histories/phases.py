@@ -15,7 +15,7 @@ from workload import ROLES, Workload
 WRITES = 4
 """The writes that must succeed in each step in which a quorum works."""
 READS_JUDGED = 8
-"""The reads that must succeed without a warning in such a step."""
+"""The reads that must succeed in such a step."""
 ATTEMPTS_MAX = 5
 
 
@@ -196,7 +196,7 @@ class Phases:
 
     def _await_progress(self) -> None:
         now_ns = time.monotonic_ns()
-        until("writes succeed, and reads without a warning", lambda: self._has_progressed(now_ns))
+        until("writes and reads succeed", lambda: self._has_progressed(now_ns))
 
     def _has_progressed(self, since_ns: int) -> bool:
         self._workload.check()

@@ -9,7 +9,6 @@ import json
 import random
 import threading
 import time
-import warnings
 from collections import Counter
 from dataclasses import dataclass
 from typing import Literal, Protocol
@@ -17,7 +16,7 @@ from typing import Literal, Protocol
 from cluster import DEADLINE_SECONDS, Cluster, Member
 from history import Outcome, Record, Values
 
-from consortium import Client, Error, Genesis, Key, Rejected, StaleWarning
+from consortium import Client, Error, Genesis, Key, Rejected
 
 PREFIX = "k/"
 KEYS = [f"{PREFIX}{name}" for name in "abc"]
@@ -60,41 +59,24 @@ ROLES = [
 
 class Connection(Protocol):
     def read(self, key: str | None) -> Values | None:
-        """Reads one key or lists all. Returns None after an error or a warning."""
+        """Reads one key or lists all. Returns None after an error."""
 
     def write(self, kind: str, conditions: Values, changes: Values) -> Outcome:
         """Writes with one of the unique new values as the id, so it is safe to repeat."""
 
 
 class PythonConnection:
-    _warned = threading.local()
-
     def __init__(self, cluster: Cluster, name: str, urls: list[str], seconds: float) -> None:
         key = Key.named(name, cluster.home)
         self.client = Client(urls, Genesis.load(cluster.genesis), key, timeout=seconds)
 
-    @classmethod
-    def collect_warnings(cls) -> None:
-        """Notes each warning for the thread that caused it, which `catch_warnings` cannot do."""
-
-        def note(message: Warning | str, *_: object, **__: object) -> None:
-            if isinstance(message, StaleWarning):
-                cls._warned.is_stale = True
-
-        warnings.simplefilter("always", StaleWarning)
-        warnings.showwarning = note
-
     def read(self, key: str | None) -> Values | None:
-        self._warned.is_stale = False
         try:
             if key is None:
                 found = {entry.key.decode(): entry.value for entry in self.client.list(PREFIX)}
             else:
                 found = {key: self.client.get(key).value}
         except Error:
-            return None
-
-        if self._warned.is_stale:
             return None
         return {name: int(value or 0) for name, value in found.items()}
 
@@ -129,8 +111,6 @@ class RustConnection:
             return None
 
         printed = json.loads(done.stdout)
-        if "stale_seconds" in printed:
-            return None
         return {entry["key"]: int(entry["value"]) for entry in printed.get("entries", [printed])}
 
     def write(self, kind: str, conditions: Values, changes: Values) -> Outcome:
@@ -165,7 +145,7 @@ class Workload:
         self.last_read_ns: dict[Role, int] = {}
         """When each role began its newest read that has ended, with or without a result."""
         self.unjudged: Counter[Role] = Counter()
-        """The reads that failed or came with a warning."""
+        """The reads that failed."""
         self.values = itertools.count(1)
         self.is_over = threading.Event()
         self.failure: Exception | None = None
@@ -173,7 +153,6 @@ class Workload:
         self._threads: list[threading.Thread] = []
 
     def start(self) -> None:
-        PythonConnection.collect_warnings()
         users = [User(self, number) for number in range(len(ROLES))]
         first = users[0].write("transact", {}, KEYS)
         assert first == "done", "the keys could not be created"
