@@ -67,6 +67,9 @@ pub struct Space {
     pub groups: Vec<Group>,
     /// The rules that need a private field, which only its readers can check.
     pub private_rules: Vec<PrivateRule>,
+    /// The written rules on the ledger that compare a record with its old value. Readers check them
+    /// again for a correction, which the ledger compares only with the version in breach.
+    pub change_rules: Vec<PrivateRule>,
     /// The rules that the space would have if all its fields were public.
     pub(crate) whole_rules: RuleSet,
     /// The generated rules that need only a key and its value, even if the ledger lacks them.
@@ -129,6 +132,11 @@ impl Space {
     /// Returns whether the records have fields that only their parties can read.
     pub fn has_private_fields(&self) -> bool {
         !self.groups.is_empty()
+    }
+
+    /// Returns whether a private rule compares a record with its old value.
+    pub fn has_private_change_rules(&self) -> bool {
+        self.private_rules.iter().any(PrivateRule::is_about_changes)
     }
 
     /// Returns whether writers fill in any field, because it is computed or has a default.

@@ -41,6 +41,9 @@ struct HiddenName {
 struct BrokenRule {
     version: Option<u64>,
     message: String,
+    signers: Vec<String>,
+    /// The record's JSON, from which a reader can prepare the correction.
+    disputed: Option<String>,
     #[serde(skip)]
     is_unchecked: bool,
 }
@@ -77,6 +80,10 @@ impl HiddenName {
     }
 }
 
+fn text_of(json: &[u8]) -> String {
+    String::from_utf8_lossy(json).into_owned()
+}
+
 /// The note on a record that is shown as the ledger stores it.
 pub(crate) const NOT_OPENED: &str = "note: private fields were not opened, and private rules were \
     not checked, because that needs a token that may read the whole ledger";
@@ -87,6 +94,8 @@ impl Remarks {
             breach: entry.breach.as_ref().map(|breach| BrokenRule {
                 version: breach.version,
                 message: breach.message.clone(),
+                signers: breach.signers.clone(),
+                disputed: breach.disputed.as_deref().map(text_of),
                 is_unchecked: breach.is_unchecked,
             }),
             ..Self::of_hidden(&entry.hidden_fields, has_reader)
@@ -138,7 +147,9 @@ impl Remarks {
         let BrokenRule {
             version,
             message,
+            signers,
             is_unchecked,
+            ..
         } = self.breach.as_ref()?;
         let mut record = terminal::bytes(key);
         let mut option = String::new();
@@ -147,23 +158,26 @@ impl Remarks {
             option = format!(" --version {number}");
         }
 
+        if !signers.is_empty() {
+            record += &format!(", signed by {},", signers.join(" and "));
+        }
+
         if *is_unchecked {
             return Some(Failure::refused(
                 ErrorName::RecordUnchecked,
                 terminal::line(&format!("{record} is {message}")),
-                "do not assume that this record meets the rule. If the value is closed, read with \
-                 --archive URL, or set closed_books in member.toml and run `consortium archive`. A \
-                 version that its space has dropped because of keep_versions or keep_for cannot \
-                 be checked any more",
+                "if the missing value is closed, read with --archive URL, or set closed_books in \
+                 member.toml and run `consortium archive`. If it is lost, check the record, which \
+                 -o json shows as `disputed`, and put it again",
             ));
         }
         Some(Failure::violation(
             ErrorName::RecordInBreach,
             terminal::line(&format!("{record} is in breach: {message}")),
             next![
-                "do not rely on this record. See who wrote it with ",
-                on_ledger("history KEY"),
-                ", and prove a broken rule to others with ",
+                "correct the record, which -o json shows as `disputed`, with ",
+                on_ledger("submit put KEY JSON"),
+                ", or prove the broken rule to others with ",
                 on_ledger(format!("disclose KEY{option} --proof FILE")),
             ],
         ))

@@ -79,18 +79,6 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
         ));
     }
 
-    let (Disclose::Fields(asked) | Disclose::WithInputs(asked)) = what;
-    if !asked.is_empty() {
-        fields.retain(|field| !asked.contains(field));
-        if !fields.is_empty() {
-            notes.push(format!(
-                "warning: the file also discloses {}, because fields with the same readers are \
-                 encrypted together",
-                fields.join(", ")
-            ));
-        }
-    }
-
     for message in shown.breaches() {
         notes.push(format!("note: the file proves a breach of \"{message}\""));
     }

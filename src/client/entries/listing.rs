@@ -250,9 +250,7 @@ impl Request {
         }
         let mut entries: Vec<Entry> = by_index.into_values().collect();
         #[cfg(feature = "confidential")]
-        self.entries
-            .open_records(&mut entries, !self.is_history())
-            .await?;
+        self.entries.open_records(&mut entries).await?;
 
         let names = self.names(&entries).await?;
         for (item, entry) in items.iter_mut().zip(&mut entries) {
@@ -274,11 +272,6 @@ impl Request {
             select(&range, is_history, &mut page.answer, &mut entries);
         }
         Ok(entries)
-    }
-
-    #[cfg(feature = "confidential")]
-    fn is_history(&self) -> bool {
-        matches!(self.asked, Query::History { .. } | Query::Histories { .. })
     }
 
     /// Returns the range that was asked for, if it must be selected by its decrypted names.

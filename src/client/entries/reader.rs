@@ -86,7 +86,7 @@ pub(super) struct Reader {
     #[cfg(feature = "confidential")]
     pub(super) rulebooks: super::records::Rulebooks,
     #[cfg(feature = "confidential")]
-    pub(super) checked_versions: super::records::CheckedVersions,
+    pub(super) sound_versions: super::records::SoundVersions,
     /// The company of `secret` if it was found, and when it was looked up.
     #[cfg(feature = "confidential")]
     pub(super) company: tokio::sync::Mutex<Option<(tokio::time::Instant, Option<String>)>>,
@@ -108,7 +108,7 @@ impl Reader {
             #[cfg(feature = "confidential")]
             rulebooks: Default::default(),
             #[cfg(feature = "confidential")]
-            checked_versions: Default::default(),
+            sound_versions: Default::default(),
             #[cfg(feature = "confidential")]
             company: Default::default(),
         }

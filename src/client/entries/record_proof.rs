@@ -22,8 +22,8 @@ pub struct RecordProof {
     /// The text of the file, for `consortium verify --proof`. Anyone who has it can read the
     /// disclosed fields, and [`Entries::forget`] cannot erase them there.
     pub file: String,
-    /// The file's verified content. That can be more than was asked for: fields that were
-    /// encrypted together, and for rules the [further parts](ProvedRecord::further_parts).
+    /// The file's verified content. For rules, it can have
+    /// [further parts](ProvedRecord::further_parts).
     pub shown: ProvedRecord,
 }
 
@@ -52,7 +52,8 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like [`Entries::history`], with [`ConfidentialError::Absent`] if the version is not
-    /// retained, and with [`Error::Invalid`] if one of `fields` cannot be disclosed.
+    /// retained, and with [`Error::Invalid`] if one of `fields` cannot be disclosed, or only
+    /// together with a field that is not among them.
     pub async fn prove_record(
         &self,
         key: impl AsRef<[u8]>,
@@ -244,6 +245,17 @@ impl Collection {
                     all.record.key.escape_ascii()
                 )));
             };
+            if let Some(other) = part
+                .fields
+                .iter()
+                .find(|own| !fields.contains(&own.as_str()))
+            {
+                return Err(Error::invalid(format!(
+                    "{name} is encrypted together with {other}, so a proof would disclose both. \
+                     To accept that, name all of {}",
+                    part.fields.join(",")
+                )));
+            }
             kept.push(&part.key);
         }
 

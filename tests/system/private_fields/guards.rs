@@ -296,14 +296,10 @@ async fn readers_mark_a_breach_and_parties_do_not_accept_one() {
 #[tokio::test]
 #[ignore = "long: a variation of the rules that readers check"]
 async fn a_rule_that_has_lost_a_value_does_not_pass() {
-    let rule = r#""the contact is that of the order" = '''
-        new.status != "paid" || has(get("invoices/1").contact)'''
-        "the contact is not empty" = '!has(new.contact) || new.contact != ""'"#;
-    let ledger = Companies::with_rulebook(&format!("{RULEBOOK}{rule}\n"));
+    let ledger = Companies::start();
     let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| ledger.identity(name));
 
     let by_order = invoice(json!({"total": 9, "order": "old/1"}));
-    let by_contact = invoice(json!({"total": 9, "status": "paid"}));
     for (key, record) in [
         ("invoices/old/1", &invoice(json!({"total": 9}))),
         (
@@ -311,14 +307,13 @@ async fn a_rule_that_has_lost_a_value_does_not_pass() {
             &invoice(json!({"total": 9, "contact": "Ada"})),
         ),
         ("invoices/2", &by_order),
-        ("invoices/3", &by_contact),
     ] {
         let written = alice.entries.write_json(key, record).await;
         written.expect("a write");
         assert_eq!(bob.breach(key).await, "");
     }
 
-    // A reader that withholds erasable fields skips the rules about the record's own ones.
+    // A reader that withholds erasable fields skips their types.
     let withheld = bob.entries.withholding().read("invoices/1").await;
     assert_eq!(withheld.expect("a record").breach, None);
 
@@ -328,18 +323,19 @@ async fn a_rule_that_has_lost_a_value_does_not_pass() {
         ledger.place.done(&Vec::from_iter(line.split(' ')));
     }
 
-    for (key, record, why) in [
-        ("invoices/2", &by_order, "needs a closed record"),
-        ("invoices/3", &by_contact, "needs a value that was erased"),
-    ] {
-        let mark = bob.read(key).await.breach.expect(why);
-        assert!(mark.is_unchecked && mark.message.contains(why), "{mark}");
-        assert!(!mark.message.contains("invoices/"), "{mark}");
-        assert_eq!(carol.breach(key).await, "");
-        assert_refused(alice.entries.write_json("invoices/4", record).await, why);
-    }
+    // Bob's earlier client has checked the record while it could.
+    let bob = ledger.identity("bob");
+    let why = "needs a closed record";
+    let entry = bob.read("invoices/2").await;
+    assert!(entry.value().is_err());
+    let mark = entry.breach.expect(why);
+    assert!(mark.is_unchecked && mark.message.contains(why), "{mark}");
+    assert!(!mark.message.contains("invoices/"), "{mark}");
+    assert_eq!(carol.breach("invoices/2").await, "");
+    let refused = alice.entries.write_json("invoices/4", &by_order).await;
+    assert_refused(refused, why);
 
-    // An erased field leaves its own record unmarked, although a rule uses it.
+    // An erased field leaves its own record unmarked.
     assert_eq!(bob.breach("invoices/1").await, "");
 }
 

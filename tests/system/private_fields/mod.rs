@@ -1,5 +1,6 @@
 //! Records with private fields.
 
+mod breaches;
 mod changes;
 mod commands;
 mod companies;

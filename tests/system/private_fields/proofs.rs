@@ -64,7 +64,9 @@ fn a_file_discloses_what_was_asked_for(shell: &Shell) {
     assert_lacks(&shell.read("all"), &[&hex::encode("1234.50")]);
 
     let line = "disclose invoices/1 --as alice --version 1 --fields total --proof one";
-    shell.says(line, 0, &["also discloses terms"]);
+    shell.says(line, 1, &["together with terms"]);
+    assert!(!shell.place.path("one").exists());
+    shell.run(&line.replace("total", "total,terms"), 0);
     for file in ["all", "one"] {
         let metadata = fs::metadata(shell.place.path(file)).expect("a proof");
         assert_eq!(metadata.permissions().mode() & 0o777, 0o600, "{file}");
@@ -285,7 +287,7 @@ fn a_value_in_the_file_is_shown_after_its_field_has_moved(shell: &Shell) {
     shell.run("submit --as carol set invoices/1 status=due", 0);
 
     shell.run(
-        "disclose invoices/1 --as alice --fields total --proof moved",
+        "disclose invoices/1 --as alice --fields total,terms --proof moved",
         0,
     );
     let expected = [

@@ -9,6 +9,7 @@ mod cases;
 mod formulas;
 mod operations;
 mod private_keys;
+mod private_rules;
 mod rules;
 mod shapes;
 mod tokens;

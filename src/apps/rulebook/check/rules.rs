@@ -1,32 +1,21 @@
 //! Finds the rules of a space that no write could meet, and those that deserve a warning.
 
-use std::collections::BTreeSet;
-
 use consortium_application::records::unstable::is_total_key;
 use consortium_application::records::{Keep, Who};
 use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, Rule, Term, outline};
 
 use super::private_keys::has_private_key;
+use super::private_rules::why_uncheckable;
 use super::shapes::{Analysis, Notes, Write, can_sign};
 use super::types::simplify;
 use super::{Finding, Report};
 use crate::book::Rulebook;
 use crate::compile::RuleKind;
-use crate::private::{Group, PrivateRule, is_key};
 use crate::space::Space;
-
-const KEY_IN_PRIVATE_RULE: &str = "uses a private field, so it cannot name a key in signed(). \
-    Readers see only the signers' names, so use MEMBER or MEMBER/CLIENT";
-
-const PRIVATE_ERASURE_RULE: &str =
-    "is about erasure, which the members decide, so it cannot use a private field";
 
 const PRIVATE_KEY: &str = "builds a key from a private field, which the member that is asked for \
     that key would see. Use an ordinary field, or put the looked-up value into the rule";
-
-const NO_COMMON_READER: &str = "uses private fields that have no reader in common, so nobody may \
-    be able to check it. Split the rule, or give them a common reader";
 
 pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     let set = &space.whole_rules;
@@ -37,33 +26,27 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     for (index, ((rule, signers), term)) in set.signers().zip(&terms).enumerate() {
         let reads = Vec::from_iter(reads.iter().filter(|read| read.rule == index));
         let mut advice = read_warnings(book, space, rule, &reads);
+        let uncheckable = why_uncheckable(book, space, rule, term, &reads, &signers);
+        let about_rule = |what: &String| format!("rule \"{}\" {what}", rule.message());
         let Some(written) = index.checked_sub(space.generated_count()) else {
             let finding = |warning: &String| Finding::new(space, space.line, warning);
             report.warnings.extend(advice.iter().map(finding));
-            report
-                .problems
-                .extend(formula_problem(book, space, index).iter().map(finding));
+            let problem = formula_problem(book, space, index);
+            let problem = problem.or(uncheckable.as_ref().map(about_rule));
+            report.problems.extend(problem.iter().map(finding));
             continue;
         };
 
         let line = space.rule_lines[written];
-        let about_rule = |what: &String| format!("rule \"{}\" {what}", rule.message());
         let mut notes = Analysis::notes(book, space, term);
-        let is_private = private_rule(space, rule).is_some();
-        if is_private && signers.iter().copied().any(is_key) {
-            notes.mistakes.push(KEY_IN_PRIVATE_RULE.into());
-        }
-        if is_private && rule.is_for_forget() {
-            notes.mistakes.push(PRIVATE_ERASURE_RULE.into());
-        }
+        notes.mistakes.extend(uncheckable);
         if has_private_key(book, space, term) {
             notes.mistakes.push(PRIVATE_KEY.into());
         }
-        if lacks_common_reader(space, rule) {
-            notes.mistakes.push(NO_COMMON_READER.into());
-        }
         notes.doubts.extend(signer_doubts(book, &signers));
         let simplified = simplify(space, rule);
+        let mistakes = simplified.iter().flat_map(|found| &found.mistakes);
+        notes.mistakes.extend(mistakes.cloned());
         for doubt in simplified.iter().flat_map(|found| &found.doubts) {
             if !notes.doubts.contains(doubt) {
                 notes.doubts.push(doubt.clone());
@@ -103,11 +86,6 @@ fn formula_problem(book: &Rulebook, space: &Space, index: usize) -> Option<Strin
         "{field} can never be computed. Its rule {}",
         simplified.doubts.first()?
     ))
-}
-
-fn private_rule<'a>(space: &'a Space, rule: &Rule) -> Option<&'a PrivateRule> {
-    let mut private = space.private_rules.iter();
-    private.find(|private| private.expression == rule.expression())
 }
 
 /// Returns the rest of a sentence that says why the rule cannot work.
@@ -167,16 +145,6 @@ fn read_warnings(book: &Rulebook, space: &Space, rule: &Rule, reads: &[&Read]) -
         let prefix = String::from_utf8_lossy(&read.prefix);
         found.extend(warnings::read(rule, read, &prefix, protection));
 
-        let has_short_history = target.is_some_and(|to| to.settings.keep != Keep::default());
-        if has_short_history && private_rule(space, rule).is_some() {
-            found.push(format!(
-                "rule \"{}\" is checked by the readers, but reads {prefix} in a space that drops \
-                 earlier versions. Records become \"not checked\" when the version that they need \
-                 is dropped, so let that space keep all versions",
-                rule.message()
-            ));
-        }
-
         // `get(key)` works with a hidden name, and reads the rule's own space.
         uses_hidden_name |= target.is_some_and(|to| to.hides_keys && to.name != space.name);
     }
@@ -206,22 +174,4 @@ fn other_warnings(space: &Space, rule: &Rule) -> Vec<String> {
         ));
     }
     found
-}
-
-/// Returns whether `rule` uses private fields of its own record, and no reader is named for all.
-fn lacks_common_reader(space: &Space, rule: &Rule) -> bool {
-    let Some(private) = private_rule(space, rule) else {
-        return false;
-    };
-
-    let is_used = |group: &&Group| group.fields.iter().any(|name| private.uses_field(name));
-    let mut common: Option<BTreeSet<&String>> = None;
-    for group in space.groups.iter().filter(is_used) {
-        let readers = BTreeSet::from_iter(group.reader_fields.iter().chain(&group.companies));
-        common = Some(match common {
-            Some(common) => &common & &readers,
-            None => readers,
-        });
-    }
-    common.is_some_and(|common| common.is_empty())
 }

@@ -290,7 +290,7 @@ impl<'a> Analysis<'a> {
         other: &Term,
         others: &[Shape<'a>],
     ) {
-        let Term::Field(_, name) = field else {
+        let Term::Field(record, name) = field else {
             return;
         };
         if values.is_empty() || can_compare(true, values, others) {
@@ -306,10 +306,16 @@ impl<'a> Analysis<'a> {
         if let Term::Text(text) = other
             && !choices.is_empty()
         {
-            self.notes.doubts.push(format!(
+            let note = format!(
                 "compares {name} with \"{text}\", which is not one of its values: {}",
                 suggestion(text, choices)
-            ));
+            );
+
+            // Only a stored record can have a value that an earlier rulebook allowed.
+            if matches!(**record, Term::New) {
+                self.notes.mistakes.push(note.clone());
+            }
+            self.notes.doubts.push(note);
         } else if let Term::Text(text) = other
             && let Some(form) = values.iter().find_map(form_of_time)
         {

@@ -37,6 +37,8 @@ pub(super) struct Simplified {
     pub(super) doubts: Vec<String>,
     /// Texts of the same form about parts that work, and so never explain a rejection.
     pub(super) pitfalls: BTreeSet<String>,
+    /// Texts of the same form about parts that work, but give wrong results.
+    pub(super) mistakes: BTreeSet<String>,
 }
 
 /// Returns `None` if the rule is not understood.
@@ -51,6 +53,7 @@ pub(super) fn simplify(space: &Space, rule: &Rule) -> Option<Simplified> {
         replacements: Vec::new(),
         doubts: Vec::new(),
         pitfalls: BTreeSet::new(),
+        mistakes: BTreeSet::new(),
     };
     inference.expression()?;
     if inference.position < inference.tokens.len() {
@@ -72,6 +75,7 @@ pub(super) fn simplify(space: &Space, rule: &Rule) -> Option<Simplified> {
         term,
         doubts: inference.doubts,
         pitfalls: inference.pitfalls,
+        mistakes: inference.mistakes,
     })
 }
 
@@ -110,6 +114,7 @@ struct Inference<'a> {
     replacements: Vec<(Range<usize>, &'static str)>,
     doubts: Vec<String>,
     pitfalls: BTreeSet<String>,
+    mistakes: BTreeSet<String>,
 }
 
 impl<'a> Inference<'a> {
@@ -267,8 +272,7 @@ impl<'a> Inference<'a> {
 
         let types = Vec::from_iter(operands.iter().map(|operand| operand.type_of()));
         if let Some(result) = operations::result(operation, &types) {
-            let pitfall = self.pitfall(start, operation, operands);
-            self.pitfalls.extend(pitfall);
+            self.note_pitfalls(start, operation, operands);
             return Operand::Of(result);
         }
 
@@ -277,8 +281,8 @@ impl<'a> Inference<'a> {
         Operand::Of(Type::Unknown)
     }
 
-    /// Describes an operation on a field that succeeds, but can have a surprising result.
-    fn pitfall(&self, start: usize, operation: &str, operands: &[Operand<'a>]) -> Option<String> {
+    /// Notes an operation on a field that succeeds, but can have a surprising result.
+    fn note_pitfalls(&mut self, start: usize, operation: &str, operands: &[Operand<'a>]) {
         for operand in operands {
             let Operand::Field(field) = operand else {
                 continue;
@@ -286,19 +290,18 @@ impl<'a> Inference<'a> {
             let name = &field.name;
 
             if field.kind == Kind::Time && ORDERS.contains(&operation) {
-                return Some(format!(
+                self.mistakes.insert(format!(
                     "orders the time '{name}' as text, which ignores its offset from UTC. Put \
                      timestamp(...) around both sides"
                 ));
             }
             if operation == "has" && field.is_optional && self.is_only_test(start, name) {
-                return Some(format!(
+                self.pitfalls.insert(format!(
                     "uses has(...) on the optional field '{name}', which is also true for null. To \
                      require a value, also test that the field is not null"
                 ));
             }
         }
-        None
     }
 
     /// Returns whether the test at the token `start` is not negated, and nothing else in the rule

@@ -76,9 +76,6 @@ pub struct PrivateWrite {
     pub others: BTreeMap<Bytes, (View, View)>,
     /// When the values from before the transaction were written, in seconds since the Unix epoch.
     pub written: BTreeMap<Bytes, i64>,
-    /// Checks only the rules [about changes](PrivateRule::is_about_changes), as is enough for a
-    /// version that has been replaced.
-    pub is_replaced: bool,
 }
 
 /// The result of [`Space::check_private`].
@@ -97,10 +94,6 @@ impl Space {
     /// Checks the rules that the ledger cannot enforce.
     pub fn check_private(&self, write: &PrivateWrite) -> Verdict {
         for rule in &self.private_rules {
-            if write.is_replaced && !rule.is_about_changes() {
-                continue;
-            }
-
             match rule.decide(write) {
                 None | Some(Verdict::Met) => {}
                 Some(verdict) => return verdict,

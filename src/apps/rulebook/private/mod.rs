@@ -127,10 +127,19 @@ impl PrivateRule {
         names.filter(|name| !name.is_empty())
     }
 
-    /// Returns whether the rule mentions `old`. The newest version of a record then
-    /// does not show whether it has ever been broken.
+    /// Returns the names of the fields that the rule may use in other records under `prefix`.
+    pub fn fields_under(&self, prefix: &[u8]) -> impl Iterator<Item = &str> {
+        let uses = self.uses.iter().filter(move |(record, _)| {
+            matches!(record, Record::Other(own) if own.starts_with(prefix) || prefix.starts_with(own))
+        });
+        uses.map(|(_, field)| field.as_str())
+    }
+
+    /// Returns whether the result depends on the version before a write.
     pub fn is_about_changes(&self) -> bool {
-        self.uses.iter().any(|(record, _)| *record == Record::Old)
+        self.needs.old
+            || self.uses.iter().any(|(record, _)| *record == Record::Old)
+            || self.is_written && self.expression.contains("written(key)")
     }
 
     /// Returns whether a write can break the rule without changing any field that it uses, because

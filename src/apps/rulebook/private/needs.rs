@@ -9,7 +9,7 @@ use super::{PrivateWrite, View};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Needs {
     /// Whether the rule uses `old` at all, if only to compare it with `null`.
-    old: bool,
+    pub(super) old: bool,
     whole_old: bool,
     whole_new: bool,
     whole_others: bool,
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_private_rule_cannot_name_a_key_and_should_not_read_a_short_history() {
+    fn a_private_rule_can_neither_name_a_key_nor_read_a_short_history() {
         let key = "ab".repeat(32);
         let text = format!(
             "[spaces.limits]
@@ -139,10 +139,13 @@ mod tests {
             rules.scale = 'new.total > 1 || signed(\"{key}\")'"
         );
         let report = crate::tests::checked(&text);
-        assert_eq!(report.problems.len(), 1, "{report:?}");
-        assert!(report.problems[0].message.contains("cannot name a key"));
-        let mut warnings = report.warnings.iter();
-        assert!(warnings.any(|found| found.message.contains("drops earlier versions")));
+        assert_eq!(report.problems.len(), 2, "{report:?}");
+        assert!(
+            report.problems[0]
+                .message
+                .contains("drops earlier versions")
+        );
+        assert!(report.problems[1].message.contains("cannot name a key"));
 
         let book = Rulebook::parse(&text).expect("a valid rulebook");
         let space = book.space_of(b"invoices/1").expect("a space");

@@ -235,6 +235,7 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
     let mut public = Vec::new();
     let mut written = Vec::new();
     let mut private = Vec::new();
+    let mut about_changes = Vec::new();
 
     for (index, (rule, uses)) in space.whole_rules.rules().iter().zip(uses).enumerate() {
         let generated = space.generated.get(index);
@@ -243,26 +244,36 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
             continue;
         }
 
-        match private_use(space, &uses, compiler).cloned() {
-            Some(_) => {
-                let alone = compiled([(rule.message(), rule.expression())], revision)?;
-                let field = match generated {
-                    Some(generated) => generated.field.clone(),
-                    None => only_private_field(space, &uses),
-                };
-                private.push(PrivateRule {
-                    message: rule.message().to_owned(),
-                    expression: rule.expression().to_owned(),
-                    is_written,
-                    is_derived: generated.is_some_and(|rule| rule.kind == RuleKind::Derived),
-                    field,
-                    needs: Needs::of(&alone),
-                    compiled: alone,
-                    uses,
-                });
-            }
-            None if is_written => written.push((rule.message(), rule.expression())),
-            None => public.push((rule.message(), rule.expression())),
+        let is_private = private_use(space, &uses, compiler).is_some();
+        if !is_private && !is_written {
+            public.push((rule.message(), rule.expression()));
+            continue;
+        }
+
+        let alone = compiled([(rule.message(), rule.expression())], revision)?;
+        let field = match generated {
+            Some(generated) => generated.field.clone(),
+            None => only_private_field(space, &uses),
+        };
+        let for_readers = PrivateRule {
+            message: rule.message().to_owned(),
+            expression: rule.expression().to_owned(),
+            is_written,
+            is_derived: generated.is_some_and(|rule| rule.kind == RuleKind::Derived),
+            field,
+            needs: Needs::of(&alone),
+            compiled: alone,
+            uses,
+        };
+        if is_private {
+            private.push(for_readers);
+            continue;
+        }
+
+        // Readers cannot see the past of a public total.
+        written.push((rule.message(), rule.expression()));
+        if for_readers.is_about_changes() && !for_readers.reads_total() && !rule.is_for_forget() {
+            about_changes.push(for_readers);
         }
     }
 
@@ -279,6 +290,7 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
     let all = all.chain(of_groups.iter().map(texts)).chain(written);
     space.rule_set = compiled(all, revision)?;
     space.private_rules = private;
+    space.change_rules = about_changes;
     Ok(())
 }
 

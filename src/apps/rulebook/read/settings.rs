@@ -104,6 +104,7 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         rule_set: RuleSet::large(Revision::Second),
         groups: Vec::new(),
         private_rules: Vec::new(),
+        change_rules: Vec::new(),
         whole_rules: RuleSet::large(Revision::Second),
         type_rules: RuleSet::large(Revision::Second),
         generated: Vec::new(),

@@ -53,6 +53,10 @@ fn a_rule_that_no_write_could_meet_is_refused() {
         (FIELDS, "get('s/1') == null || get('s/1').m", "'m', which"),
         (FIELDS, "new.status == 'payed'", "did you mean 'paid'?"),
         (FIELDS, "new.status in ['open']", "not one of its values"),
+        (TIMES, "old == null || new.at > old.at", "'at' as text"),
+        (TIMES, "new.stops.all(s, '2027' < s.at)", "'at' as text"),
+        (FIELDS, "new.status != 'payed'", "did you mean 'paid'?"),
+        (FIELDS, "new.who != 'bob'", "not one of its values"),
         (FIELDS, "new.n == '1'", "another type"),
         (FIELDS, "new.due > now", "timestamp("),
         (FIELDS, "0 < new.n < 10", "a < b && b < c"),
@@ -152,8 +156,7 @@ fn a_file_without_spaces_gets_a_warning() {
 #[test]
 fn a_doubtful_rule_gets_a_warning_and_a_proper_one_gets_none() {
     for (settings, rule, part) in [
-        (FIELDS, "new.status != 'payed'", "did you mean 'paid'?"),
-        (FIELDS, "new.who != 'bob'", "not one of its values"),
+        (FIELDS, "old == null || old.status != 'payed'", "'paid'?"),
         (FIELDS, "new.due < '31.12.2027'", "not a date"),
         (FIELDS, "old == null || !has(old.m) || old.m > 0", "'m'"),
         (FIELDS, "new.n / 2 > 1", "drops the remainder"),
@@ -162,8 +165,6 @@ fn a_doubtful_rule_gets_a_warning_and_a_proper_one_gets_none() {
         ("", "get('open/1') != null", "everybody may write"),
         ("", "get('other/1') != null", "no single space"),
         ("", "onForget(false)", "needs a forgettable space"),
-        (TIMES, "old == null || new.at > old.at", "'at' as text"),
-        (TIMES, "new.stops.all(s, '2027' < s.at)", "'at' as text"),
         (FIELDS, "new.n < 9 || has(new.who)", "also true for null"),
         (TIMES, "timestamp(new.at) > timestamp(now)", ""),
         (FIELDS, "has(new.who) && new.who != null", ""),

@@ -307,6 +307,50 @@ fn a_rule_whose_fields_have_no_common_reader_is_refused() {
 }
 
 #[test]
+fn a_rule_that_readers_cannot_always_check_is_refused() {
+    for (rule, problem) in [
+        ("new.price <= ORDER.cap", None),
+        ("old == null || new.price <= old.price", None),
+        ("new == null || new.price > 0", None),
+        ("new.price > 0 || has(new.contact)", Some("erasable field")),
+        ("new.price > 0 || has(ORDER.clerk)", Some("erasable field")),
+        ("new.price <= ORDER.budget", Some("no reader in common")),
+        ("new != null || old.price == 0", Some("deletions")),
+        (
+            "new.price <= get(\"rates/\" + new.order).most",
+            Some("drops earlier versions"),
+        ),
+    ] {
+        let rule = rule.replace("ORDER", "get(\"orders/\" + new.order)");
+        let report = super::checked(&format!(
+            "[spaces.rates]
+            owner = 'alice'
+            keep_versions = 3
+            fields.most = 'integer'
+            [spaces.orders]
+            owner = 'alice'
+            writers = ['alice', 'bob', 'carol']
+            fields.cap = {{ type = 'integer', readers = ['alice', 'bob'] }}
+            fields.budget = {{ type = 'integer', readers = ['carol'] }}
+            fields.clerk = {{ type = 'text', readers = ['alice'], erasable = true }}
+            [spaces.packs]
+            owner = 'alice'
+            fields.order = 'text'
+            fields.price = {{ type = 'integer', readers = ['alice'] }}
+            fields.contact = {{ type = 'text', readers = ['alice'], erasable = true }}
+            rules.checked = '{rule}'"
+        ));
+
+        let messages = Vec::from_iter(report.problems.iter().map(|found| &found.message));
+        match (problem, &messages[..]) {
+            (None, []) => {}
+            (Some(expected), [message]) if message.contains(expected) => {}
+            _ => panic!("{rule}: {messages:?}"),
+        }
+    }
+}
+
+#[test]
 fn a_rule_that_builds_a_key_from_a_private_value_is_refused() {
     for (rule, is_refused) in [
         ("new.cents <= TARIFF(new.kind).cents", false),

@@ -13,8 +13,10 @@ use consortium_rulebook::{Group, Mismatch, Rulebook};
 use super::checkers::affects_limit;
 use super::may_have_parts;
 use super::open::{Opening, Record, read_boxed};
+use super::pending::Effect;
 use super::rulebooks::FUTURE;
-use super::rules::{Pending, Seen};
+use super::rules::Pending;
+use super::seen::Seen;
 use crate::entries::reader::{Fetching, Stored};
 use crate::entries::{Entries, Error, Hidden, HiddenField};
 
@@ -109,7 +111,7 @@ impl Entries {
 
         let mut writes = opening.effects_of_sets(&book, sets).await?;
         let mut limited = Vec::new();
-        for (key, old, new) in &writes {
+        for Effect { key, old, new, .. } in &writes {
             if affects_some_limit(&book, key, old, new) {
                 limited.push((key.clone(), opening.current(key, None).await?.record));
             }
@@ -128,7 +130,7 @@ impl Entries {
             if is_rewritten || affects_some_limit(&book, key, &current.seen(), &record.seen()) {
                 limited.push((key.clone(), record.clone()));
             }
-            writes.push((key.clone(), current.seen(), record.seen()));
+            writes.push(current.effect(key, record.seen()));
         }
 
         let mut signers = Vec::from_iter(agreement.proposer.signer.clone());

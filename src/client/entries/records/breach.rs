@@ -1,274 +1,363 @@
-//! Finds out whether a record that has been written breaks a private rule, or does not decrypt.
+//! Decides whether a record is in breach, for readers and for the writers that would build on it.
 //!
-//! A rule about changes, such as that of a fixed field, is met again by the write that follows its
-//! breach. Such rules are therefore checked for all versions.
+//! A version that breaks a private rule, does not decrypt or cannot be checked opens a *dispute*.
+//! The next write may well meet the rules, for example by marking a wrongly approved invoice as
+//! paid, so a dispute lasts until a *correction* (see `correction`). The check therefore goes back
+//! to a version that is sound whatever came before it, and forward again from there.
+//!
+//! The records that a rule reads are checked too, and so are theirs, but no further ones. Otherwise
+//! reading the last of a chain of records would need all of them.
+//!
+//! Invariants:
+//! - No write but a correction ends a dispute. Tested by `a_breach_lasts_until_it_is_corrected`.
+//! - Only a version that every later check would find sound too is remembered beyond its opening.
+//!   Enforced by `remember`.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
-use consortium_application::records::{Moment, Query};
+use consortium_rulebook::{PrivateRule, Rulebook, Space};
 use futures_util::future::BoxFuture;
 
-use super::open::{Opening, Record, block_of, read_boxed, stored_value};
+use super::correction::{Attempt, is_agreed, needs_history};
+use super::object::Object;
+use super::open::{Opening, Record, block_of};
 use super::rulebooks::FUTURE;
-use super::rules::{Finding, NOT_RETAINED, Seen, State, Write, needs_old};
-use crate::entries::listing::PAGE_ITEMS;
+use super::rules::{Finding, State, Write};
+use super::seen::{NOT_RETAINED, Seen};
+use super::versions::Version;
 use crate::entries::reader::Fetching;
-use crate::entries::{Breach, Entries, Entry, Error, Hidden};
+use crate::entries::{Breach, Entry, Error, Hidden};
 use crate::lock;
 
+/// Through how many records a breach is followed: those that a rule reads, and their inputs.
+pub(super) const INPUT_DEPTH: usize = 2;
 /// The most versions of a record that are checked. Each can take a request for its parts.
-const VERSIONS_MAX: u64 = 1024;
-/// The number of records in [`CheckedVersions`] at which it starts over.
-const CHECKED_RECORDS_MAX: usize = 16_384;
+const VERSIONS_MAX: usize = 1024;
+/// The number of versions in [`SoundVersions`] at which it starts over.
+const SOUND_VERSIONS_MAX: usize = 65_536;
 
-/// For each record, the number up to which its replaced versions have been checked, and their
-/// breach. A follower would otherwise read the whole history again for every write.
+/// A breach that has not been corrected.
+#[derive(Clone, Debug)]
+pub(super) struct Dispute {
+    pub(super) breach: Breach,
+    /// The version before the breach.
+    pub(super) last_sound: Seen,
+}
+
+/// The versions that a reader has found sound. A follower would otherwise check the whole history
+/// again for every write.
 #[derive(Default)]
-pub(crate) struct CheckedVersions(Mutex<BTreeMap<(Vec<u8>, bool), CheckedUpTo>>);
+pub(crate) struct SoundVersions(Mutex<BTreeSet<VersionId>>);
 
-type CheckedUpTo = (u64, Option<Breach>);
-
-/// One version of a record. A deletion has no record.
-struct Version {
-    entry: Entry,
-    record: Option<Record>,
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct VersionId {
+    key: Vec<u8>,
+    number: u64,
+    /// A key can start again at version 1 after a ballot has removed it.
+    time_us: Option<u64>,
+    /// A reader that withholds erasable fields has not checked their types.
+    is_withholding: bool,
 }
 
-/// Returns the version at `index` of a history, as the old value of the one before it in the list.
-fn seen_before(history: &[Version], index: usize) -> Seen {
-    let follows_first = index.checked_sub(1).and_then(|newer| history.get(newer));
-    match history.get(index) {
-        Some(version) => version.seen(),
-        None if follows_first.is_some_and(|newer| newer.entry.version == Some(1)) => Seen::Absent,
-        None => Seen::Lost(NOT_RETAINED),
-    }
+/// The results of one opening's checks, by version and depth.
+#[derive(Default)]
+pub(super) struct Verdicts {
+    known: Mutex<BTreeMap<(VersionId, usize), Option<Dispute>>>,
+    /// Whether a check has lacked a value that may still arrive.
+    are_provisional: AtomicBool,
 }
 
-impl Version {
-    /// Returns whether the reader may yet get a field that it lacks now.
-    fn may_open_later(&self) -> bool {
-        let mut reasons = self.record.iter().flat_map(|record| record.hidden.values());
-        reasons.any(|reason| matches!(reason, Hidden::NoKey | Hidden::Unavailable))
-    }
-
-    fn seen(&self) -> Seen {
-        match &self.record {
-            Some(record) => record.seen().written_at(self.entry.time_us),
-            None if stored_value(&self.entry).is_some() => Seen::Unknown,
-            None => Seen::of(&self.entry),
-        }
-    }
+/// A version, and the one that it has replaced.
+struct Step {
+    version: Version,
+    old: Seen,
 }
 
 impl Opening {
-    /// Checks `entry`, which still has its stored value and opens as `record`. If it `is_newest`,
-    /// the versions before it are checked too.
+    /// Checks `entry`, which still has its stored value and opens as `record`.
     pub(super) async fn find_breach(
         &self,
         entry: &Entry,
         record: &Record,
-        is_newest: bool,
     ) -> Result<Option<Breach>, Error> {
-        let block = block_of(entry).unwrap_or(FUTURE);
-        let book = self.governing(&entry.key, block).await?;
-        let Some(space) = book.as_ref().and_then(|book| book.space_of(&entry.key)) else {
-            return Ok(None);
-        };
+        self.versions.supply(entry);
+        let version = Version::new(entry.clone(), Some(record.clone()));
+        let dispute = self.dispute_of(&version, INPUT_DEPTH).await?;
+        Ok(dispute.map(|dispute| dispute.breach))
+    }
 
-        let mut private = space.groups.iter().flat_map(|group| &group.fields);
-        if private.all(|name| record.hidden.get(name) == Some(&Hidden::NotParty)) {
-            return Ok(None);
-        }
-
-        let mut newest = Version {
-            entry: entry.clone(),
-            record: Some(record.clone()),
-        };
-        let needs_history = space.private_rules.iter().any(needs_old);
-        if needs_history && entry.version.is_none() {
-            newest.entry.version = self.number_of(entry).await?;
-        }
-
-        let number = match newest.entry.version {
-            Some(1) => return self.check_version(&newest, Seen::Absent, false).await,
-            Some(number) if needs_history => number,
-            None if needs_history => {
-                let old = Seen::Lost(NOT_RETAINED);
-                return self.check_version(&newest, old, false).await;
+    /// Returns the dispute that is open at `version`. The records that its rules read are checked
+    /// to this `depth`.
+    pub(super) fn dispute_of<'a>(
+        &'a self,
+        version: &'a Version,
+        depth: usize,
+    ) -> BoxFuture<'a, Result<Option<Dispute>, Error>> {
+        Box::pin(async move {
+            if let Some(known) = self.known_dispute(&version.entry, depth) {
+                return Ok(known);
             }
-            Some(_) | None => return self.check_version(&newest, Seen::Unknown, false).await,
+
+            let (mut dispute, steps) = self.unchecked_steps(version.clone(), depth).await?;
+            for step in steps.iter().rev() {
+                dispute = self.dispute_after(step, dispute, depth).await?;
+                self.remember(&step.version.entry, depth, dispute.as_ref());
+            }
+            Ok(dispute)
+        })
+    }
+
+    /// Goes back from `version` until the result is known. Returns that result, and the steps that
+    /// follow it, newest first.
+    async fn unchecked_steps(
+        &self,
+        mut version: Version,
+        depth: usize,
+    ) -> Result<(Option<Dispute>, Vec<Step>), Error> {
+        let mut steps = Vec::new();
+        loop {
+            if version.may_open_later() {
+                self.verdicts.are_provisional.store(true, Ordering::Relaxed);
+            }
+
+            let book = self.rulebook_to_check(&version).await?;
+            let Some(space) = book
+                .as_ref()
+                .and_then(|book| book.space_of(&version.entry.key))
+            else {
+                self.remember(&version.entry, depth, None);
+                return Ok((None, steps));
+            };
+            if !needs_history(space) && self.passes(&version, &Seen::Unknown, depth).await? {
+                self.remember(&version.entry, depth, None);
+                return Ok((None, steps));
+            }
+
+            if version.entry.version.is_none() {
+                version.entry.version = self.number_of(&version.entry).await?;
+            }
+            let previous = self.version_before(&version).await?;
+            let old = old_value(&version, previous.as_ref());
+
+            if is_fresh_start(space, &version, &old) && self.passes(&version, &old, depth).await? {
+                self.remember(&version.entry, depth, None);
+                return Ok((None, steps));
+            }
+            steps.push(Step { version, old });
+
+            let Some(previous) = previous else {
+                return Ok((None, steps));
+            };
+            if let Some(known) = self.known_dispute(&previous.entry, depth) {
+                return Ok((known, steps));
+            }
+            if steps.len() == VERSIONS_MAX {
+                let why = format!("more than {VERSIONS_MAX} versions would have to be checked");
+                let dispute = Dispute {
+                    breach: Breach::unchecked(&steps[0].version.entry, &why),
+                    last_sound: Seen::Lost(NOT_RETAINED),
+                };
+                self.remember(&previous.entry, depth, Some(&dispute));
+                return Ok((Some(dispute), steps));
+            }
+            version = previous;
+        }
+    }
+
+    /// Returns the dispute after `step`, given the one that was open `before` it.
+    async fn dispute_after(
+        &self,
+        step: &Step,
+        before: Option<Dispute>,
+        depth: usize,
+    ) -> Result<Option<Dispute>, Error> {
+        let Step { version, old } = step;
+        let book = self.rulebook_to_check(version).await?;
+        let book = book.expect("only a version with private rules becomes a step");
+        let space = book.space_of(&version.entry.key).expect("it has the key");
+
+        let write = write_of(&book, version, old, depth);
+        let Some(mut dispute) = before else {
+            let breach = self
+                .breach_by(version, &space.private_rules, &write)
+                .await?;
+            return Ok(breach.map(|breach| Dispute {
+                breach,
+                last_sound: old.clone(),
+            }));
         };
-        if is_newest && number > VERSIONS_MAX {
-            let message = format!("more than {VERSIONS_MAX} versions cannot be checked");
-            return Ok(Some(Breach::by(&newest.entry, message)));
+
+        if undecrypted_field(version).is_none() {
+            let attempt = Attempt {
+                space,
+                write: Write {
+                    state: State::Correction { depth },
+                    ..write
+                },
+                dispute: &dispute,
+            };
+            if self.is_correction(&attempt).await? {
+                return Ok(None);
+            }
         }
 
-        // The versions from `oldest` on are needed, and the one before it as its old value.
-        let known = self
-            .checked_versions(&entry.key)
-            .filter(|(checked, _)| *checked < number);
-        let oldest = match &known {
-            _ if !is_newest => number,
-            Some((checked, _)) => checked + 1,
-            None => 1,
-        };
-        let count = usize::try_from(number - oldest + 1).unwrap_or(usize::MAX);
-        let mut earlier = Vec::new();
-        for entry in self
-            .stored_versions(&entry.key, Some(number - 1), count)
-            .await?
+        // A proved breach says more than a version that could not be checked.
+        if dispute.breach.is_unchecked
+            && let Some(own) = self
+                .breach_by(version, &space.private_rules, &write)
+                .await?
+            && !own.is_unchecked
         {
-            earlier.push(self.open_version(entry).await?);
+            dispute.breach = own;
         }
-
-        let own = self.check_version(&newest, seen_before(&earlier, 0), false);
-        let own = own.await?;
-        if is_proved(own.as_ref()) || !is_newest {
-            return Ok(own);
-        }
-
-        let mut breach = known.and_then(|(_, breach)| breach);
-        let mut is_settled = !earlier.iter().any(Version::may_open_later);
-        for (index, version) in earlier.iter().enumerate().take(count - 1).rev() {
-            let old = seen_before(&earlier, index + 1);
-            let found = self.check_version(version, old, true).await?;
-            is_settled &= found.as_ref().is_none_or(|found| !found.is_unchecked);
-            breach = graver(found, breach);
-        }
-        if is_settled {
-            self.remember_checked(&entry.key, number - 1, breach.clone());
-        }
-        Ok(graver(own, breach))
+        Ok(Some(dispute))
     }
 
-    /// Returns the number up to which the versions of `key` have been checked, with their breach.
-    fn checked_versions(&self, key: &Bytes) -> Option<CheckedUpTo> {
-        let checked = lock(&self.ledger.reader.checked_versions.0);
-        checked.get(&self.cache_key(key)).cloned()
+    /// Returns whether `version` meets its private rules as a change from `old`.
+    async fn passes(&self, version: &Version, old: &Seen, depth: usize) -> Result<bool, Error> {
+        let Some(book) = self.rulebook_to_check(version).await? else {
+            return Ok(true);
+        };
+        let space = book.space_of(&version.entry.key).expect("it has the key");
+
+        let write = write_of(&book, version, old, depth);
+        let breach = self
+            .breach_by(version, &space.private_rules, &write)
+            .await?;
+        Ok(breach.is_none())
     }
 
-    fn remember_checked(&self, key: &Bytes, number: u64, breach: Option<Breach>) {
-        let mut checked = lock(&self.ledger.reader.checked_versions.0);
-        if checked.len() >= CHECKED_RECORDS_MAX {
-            checked.clear();
-        }
-        checked.insert(self.cache_key(key), (number, breach));
-    }
-
-    /// A reader that withholds erasable fields has skipped the rules about them.
-    fn cache_key(&self, key: &Bytes) -> (Vec<u8>, bool) {
-        (key.to_vec(), self.ledger.fetching == Fetching::Nothing)
-    }
-
-    async fn check_version(
+    async fn breach_by(
         &self,
         version: &Version,
-        old: Seen,
-        is_replaced: bool,
+        rules: &[PrivateRule],
+        write: &Write<'_>,
     ) -> Result<Option<Breach>, Error> {
         let entry = &version.entry;
-        let (time_us, height) = block_of(entry).unwrap_or(FUTURE);
-        let Some(book) = &self.governing(&entry.key, (time_us, height)).await? else {
+        if let Some(name) = undecrypted_field(version) {
+            return Ok(Some(Breach::by(entry, format!("{name} does not decrypt"))));
+        }
+
+        Ok(match self.check_rules(rules, write).await? {
+            None => None,
+            Some(Finding::Broken(rule)) => Some(Breach::by(entry, rule.message)),
+            Some(Finding::Unchecked(rule)) => Some(Breach::unchecked(entry, &rule.message)),
+        })
+    }
+
+    /// Returns the rulebook of `version`, unless the reader has nothing to check in it.
+    async fn rulebook_to_check(&self, version: &Version) -> Result<Option<Arc<Rulebook>>, Error> {
+        let entry = &version.entry;
+        let was_deleted = version.is_deletion() && entry.version > Some(1);
+        if version.record.is_none() && !was_deleted {
+            return Ok(None);
+        }
+
+        let block = block_of(entry).unwrap_or(FUTURE);
+        let Some(book) = self.governing(&entry.key, block).await? else {
             return Ok(None);
         };
         let space = book.space_of(&entry.key).expect("it governs the key");
 
-        let mut hidden = version.record.iter().flat_map(|record| &record.hidden);
-        if let Some((name, _)) = hidden.find(|(_, reason)| **reason == Hidden::Unreadable) {
-            let message = format!("{name} does not decrypt");
-            return Ok(Some(Breach::by(entry, message)));
-        }
-
-        let new = version.seen();
-        let write = Write {
-            book,
-            key: &entry.key,
-            old: &old,
-            new: &new,
-            signers: &entry.signers,
-            time_us,
-            height,
-            state: if is_replaced {
-                State::Replaced
-            } else {
-                State::Newest
-            },
-        };
-        let finding = self.check_rules(space, &write).await?;
-        Ok(finding.map(|finding| match finding {
-            Finding::Broken(rule) => Breach::by(entry, rule.message),
-            Finding::Unchecked(rule) => Breach::unchecked(entry, &rule.message),
-        }))
-    }
-
-    async fn open_version(&self, entry: Entry) -> Result<Version, Error> {
-        let block = block_of(&entry).unwrap_or(FUTURE);
-        let record = match stored_value(&entry) {
-            Some(stored) => self.record(&entry.key, stored, block).await?,
-            None => None,
-        };
-        Ok(Version { entry, record })
-    }
-
-    /// Finds the number of a version that a follower has seen, and that may have been replaced
-    /// since.
-    async fn number_of(&self, entry: &Entry) -> Result<Option<u64>, Error> {
-        let then = Entries {
-            at: entry.time_us.map(Moment::Time),
-            ..self.ledger.clone()
-        };
-        let last = read_boxed(&then, entry.key.clone()).await?;
-        let is_own =
-            |other: &Entry| block_of(other) == block_of(entry) && other.content == entry.content;
-        if is_own(&last) || last.version.is_none() {
-            return Ok(last.version);
-        }
-
-        // Its block has written the key again.
-        let versions = self.stored_versions(&entry.key, last.version, PAGE_ITEMS.into());
-        Ok(versions
-            .await?
-            .into_iter()
-            .find(is_own)
-            .and_then(|own| own.version))
-    }
-
-    /// Lists at most `count` stored versions of `key`, from the one with the number `from` back.
-    pub(super) fn stored_versions<'a>(
-        &'a self,
-        key: &'a Bytes,
-        from: Option<u64>,
-        count: usize,
-    ) -> BoxFuture<'a, Result<Vec<Entry>, Error>> {
-        Box::pin(async move {
-            let query = Query::History {
-                key: key.clone(),
-                from,
-                limit: PAGE_ITEMS,
-            };
-            let mut listing = self.ledger.source_of(key).await?.listing(query).await?;
-
-            let mut versions = Vec::new();
-            while versions.len() < count
-                && let Some(entry) = listing.next().await?
-            {
-                versions.push(entry);
+        if let Some(record) = &version.record {
+            let mut private = space.groups.iter().flat_map(|group| &group.fields);
+            if private.all(|name| record.hidden.get(name) == Some(&Hidden::NotParty)) {
+                return Ok(None);
             }
-            Ok(versions)
+        }
+        Ok(Some(book))
+    }
+
+    /// Returns the result for `entry`, if it needs no check.
+    pub(super) fn known_dispute(&self, entry: &Entry, depth: usize) -> Option<Option<Dispute>> {
+        let id = self.id_of(entry)?;
+        let is_sound = lock(&self.ledger.reader.sound_versions.0).contains(&id);
+
+        // The reader's list can start over at any time, but a result must stay for the opening.
+        let mut known = lock(&self.verdicts.known);
+        if is_sound {
+            return Some(known.entry((id, depth)).or_default().clone());
+        }
+        known.get(&(id, depth)).cloned()
+    }
+
+    fn remember(&self, entry: &Entry, depth: usize, dispute: Option<&Dispute>) {
+        let Some(id) = self.id_of(entry) else {
+            return;
+        };
+        lock(&self.verdicts.known).insert((id.clone(), depth), dispute.cloned());
+
+        let are_provisional = &self.verdicts.are_provisional;
+        if dispute.is_some_and(|dispute| dispute.breach.is_unchecked) {
+            are_provisional.store(true, Ordering::Relaxed);
+        }
+        if dispute.is_some() || depth < INPUT_DEPTH || are_provisional.load(Ordering::Relaxed) {
+            return;
+        }
+
+        let mut sound = lock(&self.ledger.reader.sound_versions.0);
+        if sound.len() >= SOUND_VERSIONS_MAX {
+            sound.clear();
+        }
+        sound.insert(id);
+    }
+
+    fn id_of(&self, entry: &Entry) -> Option<VersionId> {
+        Some(VersionId {
+            key: entry.key.to_vec(),
+            number: entry.version?,
+            time_us: entry.time_us,
+            is_withholding: self.ledger.fetching == Fetching::Nothing,
         })
     }
 }
 
-fn is_proved(breach: Option<&Breach>) -> bool {
-    breach.is_some_and(|breach| !breach.is_unchecked)
+/// Returns whether `version` is sound if it meets the rules, even if `old` was in breach.
+fn is_fresh_start(space: &Space, version: &Version, old: &Seen) -> bool {
+    let has_no_memory = space.change_rules.is_empty() && !space.has_private_change_rules();
+    let new = &version.seen;
+    new.has_part_beyond(old) && (has_no_memory || is_agreed(old, new, &version.entry.signers))
 }
 
-/// Returns the finding about the `newer` version, unless only the `older` one has a breach.
-fn graver(newer: Option<Breach>, older: Option<Breach>) -> Option<Breach> {
-    if is_proved(older.as_ref()) && !is_proved(newer.as_ref()) {
-        return older;
+/// Returns what the rules of `version` see as `old`.
+fn old_value(version: &Version, previous: Option<&Version>) -> Seen {
+    let Some(previous) = previous else {
+        return match version.entry.version {
+            Some(1) => Seen::Absent,
+            Some(_) | None => Seen::Lost(NOT_RETAINED),
+        };
+    };
+
+    // A value from before the space had fields need not be a record.
+    match previous.seen.json() {
+        Some(json) if Object::parse(json).is_none() => Seen::Unknown,
+        Some(_) | None => previous.seen.clone(),
     }
-    newer.or(older)
+}
+
+fn write_of<'a>(
+    book: &'a Rulebook,
+    version: &'a Version,
+    old: &'a Seen,
+    depth: usize,
+) -> Write<'a> {
+    let (time_us, height) = block_of(&version.entry).unwrap_or(FUTURE);
+    Write {
+        book,
+        key: &version.entry.key,
+        old,
+        new: &version.seen,
+        signers: &version.entry.signers,
+        time_us,
+        height,
+        state: State::Written { depth },
+    }
+}
+
+fn undecrypted_field(version: &Version) -> Option<&String> {
+    let mut hidden = version.record.iter().flat_map(|record| &record.hidden);
+    let (name, _) = hidden.find(|(_, reason)| **reason == Hidden::Unreadable)?;
+    Some(name)
 }

@@ -4,13 +4,13 @@
 //! the rule limits a total, or if it needs a value that the write replaces, because it would be too
 //! late to notice the breach afterwards.
 
-use consortium_application::records::PartReference;
 use consortium_rulebook::{PrivateRule, PrivateWrite, Verdict, View};
 use consortium_rules::names_signer;
 
 use super::object::Object;
 use super::open::Opening;
-use super::rules::{Others, Seen, Write};
+use super::rules::{Others, Write};
+use super::seen::Seen;
 use crate::entries::Error;
 
 impl Opening {
@@ -103,12 +103,5 @@ impl Seen {
             whole.push(name, value);
         }
         Self::plain(&whole.to_json()).view()
-    }
-
-    fn part_of(&self, field: &str) -> Option<&PartReference> {
-        let Self::Value { field_parts, .. } = self else {
-            return None;
-        };
-        field_parts.get(field)
     }
 }

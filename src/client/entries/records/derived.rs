@@ -21,7 +21,8 @@ use super::open::Opening;
 use super::pending::Current;
 use super::plan::new_record;
 use super::request::Request;
-use super::rules::{OTHERS_MAX, Pending, Seen};
+use super::rules::{OTHERS_MAX, Pending};
+use super::seen::Seen;
 use crate::entries::{ComputedValue, Error};
 use crate::write::first_attempt::id_in_use;
 
@@ -96,6 +97,8 @@ impl Opening {
         }
 
         pending.changes = self.changes_before_derivation(request, facts).await?;
+        let mut records = facts.records.values();
+        pending.is_correction = records.any(|current| current.dispute.is_some());
         let now_us = self.pending_times_us().await.later();
 
         // A record can be computed from another one of the same transaction, in any order.
@@ -161,7 +164,7 @@ impl Opening {
         let Draft { space, key, .. } = draft;
         let mut write = PrivateWrite::default();
         write.key = key.clone();
-        write.old = draft.current.seen().view();
+        write.old = draft.current.last_sound().view();
         write.new = Seen::plain(&draft.stated.to_json()).view();
         write.now = i64::try_from(now_us / 1_000_000).unwrap_or(i64::MAX);
 
@@ -182,6 +185,11 @@ impl Opening {
             }
 
             let (before, after) = self.input_of_formula(&other, space, pending).await?;
+            if let Seen::Disputed(record) = &after {
+                let record = record.escape_ascii();
+                let message = format!("it is computed from '{record}', which is in breach");
+                return Err(Error::record(key, Mismatch::new(None, message)));
+            }
             before.add_to(&other, &after, &mut write);
         }
 

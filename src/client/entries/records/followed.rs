@@ -53,7 +53,7 @@ impl<'a> FollowedRecords<'a> {
         if !is_record || !self.entries.opens_records() {
             return Ok(());
         }
-        Box::pin(self.opening.open_entry(entry, self.entries.depth, true)).await
+        Box::pin(self.opening.open_entry(entry)).await
     }
 }
 

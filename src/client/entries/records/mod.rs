@@ -4,15 +4,18 @@
 //! for each group of private fields. A write gathers its `facts`, fills in what is `derived`, makes
 //! a `plan` without any I/O, and then only executes that plan (`write`). `open` joins the record
 //! and its parts again. `rules` checks the rules that the ledger cannot, for writers, parties and
-//! readers alike.
+//! readers alike, and `breach` withholds a record that has broken one.
 
 mod agreements;
 mod breach;
 mod checkers;
+mod correction;
 mod derived;
 mod erasure;
 mod facts;
 pub(crate) mod followed;
+mod group;
+mod inputs;
 mod moved;
 pub(super) mod object;
 pub(super) mod open;
@@ -25,9 +28,11 @@ mod request;
 mod reused_id;
 mod rulebooks;
 mod rules;
+mod seen;
 mod split;
 mod totals;
 mod types;
+mod versions;
 mod write;
 
 #[cfg(test)]
@@ -35,7 +40,7 @@ mod tests;
 
 use consortium_application::records::{PARTS_FIELD, references_in};
 
-pub(super) use self::breach::CheckedVersions;
+pub(super) use self::breach::SoundVersions;
 pub use self::erasure::ErasableParts;
 pub(super) use self::open::Depth;
 pub(super) use self::read_ahead::PlannedSpaces;

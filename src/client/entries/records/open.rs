@@ -21,11 +21,13 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
+use super::breach::Verdicts;
+use super::group::Groups;
 use super::may_have_parts;
 use super::object::Object;
 use super::rulebooks::{Block, FUTURE};
-use super::rules::Seen;
-use super::totals::Groups;
+use super::seen::Seen;
+use super::versions::Versions;
 use crate::confidential::ConfidentialError;
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::reader::Fetching;
@@ -42,9 +44,7 @@ const UNNAMED_FOR: Duration = Duration::from_secs(30);
 pub(crate) enum Depth {
     /// It returns the public record as the ledger stores it.
     Stored,
-    /// It adds the private fields.
-    Opened,
-    /// It also checks the private rules.
+    /// It adds the private fields, and checks the private rules.
     Checked,
 }
 
@@ -132,6 +132,8 @@ pub(super) struct Opening {
     /// The parts that verified transactions have written, as the ledger stores them.
     pub(super) carried: BTreeMap<Bytes, Entry>,
     pub(super) groups: Groups,
+    pub(super) versions: Versions,
+    pub(super) verdicts: Verdicts,
     finds_erasures: bool,
 }
 
@@ -149,6 +151,8 @@ impl Opening {
             known: Mutex::default(),
             carried: BTreeMap::new(),
             groups: Groups::default(),
+            versions: Versions::default(),
+            verdicts: Verdicts::default(),
             finds_erasures: false,
         }
     }
@@ -439,15 +443,9 @@ impl Opening {
         Ok(())
     }
 
-    /// Replaces the stored value of `entry` with the whole record. Unless `is_newest`, only its own
-    /// write is checked for a breach.
+    /// Replaces the stored value of `entry` with the whole record, unless that is in breach.
     #[crate::compiled_once]
-    pub(super) async fn open_entry(
-        &self,
-        entry: &mut Entry,
-        depth: Depth,
-        is_newest: bool,
-    ) -> Result<(), Error> {
+    pub(super) async fn open_entry(&self, entry: &mut Entry) -> Result<(), Error> {
         let block = block_of(entry).unwrap_or(FUTURE);
         let Some(book) = self.governing(&entry.key, block).await? else {
             return Ok(());
@@ -457,9 +455,7 @@ impl Opening {
             return Ok(());
         };
 
-        if depth == Depth::Checked {
-            entry.breach = Box::pin(self.find_breach(entry, &record, is_newest)).await?;
-        }
+        entry.breach = Box::pin(self.find_breach(entry, &record)).await?;
 
         let space = book.space_of(&entry.key);
         let fields = space.iter().flat_map(|space| &space.fields);
@@ -486,21 +482,19 @@ impl Entries {
     /// Replaces a public record that the caller has read itself with the whole record. The entry
     /// must have the height, the time and the signers of its write.
     pub async fn open_record(&self, entry: &mut Entry) -> Result<(), Error> {
-        self.open_records(std::slice::from_mut(entry), true).await
+        self.open_records(std::slice::from_mut(entry)).await
     }
 
-    /// Like [`Entries::open_record`] for each of `entries`, which are a history unless
-    /// `are_newest`.
+    /// Like [`Entries::open_record`] for each of `entries`.
     pub fn open_records<'a>(
         &'a self,
         entries: &'a mut [Entry],
-        are_newest: bool,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let is_record = |entry: &&mut Entry| {
                 stored_value(entry).is_some_and(|value| may_have_parts(&entry.key, value))
             };
-            let records = Vec::from_iter(entries.iter_mut().filter(is_record));
+            let mut records = Vec::from_iter(entries.iter_mut().filter(is_record));
             if records.is_empty() || !self.opens_records() {
                 return Ok(());
             }
@@ -508,13 +502,21 @@ impl Entries {
             let opening = Opening::new(self);
             let mut stored = Vec::with_capacity(records.len());
             for entry in &records {
+                opening.versions.supply(entry);
                 stored.extend(stored_value(entry).map(|value| (&entry.key, value)));
             }
             opening.read_ahead(&stored).await?;
 
+            // The check of a version builds on that of the one before it, which a history has next.
+            let opening = &opening;
             let mut all = Vec::with_capacity(records.len());
-            for entry in records {
-                all.push(opening.open_entry(entry, self.depth, are_newest));
+            for history in records.chunk_by_mut(|one, next| one.key == next.key) {
+                all.push(async move {
+                    for entry in history.iter_mut().rev() {
+                        opening.open_entry(entry).await?;
+                    }
+                    Ok(())
+                });
             }
             stream::iter(all)
                 .buffer_unordered(FETCHES_MAX)
@@ -527,10 +529,10 @@ impl Entries {
         self.depth != Depth::Stored && self.reader.has_spaces()
     }
 
-    /// Returns the company of the reader's key, if f + 1 members name it. That only saves requests,
-    /// so an archive and a key without a name do without it.
+    /// Returns the company of the reader's key, if f + 1 members name it. An archive and a key
+    /// without a name do without it.
     #[crate::compiled_once]
-    async fn own_company(&self) -> Option<String> {
+    pub(super) async fn own_company(&self) -> Option<String> {
         let reader = self.ledger_reader();
         let key = reader.secret.as_ref()?.public();
         let members = reader.origin().members()?;

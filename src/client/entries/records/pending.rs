@@ -10,12 +10,17 @@ use consortium_machine::business_mutants::Bug;
 use consortium_rulebook::{Mismatch, Rulebook, Space};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::breach::{Dispute, INPUT_DEPTH};
+use super::correction::Attempt;
+use super::may_have_parts;
 use super::moved::Superseded;
 use super::object::Object;
 use super::open::{Opening, Record, block_of, read_boxed, stored_value};
 use super::rulebooks::{Block, FUTURE};
-use super::rules::{Finding, Pending, Seen, State, Write};
+use super::rules::{Finding, Pending, State, Write};
+use super::seen::Seen;
 use super::split::{is_deletion, is_private_in, undeletable};
+use super::versions::Version;
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::{Error, Hidden};
 use crate::write::first_attempt::id_in_use;
@@ -36,6 +41,8 @@ pub(super) struct Current {
     pub(super) block: Block,
     /// The count of its erasures.
     pub(super) erasures: u64,
+    /// Its breach, unless that has been corrected.
+    pub(super) dispute: Option<Dispute>,
 }
 
 impl Current {
@@ -107,6 +114,32 @@ impl Current {
         }
     }
 
+    /// Returns the version from which a write must keep its computed fields and defaults.
+    pub(super) fn last_sound(&self) -> Seen {
+        match &self.dispute {
+            Some(dispute) if !dispute.breach.is_unchecked => dispute.last_sound.clone(),
+            Some(_) | None => self.seen(),
+        }
+    }
+
+    /// Returns the change of this record of `key` to `new`.
+    pub(super) fn effect(&self, key: &Bytes, new: Seen) -> Effect {
+        Effect {
+            key: key.clone(),
+            old: self.seen(),
+            new,
+            dispute: self.dispute.clone(),
+        }
+    }
+
+    /// Fails if the record of `key` is in breach, so that no write builds on its values.
+    pub(super) fn require_no_breach(&self, key: &Bytes) -> Result<(), Error> {
+        match &self.dispute {
+            Some(dispute) if !dispute.breach.is_unchecked => Err(needs_correction(key, dispute)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Returns what `set` makes of this record, or `None` if the ledger is going to reject it.
     pub(super) fn seen_after(&self, key: &Bytes, set: &FieldSet) -> Option<Seen> {
         let mut new = self.record.clone();
@@ -152,8 +185,24 @@ impl Times {
     }
 }
 
-/// A record's key, with its value before and after a transaction.
-pub(super) type Effect = (Bytes, Seen, Seen);
+/// What a transaction does to one record.
+#[derive(Clone)]
+pub(super) struct Effect {
+    pub(super) key: Bytes,
+    pub(super) old: Seen,
+    pub(super) new: Seen,
+    /// The dispute that is open at `old`.
+    pub(super) dispute: Option<Dispute>,
+}
+
+fn needs_correction(key: &Bytes, dispute: &Dispute) -> Error {
+    let message = format!(
+        "it is in breach ({}), so a reader of its private fields must first correct it with a put \
+         of the whole record",
+        dispute.breach
+    );
+    Error::record(key, Mismatch::new(None, message))
+}
 
 impl Opening {
     /// Reads the record of `key` with the version `number`, or else the newest.
@@ -186,7 +235,14 @@ impl Opening {
             None => None,
         };
 
+        let has_parts = stored
+            .as_ref()
+            .is_some_and(|json| may_have_parts(key, json));
+        let checked = Version::new(entry, if has_parts { record.clone() } else { None });
+        let dispute = self.dispute_of(&checked, INPUT_DEPTH).await?;
+
         Ok(Current {
+            dispute,
             version,
             stored,
             record: record.unwrap_or_default(),
@@ -229,8 +285,9 @@ impl Opening {
     /// Returns `None` if the ledger is going to reject the set anyway.
     async fn effect_of_set(&self, key: &Bytes, set: &FieldSet) -> Result<Option<Effect>, Error> {
         let current = self.current(key, None).await?;
+        current.require_no_breach(key)?;
         let new = current.seen_after(key, set);
-        Ok(new.map(|new| (key.clone(), current.seen(), new)))
+        Ok(new.map(|new| current.effect(key, new)))
     }
 
     pub(super) async fn pending_times_us(&self) -> Times {
@@ -255,33 +312,36 @@ impl Opening {
             let seen = value.as_ref().map_or(Seen::Absent, Seen::plain);
             pending.changes.insert(key.clone(), seen);
         }
-        pending.changes.extend(
-            writes
-                .iter()
-                .map(|(key, _, new)| (key.clone(), new.clone())),
-        );
+        for effect in &writes {
+            let Effect { key, new, .. } = effect;
+            pending.changes.insert(key.clone(), new.clone());
+            pending.is_correction |= effect.dispute.is_some();
+        }
+
         let Times {
             clock_us,
             ledger_us,
         } = self.pending_times_us().await;
         let height = self.ledger.writer()?.client.shared.known_height();
 
-        for (key, old, new) in writes {
-            let Some(space) = book.space_of(&key) else {
+        for effect in &writes {
+            let Effect { key, old, new, .. } = effect;
+            let Some(space) = book.space_of(key) else {
                 continue;
             };
+            let dispute = effect.dispute.as_ref();
 
             let mut write = Write {
                 book,
-                key: &key,
-                old: &old,
-                new: &new,
+                key,
+                old,
+                new,
                 signers,
                 time_us: clock_us.max(ledger_us),
                 height: height.0 + 1,
                 state: State::Pending(pending),
             };
-            let finding = self.check_rules(space, &write).await?;
+            let finding = self.check_write(space, write, dispute).await?;
             let is_unchecked = matches!(finding, Some(Finding::Unchecked(_)));
             let Some(Finding::Broken(mut mismatch) | Finding::Unchecked(mut mismatch)) = finding
             else {
@@ -290,7 +350,7 @@ impl Opening {
 
             // If the earlier of the two times gives another result, a clock may be wrong.
             write.time_us = clock_us.min(ledger_us);
-            if matches!(self.check_rules(space, &write).await, Ok(None)) {
+            if matches!(self.check_write(space, write, dispute).await, Ok(None)) {
                 mismatch.message += if clock_us > ledger_us {
                     " at the time that this machine's clock shows"
                 } else {
@@ -305,5 +365,33 @@ impl Opening {
             });
         }
         Ok(())
+    }
+
+    /// Checks a pending `write`, which must be a correction if its record is in breach.
+    async fn check_write(
+        &self,
+        space: &Space,
+        write: Write<'_>,
+        dispute: Option<&Dispute>,
+    ) -> Result<Option<Finding>, Error> {
+        // A writer must be able to replace a value that could not be checked.
+        let Some(dispute) = dispute.filter(|dispute| !dispute.breach.is_unchecked) else {
+            return self.check_rules(&space.private_rules, &write).await;
+        };
+        if !write.new.has_part_beyond(write.old) {
+            return Err(needs_correction(write.key, dispute));
+        }
+
+        let attempt = Attempt {
+            space,
+            write,
+            dispute,
+        };
+        let mut flaw = Box::pin(self.flaw_of_correction(&attempt)).await?;
+        if let Some(Finding::Broken(mismatch)) = &mut flaw {
+            mismatch.message += ". The record is in breach, so the write is compared with its last \
+                                 sound version unless all its parties sign it";
+        }
+        Ok(flaw)
     }
 }

@@ -143,7 +143,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
         }
 
         let split = planner.split(&key, new, &stated, current)?;
-        effects.push((key.clone(), current.seen(), split.record.seen()));
+        effects.push(current.effect(&key, split.record.seen()));
         if planner.needs_dry_run(&key, current, &split)? {
             needs_dry_run = Some(key.clone());
         }
@@ -223,6 +223,7 @@ impl Planner<'_> {
             stated,
             set,
             records_count: own.map_or(1, |own| own.records_count),
+            is_correction: current.dispute.is_some() && set.is_none(),
             is_pinned: self.pinned.contains(key),
             cosigners: &request.cosigners,
         };
@@ -299,6 +300,10 @@ pub(super) fn new_record(
     let refuse = |field: Option<&String>, message: String| {
         Error::record(key, Mismatch::new(field.cloned(), message))
     };
+
+    if set.is_some() {
+        current.require_no_breach(key)?;
+    }
 
     // The answer would be wrong, because a hidden field looks like an absent one. An erased
     // field is absent for everybody.

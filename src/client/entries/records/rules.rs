@@ -1,4 +1,4 @@
-//! Checks the private rules of a write, and reads the other keys that they need.
+//! Checks the private rules of a write. `inputs` reads the other keys that they need.
 //!
 //! A rule that needs the fields of other companies is for them to check, so it is skipped, and
 //! `checkers` says when one of them must sign. A rule that needs something which the reader has
@@ -6,52 +6,32 @@
 //! undecided rule is tried again as if nothing were lost.
 //!
 //! Invariants:
-//! - A closing, or an erasure in another record, never turns a broken rule into a met one. Tested
-//!   by `a_rule_that_has_lost_a_value_does_not_pass`.
+//! - A closing never turns a broken rule into a met one. Tested by
+//!   `a_rule_that_has_lost_a_value_does_not_pass`.
 //! - A field of the record itself that is erased or withheld never causes a finding. Tested by
 //!   `a_rule_that_has_lost_a_value_does_not_pass`.
-//! - A finding does not name the other key, because that can be made from a private value. Tested
-//!   by `a_rule_that_has_lost_a_value_does_not_pass`.
+//! - A finding names no key that can be made from a private value. Tested by
+//!   `a_rule_that_has_lost_a_value_does_not_pass`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use bytes::Bytes;
 use consortium_application::records::unstable::is_total_key;
-use consortium_application::records::{Mode, Moment, PartReference};
-use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Space, Verdict, View};
+use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Verdict, View};
 
-use super::open::{Depth, Opening, read_boxed, state_of};
-use crate::entries::reader::Fetching;
-use crate::entries::{Content, Entries, Entry, Error, Hidden, Unreadable};
+use super::open::Opening;
+use super::seen::{Seen, loss_of};
+use crate::entries::{Error, Hidden};
 use crate::lock;
 
 /// The most other keys that the private rules of one write may read. Each takes a request.
 pub(super) const OTHERS_MAX: usize = 256;
 
-pub(super) const CLOSED: &str = "a closed record that is not served (see the setting closed_books)";
 const REMOVED: &str = "a record that may have been removed since";
-pub(super) const NOT_RETAINED: &str = "an earlier version that is no longer available";
-
-/// A key's value as far as the reader can see it, with the reasons for what it lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
-    Absent,
-    Value {
-        json: Bytes,
-        hidden: BTreeMap<String, Hidden>,
-        /// The part that counts for each private field. It is empty for a key that a rule reads.
-        field_parts: BTreeMap<String, PartReference>,
-        /// When it was written, unless that has yet to happen.
-        time_us: Option<u64>,
-    },
-    /// The value is for other companies, or is not needed.
-    Unknown,
-    /// The reader should have the value, but does not. The text says what is missing.
-    Lost(&'static str),
-}
 
 /// One write of a record.
+#[derive(Clone, Copy)]
 pub(super) struct Write<'a> {
     pub(super) book: &'a Rulebook,
     pub(super) key: &'a Bytes,
@@ -68,10 +48,10 @@ pub(super) struct Write<'a> {
 pub(super) enum State<'a> {
     /// The current one, in which a transaction is about to execute.
     Pending(&'a Pending<'a>),
-    /// The one around the write's block.
-    Newest,
-    /// Like `Newest`, for a version that has been replaced. Only the rules about changes count.
-    Replaced,
+    /// The one around the write's block. The records that rules read are checked to this depth.
+    Written { depth: usize },
+    /// Like `Written`, for a write that may end a dispute.
+    Correction { depth: usize },
 }
 
 /// Why a write does not pass a private rule.
@@ -84,6 +64,8 @@ pub(super) enum Finding {
 pub(super) struct Pending<'a> {
     pub(super) book: &'a Rulebook,
     pub(super) changes: BTreeMap<Bytes, Seen>,
+    /// Whether it writes a record that is in dispute.
+    pub(super) is_correction: bool,
     /// The versions that must still hold when it executes, for its figures to be right.
     guards: Mutex<BTreeMap<Bytes, u64>>,
 }
@@ -93,6 +75,7 @@ impl<'a> Pending<'a> {
         Self {
             book,
             changes: BTreeMap::new(),
+            is_correction: false,
             guards: Mutex::default(),
         }
     }
@@ -129,112 +112,8 @@ enum Side {
     Other,
 }
 
-impl Seen {
-    /// Returns a value without private fields.
-    pub(super) fn plain(json: &Bytes) -> Self {
-        Self::Value {
-            json: json.clone(),
-            hidden: BTreeMap::new(),
-            field_parts: BTreeMap::new(),
-            time_us: None,
-        }
-    }
-
-    pub(super) fn written_at(mut self, time: Option<u64>) -> Self {
-        if let Self::Value { time_us, .. } = &mut self {
-            *time_us = time;
-        }
-        self
-    }
-
-    pub(super) fn json(&self) -> Option<&Bytes> {
-        let Self::Value { json, .. } = self else {
-            return None;
-        };
-        Some(json)
-    }
-
-    /// Shows `write` this value of `key` from before its transaction, and the one `after` it.
-    pub(super) fn add_to(&self, key: &Bytes, after: &Self, write: &mut PrivateWrite) {
-        write
-            .others
-            .insert(key.clone(), (self.view(), after.view()));
-        self.add_time_to(key, write);
-    }
-
-    fn add_time_to(&self, key: &Bytes, write: &mut PrivateWrite) {
-        if let Self::Value {
-            time_us: Some(time_us),
-            ..
-        } = self
-        {
-            let seconds = i64::try_from(time_us / 1_000_000).unwrap_or(i64::MAX);
-            write.written.insert(key.clone(), seconds);
-        }
-    }
-
-    pub(super) fn of(entry: &Entry) -> Self {
-        match &entry.content {
-            Content::Value(json) => {
-                let fields = entry.hidden_fields.iter();
-                let hidden = fields.map(|field| (field.name.clone(), field.reason));
-                Self::Value {
-                    json: json.clone(),
-                    hidden: hidden.collect(),
-                    field_parts: BTreeMap::new(),
-                    time_us: entry.time_us,
-                }
-            }
-            Content::Absent => Self::Absent,
-            Content::Closed => Self::Lost(CLOSED),
-            Content::Unreadable(Unreadable::NotRetained) => Self::Lost(NOT_RETAINED),
-            content @ (Content::Forgotten | Content::Unreadable(_) | Content::Withheld) => {
-                let loss = state_of(content, false).err().and_then(loss_of);
-                loss.map_or(Self::Unknown, Self::Lost)
-            }
-        }
-    }
-
-    pub(super) fn view(&self) -> View {
-        match self {
-            Self::Absent => View::Absent,
-            Self::Value { json, hidden, .. } => View::Value {
-                json: json.clone(),
-                hidden: hidden.keys().cloned().collect(),
-            },
-            Self::Unknown | Self::Lost(_) => View::Unknown,
-        }
-    }
-
-    fn hides_for(&self, reason: Hidden) -> bool {
-        matches!(self, Self::Value { hidden, .. } if hidden.values().any(|why| *why == reason))
-    }
-}
-
-/// Describes a value that is hidden for `reason`, unless the reader has never had a right to it.
-pub(super) fn loss_of(reason: Hidden) -> Option<&'static str> {
-    match reason {
-        Hidden::NotParty => None,
-        Hidden::NoKey => Some("a value that this key has not been granted"),
-        Hidden::Forgotten => Some("a value that was erased"),
-        Hidden::Withheld => Some("an erasable value that was not fetched"),
-        Hidden::Unavailable => Some("a private value that is closed or has not arrived"),
-        Hidden::Unreadable => Some("a value that does not decrypt"),
-    }
-}
-
-/// Returns whether the result of `rule` depends on the version before a write.
-pub(super) fn needs_old(rule: &PrivateRule) -> bool {
-    // A rule can mention `old` without using a field of it, as in `old == null`.
-    let is_separator = |character: char| !character.is_alphanumeric() && character != '_';
-    let mut words = rule.expression.split(is_separator);
-    rule.is_about_changes()
-        || rule.is_written
-            && (words.any(|word| word == "old") || rule.expression.contains("written(key)"))
-}
-
 impl Write<'_> {
-    pub(super) fn to_private(&self) -> PrivateWrite {
+    pub(super) fn to_private(self) -> PrivateWrite {
         let mut write = PrivateWrite::default();
         write.key = self.key.clone();
         write.old = self.old.view();
@@ -244,6 +123,48 @@ impl Write<'_> {
         write.now = i64::try_from(self.time_us / 1_000_000).unwrap_or(i64::MAX);
         write.height = i64::try_from(self.height).unwrap_or(i64::MAX);
         write
+    }
+
+    /// Returns why no reader at all may decide `rule` with the other records in `seen`.
+    fn fault_of_inputs(
+        &self,
+        rule: &PrivateRule,
+        seen: &PrivateWrite,
+        others: &Others,
+    ) -> Option<String> {
+        let message = &rule.message;
+        let mut parts = Vec::new();
+        for key in seen.others.keys() {
+            let Other { before, after, .. } = &others[key];
+            if let (_, Seen::Disputed(record)) | (Seen::Disputed(record), _) = (before, after) {
+                // Only a written rule can make a key from a private value.
+                let record = if rule.is_written && !is_total_key(key) {
+                    "a record".to_owned()
+                } else {
+                    format!("the record '{}'", record.escape_ascii())
+                };
+                return Some(format!(
+                    "rule \"{message}\" needs {record} that is in breach"
+                ));
+            }
+            parts.extend(
+                rule.fields_under(key)
+                    .filter_map(|name| after.part_of(name)),
+            );
+        }
+
+        // A writer could otherwise switch the rule off, by referring to other companies' record.
+        let own = rule.used_fields().filter(|name| rule.uses_field(name));
+        let has_private_input = !parts.is_empty();
+        parts.extend(own.filter_map(|name| self.new.part_of(name)));
+        let readers = parts.iter().map(|part| part.space.companies());
+        let common = readers.reduce(|common, readers| &common & &readers)?;
+        if has_private_input && common.is_empty() {
+            return Some(format!(
+                "rule \"{message}\" needs private fields that have no reader in common"
+            ));
+        }
+        None
     }
 
     /// Returns what `rule` lacks, if only a loss keeps it from being decided for `seen`.
@@ -294,7 +215,7 @@ impl Write<'_> {
                 losses.push(*loss);
                 return Seen::plain(&Bytes::from_static(b"{}")).view();
             }
-            Seen::Absent | Seen::Unknown => return seen.view(),
+            Seen::Absent | Seen::Unknown | Seen::Disputed(_) => return seen.view(),
         };
 
         let mut still_hidden = BTreeSet::new();
@@ -336,15 +257,16 @@ impl Write<'_> {
 }
 
 impl Opening {
-    /// Returns the first private rule of `space` that `write` breaks, or else the first one that
-    /// cannot be checked.
+    /// Returns the first of `rules` that `write` breaks, or else the first one that cannot be
+    /// checked.
+    #[crate::compiled_once]
     pub(super) async fn check_rules(
         &self,
-        space: &Space,
+        rules: &[PrivateRule],
         write: &Write<'_>,
     ) -> Result<Option<Finding>, Error> {
         let mut others = Others::new();
-        let finding = self.evaluate(space, write, &mut others).await?;
+        let finding = self.evaluate(rules, write, &mut others).await?;
 
         // No proof shows whether another key changed before or after the write in the same block.
         // A total is certain, because an honest writer is the first in its block to change it.
@@ -365,7 +287,7 @@ impl Opening {
                 }
             }
 
-            let milder = self.evaluate(space, write, &mut assumed).await?;
+            let milder = self.evaluate(rules, write, &mut assumed).await?;
             if !matches!(milder, Some(Finding::Broken(_))) {
                 return Ok(milder);
             }
@@ -375,14 +297,14 @@ impl Opening {
 
     async fn evaluate(
         &self,
-        space: &Space,
+        rules: &[PrivateRule],
         write: &Write<'_>,
         others: &mut Others,
     ) -> Result<Option<Finding>, Error> {
         let mut seen = write.to_private();
         let mut unchecked = None;
-        for rule in &space.private_rules {
-            if matches!(write.state, State::Replaced) && !needs_old(rule) {
+        for rule in rules {
+            if *write.new == Seen::Absent && !rule.is_about_changes() {
                 continue;
             }
 
@@ -400,6 +322,11 @@ impl Opening {
                 }
                 let message = format!("rule \"{}\" is not met", broken.message);
                 return Ok(Some(Finding::Broken(Mismatch::new(broken.field, message))));
+            }
+            if verdict.is_none()
+                && let Some(message) = write.fault_of_inputs(rule, &seen, others)
+            {
+                return Ok(Some(Finding::Broken(Mismatch::new(None, message))));
             }
             if verdict.is_none()
                 && unchecked.is_none()
@@ -476,95 +403,5 @@ impl Opening {
             }
         }
         Ok(false)
-    }
-
-    /// Returns the values of `key` before and after the write.
-    async fn other(&self, key: &Bytes, write: &Write<'_>) -> Result<Other, Error> {
-        if let State::Pending(pending) = write.state {
-            return self.pending_other(key, pending).await;
-        }
-        let earlier_us = Some(write.time_us.saturating_sub(1));
-        let time_us = Some(write.time_us);
-
-        if let Some(total) = write.book.private_total(key) {
-            let unchanged = BTreeMap::new();
-            return Ok(Other {
-                before: self
-                    .group_of(&total, earlier_us)
-                    .await?
-                    .add_up(&total, &unchanged),
-                after: self
-                    .group_of(&total, time_us)
-                    .await?
-                    .add_up(&total, &unchanged),
-                guard: None,
-            });
-        }
-
-        let after = self.read_other(key, time_us).await?;
-        let before = if after.time_us == time_us {
-            Seen::of(&self.read_other(key, earlier_us).await?)
-        } else {
-            Seen::of(&after)
-        };
-        Ok(Other {
-            before,
-            after: Seen::of(&after),
-            guard: None,
-        })
-    }
-
-    /// Returns the present value of `key`, and the one that the `pending` transaction leaves.
-    pub(super) async fn pending_other(
-        &self,
-        key: &Bytes,
-        pending: &Pending<'_>,
-    ) -> Result<Other, Error> {
-        if let Some(total) = pending.book.private_total(key) {
-            let group = self.group_of(&total, None).await?;
-            group.require_room(&total, &pending.changes)?;
-            return Ok(Other {
-                before: group.add_up(&total, &BTreeMap::new()),
-                after: group.add_up(&total, &pending.changes),
-                guard: Some((total.counter_key, group.counter_version)),
-            });
-        }
-
-        // Only a formula reads a public total here, and it does not need the later value.
-        if is_total_key(key) {
-            let (value, version) = self.kept_total(key).await?;
-            return Ok(Other {
-                before: Seen::plain(&value),
-                after: Seen::Unknown,
-                guard: Some((key.clone(), version)),
-            });
-        }
-
-        let entry = self.read_other(key, None).await?;
-        let before = Seen::of(&entry);
-        let space = pending.book.space_of(key);
-        let can_change = space.is_some_and(|space| space.settings.mode != Mode::Once);
-        let guard = match entry.version {
-            Some(version) if can_change && !pending.changes.contains_key(key) => {
-                Some((key.clone(), version))
-            }
-            Some(_) | None => None,
-        };
-        Ok(Other {
-            after: pending.changes.get(key).unwrap_or(&before).clone(),
-            before,
-            guard,
-        })
-    }
-
-    async fn read_other(&self, key: &Bytes, time_us: Option<u64>) -> Result<Entry, Error> {
-        // Even a reader that withholds erasable values needs them here, and it passes none on.
-        let entries = Entries {
-            at: time_us.map(Moment::Time),
-            depth: Depth::Opened,
-            fetching: Fetching::All,
-            ..self.ledger.clone()
-        };
-        read_boxed(&entries, key.clone()).await
     }
 }

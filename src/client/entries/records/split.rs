@@ -46,6 +46,8 @@ pub(super) struct Write<'a> {
     pub(super) set: Option<&'a FieldSet>,
     /// The number of records to which the caller gives the same values, including this one.
     pub(super) records_count: usize,
+    /// Whether it replaces a record in dispute, which needs a new part even for the same values.
+    pub(super) is_correction: bool,
     /// Whether the caller requires a version of the record, and so has seen who its readers are.
     pub(super) is_pinned: bool,
     /// The parties that will sign the write too, if it is proposed.
@@ -250,6 +252,9 @@ impl Write<'_> {
     fn groups_to_write(&self) -> Result<Vec<&Group>, Mismatch> {
         let groups = &self.space.groups;
         let mut written = Vec::from_iter(groups.iter().filter(|group| self.changes(group)));
+        if written.is_empty() && self.is_correction {
+            written.extend(self.group_to_repeat());
+        }
         for group in &written {
             self.check_rewrite(group)?;
         }
@@ -260,6 +265,16 @@ impl Write<'_> {
             written.push(group);
         }
         Ok(written)
+    }
+
+    /// Returns a group that the writer can write again as it is. A lasting one is preferred,
+    /// because an erasable one needs an upload.
+    fn group_to_repeat(&self) -> Option<&Group> {
+        let own = self.space.groups.iter().filter(|group| {
+            self.new.parties(group).contains(self.writer)
+                && !group.fields.iter().any(|name| self.is_unreadable(name))
+        });
+        own.min_by_key(|group| group.is_erasable)
     }
 
     /// Returns a group that must be written together with the `written` ones, because a rulebook

@@ -67,7 +67,7 @@ impl Judge {
             records.push(record);
         }
 
-        self.entries.open_records(&mut records, false).await?;
+        self.entries.open_records(&mut records).await?;
         let keyed = records
             .into_iter()
             .map(|record| (record.key.clone(), record));
