@@ -271,7 +271,7 @@ impl Writer {
             TrustRoot::of(&genesis).expect("a valid genesis file"),
             &genesis.parameters,
             keys::identity(&members.at(0).dir).expect("the member's key"),
-            Options::default(),
+            Options::grouping(),
         );
         Self { client, runtime }
     }

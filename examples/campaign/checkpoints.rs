@@ -342,7 +342,7 @@ fn write(members: &Members, words: &Words, round: u64, numbers: &[u64]) {
             SecretKey::from_seed([u8::try_from(round).unwrap_or(u8::MAX); 32]),
             Options {
                 limit: LIMIT,
-                ..Options::default()
+                ..Options::grouping()
             },
         );
         let mut tasks = tokio::task::JoinSet::new();

@@ -120,7 +120,7 @@ impl Probe {
                 TrustRoot::of(&genesis).expect("a valid genesis file"),
                 &genesis.parameters,
                 SecretKey::from_seed([9; 32]),
-                Options::default(),
+                Options::grouping(),
             )
         });
         Self {

@@ -235,7 +235,7 @@ impl Writers {
                 rules,
                 &genesis.parameters,
                 secret,
-                Options::default(),
+                Options::grouping(),
             )
         });
         let clients = clients.collect();

@@ -157,7 +157,7 @@ impl Ledger {
             let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
             let options = Options {
                 limit: SUBMIT_LIMIT,
-                ..Options::default()
+                ..Options::grouping()
             };
             Client::new(apis.clone(), rules, &genesis.parameters, secret, options)
         };

@@ -248,7 +248,7 @@ fn client(genesis: &Path, address: &str) -> Client {
         SecretKey::from_seed(seed),
         ClientOptions {
             limit: LIMIT,
-            ..ClientOptions::default()
+            ..ClientOptions::grouping()
         },
     )
 }

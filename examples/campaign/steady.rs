@@ -169,7 +169,7 @@ fn load(genesis: &Path, doors: &[String], words: &Words, ends: &AtomicBool) {
         let options = Options {
             limit: LIMIT,
             groups_under_way_max: 8,
-            ..Options::default()
+            ..Options::grouping()
         };
         let client = Client::new(
             Arc::new(HttpTransport(apis.collect())),

@@ -84,7 +84,7 @@ impl Ledger {
             seed[8] = u8::try_from(number).unwrap_or(u8::MAX);
             let options = Options {
                 limit: LIMIT,
-                ..Options::default()
+                ..Options::grouping()
             };
             let transport = Arc::new(HttpTransport(doors.clone()));
             let secret = SecretKey::from_seed(seed);

@@ -170,7 +170,7 @@ impl Shared {
             seed[..8].copy_from_slice(&number.to_le_bytes());
             let options = Options {
                 limit: LIMIT,
-                ..Options::default()
+                ..Options::grouping()
             };
             let client = Client::new(
                 Arc::new(HttpTransport(apis.to_vec())),

@@ -113,7 +113,7 @@ async fn where_all_lie_nothing_is_told() {
 #[tokio::test(start_paused = true)]
 async fn one_certificate_and_one_path_prove_a_whole_group() {
     let world = World::new([Acts::After(5); 4]);
-    let client = world.client(Options::default());
+    let client = world.client(Options::grouping());
     let all = (0..300).map(|_| client.submit(OPERATION, Wait::Durable));
     for result in futures_util::future::join_all(all).await {
         assert_eq!(result.expect("proved").persistence, Wait::Durable);
@@ -141,7 +141,7 @@ async fn a_large_group_without_a_path_is_believed_once_f_and_one_members_say_the
     for (listed, copies) in [(4, 2), (1, 1)] {
         let mut world = World::new([Acts::GivesNoPath; 4]);
         Arc::get_mut(&mut world).expect("alone").listed = listed;
-        let client = world.client(Options::default());
+        let client = world.client(Options::grouping());
         let all = (0..40).map(|_| client.submit(OPERATION, Wait::Durable));
         let result = futures_util::future::join_all(all).await;
         assert!(result.iter().all(Result::is_ok));

@@ -491,6 +491,7 @@ fn job(wait: Wait, bytes: usize) -> Job {
         operation: Bytes::from(vec![1; bytes]),
         check: None,
         wait,
+        keeps_order: false,
         reply: oneshot::channel().0,
     }
 }
@@ -520,7 +521,7 @@ fn a_group_keeps_count_bytes_and_wait_level() {
 #[tokio::test(start_paused = true)]
 async fn a_lone_submission_goes_at_once_and_what_waits_goes_together() {
     let world = World::new([Acts::After(20); 4]);
-    let client = world.client(Options::default());
+    let client = world.client(Options::grouping());
     let first = tokio::spawn({
         let client = client.clone();
         async move { client.submit(OPERATION, Wait::Durable).await }

@@ -44,11 +44,11 @@ pub(super) const HEIGHT_AGE: Duration = Duration::from_secs(2);
 /// The settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The maximum number of transactions under one signature. The default is the ledger's limit.
+    /// The maximum number of transactions under one signature. The default is 1, because the proof
+    /// of a transaction shows all that were signed with it. See [`Options::grouping`].
     pub group_transactions_max: usize,
-    /// The maximum number of submission requests in flight, each with a signed group of
-    /// transactions. The default of 1 keeps submissions in order. A higher value increases
-    /// throughput, but requests may then overtake each other.
+    /// The maximum number of submission requests in flight. The default of 1 keeps signed groups in
+    /// order. A higher value increases throughput, but requests may then overtake each other.
     pub groups_under_way_max: usize,
     /// The timeout of a submission or a read. The default is 30 seconds.
     pub limit: Duration,
@@ -61,10 +61,22 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            group_transactions_max: consortium_blocks::GROUP_TRANSACTIONS_MAX,
+            group_transactions_max: 1,
             groups_under_way_max: 1,
             limit: DEFAULT_LIMIT,
             expiry_blocks: EXPIRY_BLOCKS,
+        }
+    }
+}
+
+impl Options {
+    /// Returns the default settings, except that concurrent writes without an id share a signature.
+    /// That is cheaper and keeps them in order, but **the proof of each such write shows the keys
+    /// and values of the others**.
+    pub fn grouping() -> Self {
+        Self {
+            group_transactions_max: consortium_blocks::GROUP_TRANSACTIONS_MAX,
+            ..Self::default()
         }
     }
 }
@@ -188,8 +200,8 @@ impl Client {
 
     /// Submits `operation`, and waits until it has reached the stage `wait`.
     ///
-    /// Concurrent submissions are batched. An operation that the application rejects during
-    /// execution still returns `Ok`, so check the code in [`Submitted::result`].
+    /// Concurrent submissions share requests, and execute in any order. An operation that the
+    /// application rejects still returns `Ok`, so check the code in [`Submitted::result`].
     ///
     /// An operation that would publish a secret is refused (see `docs/use/safeguards.md`). Unlike
     /// [`Client::put`], it can miss a space that another client created in the last second.
@@ -199,19 +211,29 @@ impl Client {
     /// See [`ClientError`]. After a timeout or a lost connection, the transaction may still
     /// execute. Use [`Client::submit_named`] if you need to retry safely.
     pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
-        let receiver = self.enqueue(operation, wait).await?;
+        let receiver = self.queue_job(operation, wait, false).await?;
         let submitted = receiver.await.map_err(|_| ClientError::Closed)?;
         forget_answers();
         Ok(*submitted?)
     }
 
     /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
-    /// operations execute in queue order unless one of them times out.
+    /// operations execute in queue order unless one of them times out. Each then waits for the one
+    /// before it, unless the client [groups](Options::grouping) them.
     pub async fn enqueue(
         &self,
         operation: Bytes,
         wait: Wait,
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
+        self.queue_job(operation, wait, true).await
+    }
+
+    async fn queue_job(
+        &self,
+        operation: Bytes,
+        wait: Wait,
+        keeps_order: bool,
+    ) -> Result<oneshot::Receiver<TransactionResult>, ClientError> {
         self.shared.check_length(&operation)?;
         let check = self.begin_check(&operation)?;
 
@@ -220,6 +242,7 @@ impl Client {
             operation,
             check,
             wait,
+            keeps_order,
             reply,
         };
         self.queue

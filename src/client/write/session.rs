@@ -1,23 +1,29 @@
-//! The client's background task, which batches submissions into groups that share one signature.
+//! The client's background task, which lets concurrent submissions share their requests.
 //!
 //! The number of requests in flight is limited. Below that limit, a submission is sent at once.
-//! Otherwise it is queued, and the queued submissions are later sent in order as one transaction
-//! group. A transaction group stays within the size limits, and contains only submissions that wait
-//! for the same stage, such as "durable".
+//! Otherwise it is queued, and the queued submissions are later sent together. A request stays
+//! within the size limits, and contains only submissions that wait for the same stage, such as
+//! "durable".
+//!
+//! Invariants:
+//! - Transactions share a signature only if the caller has asked for groups, because the proof of
+//!   one shows the others. Tested by `concurrent_puts_share_a_proof_only_on_request`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_api::Wait;
-use consortium_blocks::{SignedGroup, Transaction};
+use consortium_blocks::{GROUP_TRANSACTIONS_MAX, SignedGroup, Transaction};
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use rand::rngs::ChaCha12Rng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::bundles::GROUP_FRAME_BYTES;
 use super::guard::{Check, screen};
 use super::result_quorum::TransactionResult;
 use crate::keystore::random_bytes;
@@ -34,6 +40,8 @@ pub(crate) struct Job {
     /// `None` if the operation needs no further check before it is signed.
     pub(crate) check: Option<Check>,
     pub(crate) wait: Wait,
+    /// Whether it must execute in queue order, which a bundle does not guarantee.
+    pub(crate) keeps_order: bool,
     pub(crate) reply: oneshot::Sender<TransactionResult>,
 }
 
@@ -62,6 +70,23 @@ pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Ve
     waiting.drain(..count).collect()
 }
 
+/// Like [`take_group`], for jobs that are signed separately and sent as one bundle.
+fn take_bundle(waiting: &mut VecDeque<Job>, bytes_max: usize) -> Vec<Job> {
+    let Some(wait) = waiting.front().map(|job| job.wait) else {
+        return Vec::new();
+    };
+
+    let mut bytes = 0;
+    let fits = |job: &&Job| {
+        bytes += GROUP_FRAME_BYTES + GROUP_BYTES + TRANSACTION_BYTES + job.operation.len();
+        job.wait == wait && !job.keeps_order && bytes <= bytes_max
+    };
+    let candidates = waiting.iter().take(GROUP_TRANSACTIONS_MAX);
+    let count = candidates.take_while(fits).count().max(1);
+
+    waiting.drain(..count).collect()
+}
+
 /// The background task of one client.
 pub(crate) struct Session {
     shared: Arc<Shared>,
@@ -83,19 +108,26 @@ impl Session {
         let options = &self.shared.options;
         let in_flight_max = options.groups_under_way_max.max(1);
         let bounds = GroupBounds {
-            transactions_max: options
-                .group_transactions_max
-                .min(consortium_blocks::GROUP_TRANSACTIONS_MAX),
+            transactions_max: options.group_transactions_max.min(GROUP_TRANSACTIONS_MAX),
             bytes_max: self.shared.bounds.group_bytes_max(),
         };
+
+        // A custom transport expects one group in each request.
+        let has_doors = !self.shared.link().transport.doors().is_empty();
+        let sends_bundles = bounds.transactions_max <= 1 && has_doors;
 
         let mut in_flight = FuturesUnordered::new();
         let mut is_open = true;
         loop {
             while in_flight.len() < in_flight_max && !self.waiting.is_empty() {
-                let bounds = self.suggested(bounds);
-                let group = take_group(&mut self.waiting, bounds);
-                in_flight.push(sign_and_send(Arc::clone(&self.shared), group));
+                let jobs = if sends_bundles {
+                    take_bundle(&mut self.waiting, bounds.bytes_max)
+                } else {
+                    let bounds = self.suggested(bounds);
+                    take_group(&mut self.waiting, bounds)
+                };
+                let shared = Arc::clone(&self.shared);
+                in_flight.push(sign_and_send(shared, jobs, bounds.transactions_max));
             }
             if !is_open && in_flight.is_empty() {
                 return;
@@ -127,7 +159,7 @@ impl Session {
         }
     }
 
-    /// Moves the jobs from the channel to the queue `waiting`, so that they can share a signature.
+    /// Moves the jobs from the channel to the queue `waiting`, so that they can share a request.
     fn take_waiting(&mut self) {
         while self.waiting.len() < QUEUE_MAX
             && let Ok(job) = self.jobs.try_recv()
@@ -137,20 +169,18 @@ impl Session {
     }
 }
 
-/// Signs the transactions in `jobs` with one signature, sends them, and passes each job its result.
-async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
+/// Signs the transactions in `jobs` in groups of at most `group_size`, sends them, and passes each
+/// job its result.
+async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>, group_size: usize) {
     let start = Instant::now();
     let mut jobs = screen(&shared, jobs).await;
     if jobs.is_empty() {
         return;
     }
 
-    let results = match sign(&shared, &mut jobs).await {
-        Ok((group, sequences)) => {
-            let wait = jobs.first().map_or(Wait::Durable, |job| job.wait);
-            let submission = shared.submission(group, wait, start);
-            shared.send(&submission, sequences).await
-        }
+    let wait = jobs[0].wait;
+    let results = match sign(&shared, &mut jobs, group_size).await {
+        Ok((groups, sequences)) => send(&shared, groups, &sequences, wait, start).await,
         Err(error) => jobs.iter().map(|_| Err(error.clone())).collect(),
     };
 
@@ -160,10 +190,38 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
     }
 }
 
+/// Sends one group or a bundle, and returns the result of each transaction.
+async fn send(
+    shared: &Shared,
+    groups: Vec<SignedGroup>,
+    sequences: &[u64],
+    wait: Wait,
+    start: Instant,
+) -> Vec<TransactionResult> {
+    let submission = shared.bundle(groups, wait, start);
+    let results = shared.send(&submission, sequences.to_vec()).await;
+    if submission.groups.len() == 1 {
+        return results;
+    }
+
+    // A refusal may concern the bundle, or another write in it. The same bytes execute only once.
+    let groups = &submission.groups;
+    let settle = |(index, result): (usize, TransactionResult)| async move {
+        if !matches!(result, Err(ClientError::Refused { .. })) {
+            return result;
+        }
+        let alone = shared.submission(groups[index].clone(), wait, start);
+        let mut again = Box::pin(shared.send(&alone, [sequences[index]])).await;
+        again.pop().unwrap_or(result)
+    };
+    join_all(results.into_iter().enumerate().map(settle)).await
+}
+
 async fn sign(
     shared: &Arc<Shared>,
     jobs: &mut [Job],
-) -> Result<(SignedGroup, Vec<u64>), ClientError> {
+    group_size: usize,
+) -> Result<(Vec<SignedGroup>, Vec<u64>), ClientError> {
     shared.refresh_height().await?;
     let expiry = shared.expiry_without_id();
 
@@ -177,7 +235,9 @@ async fn sign(
     };
     let transactions: Vec<Transaction> = jobs.iter_mut().map(transaction).collect();
 
-    let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &transactions);
+    let groups = transactions
+        .chunks(group_size.max(1))
+        .map(|group| SignedGroup::sign(shared.rules.chain(), &shared.secret, group));
     let sequences = transactions.iter().map(|transaction| transaction.sequence);
-    Ok((group, sequences.collect()))
+    Ok((groups.collect(), sequences.collect()))
 }

@@ -119,10 +119,16 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         operation = Some(operation_of_json(text, targets.application())?);
     }
 
+    // Lines must execute in order, which only groups allow without waiting for each.
+    let defaults = if is_lines {
+        Options::grouping()
+    } else {
+        Options::default()
+    };
     let options = Options {
         limit: targets.limit,
         expiry_blocks: args.expiry,
-        ..Options::default()
+        ..defaults
     };
     let client = targets
         .client_of(args.signing.secret(common)?, options)

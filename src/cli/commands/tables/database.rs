@@ -467,9 +467,10 @@ fn reader_key(args: &ApplyArgs, dir: Option<&Path>) -> Result<Option<SecretKey>,
 }
 
 async fn client(targets: &Targets, secret: SecretKey) -> Result<Client, Failure> {
+    // The changes of a database must execute in order, which groups allow without waiting for each.
     let options = Options {
         limit: targets.limit,
-        ..Options::default()
+        ..Options::grouping()
     };
     // `share` derives its keys from the tables, and seals them itself.
     Ok(targets.client_of(secret, options).await?.without_lookups())
