@@ -1,9 +1,13 @@
-//! Keeps plain values out of `_private/`. The key alone decides, so this needs no request.
+//! Keeps plain values out of `_private/` and `_tables/`. The key alone decides, so this needs no
+//! request.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use consortium_application::records::{Operation, plain_private_key, private_key_with_value};
+use consortium_application::kv;
+use consortium_application::records::{
+    Operation, TABLES, plain_private_key, private_key_with_value,
+};
 use consortium_confidential::PRIVATE;
 use memchr::memmem::Finder;
 
@@ -15,7 +19,20 @@ impl Client {
     /// Fails if `operation` has a value under [`PRIVATE`] that is not an envelope. The ledger would
     /// reject it too, but a faulty member could still put it into a block.
     pub(crate) fn refuse_unsealed(&self, operation: &[u8]) -> Result<(), ClientError> {
+        self.refuse_reserved(operation)?;
         self.refuse_private(operation, plain_private_key)
+    }
+
+    /// Fails if `operation` has a value under [`TABLES`] and is not a `transact`. The ledger would
+    /// reject it, but the value would stay in its block.
+    fn refuse_reserved(&self, operation: &[u8]) -> Result<(), ClientError> {
+        if is_possible(self.shared.rules.genesis()) && writes_table_key(operation) {
+            return Err(invalid(
+                "keys under _tables/ are reserved for shared tables, so nothing was sent; choose \
+                 another prefix",
+            ));
+        }
+        Ok(())
     }
 
     /// Fails if `operation` has any value under [`PRIVATE`]. This is for methods that take plain
@@ -44,4 +61,24 @@ impl Client {
         }
         Ok(())
     }
+}
+
+/// Returns whether `operation` is a `put`, a `cas` or a `set` of a key under [`TABLES`].
+fn writes_table_key(operation: &[u8]) -> bool {
+    let is_reserved = |key: &[u8]| key.starts_with(TABLES.as_bytes());
+    if let Ok(kv::Operation::Put { key, .. } | kv::Operation::CompareAndSet { key, .. }) =
+        kv::Operation::from_bytes(operation)
+    {
+        return is_reserved(key);
+    }
+
+    if !Operation::has_update_tag(operation) {
+        return false;
+    }
+    let decoded = Operation::from_bytes(operation).ok();
+    let Some(update) = decoded.as_ref().and_then(Operation::update) else {
+        return false;
+    };
+    let mut keys = update.sets.iter().flat_map(|set| &set.keys);
+    keys.any(|key| is_reserved(key))
 }
