@@ -25,6 +25,8 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "tables" => true,
         // A variable for `list` must not make a follower copy forgettable values.
         "reveal" => true,
+        // A variable for one export must not let every other command succeed with less.
+        "partial" => true,
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
         "client" => command == "desk setup",

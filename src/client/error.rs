@@ -19,6 +19,13 @@ pub enum ClientError {
         /// The last thing that a member reported.
         last: String,
     },
+    /// No quorum of the members has confirmed that the answer to a read is current, because too
+    /// many of them are down, cut off or behind. The read can be repeated.
+    #[error("{reason}")]
+    NotCurrent {
+        /// What is known about the newest state.
+        reason: String,
+    },
     /// No member could be reached.
     #[error("no member answers: {reason}")]
     Unreachable {
@@ -90,6 +97,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Returns whether this is [`ClientError::NotCurrent`].
+    pub fn is_not_current(&self) -> bool {
+        matches!(self, Self::NotCurrent { .. })
+    }
+
     /// Returns whether this is a rejection with the error `code`.
     pub(crate) fn has_code(&self, code: ProblemCode) -> bool {
         matches!(self, Self::Refused { problem } if problem.code == code)
@@ -140,6 +152,12 @@ pub enum AskError {
 }
 
 impl AskError {
+    /// Returns whether a read has failed because no quorum has confirmed that its answer is
+    /// current. The client or a member may have found that.
+    pub fn is_not_current(&self) -> bool {
+        self.has_code(ProblemCode::NotCurrent) || self.has_code(ProblemCode::Behind)
+    }
+
     /// Returns whether the member responded with the error `code`.
     pub(crate) fn has_code(&self, code: ProblemCode) -> bool {
         matches!(self, Self::Problem(problem) if problem.code == code)
@@ -147,6 +165,11 @@ impl AskError {
 
     /// Converts this error into the error of the whole operation, which took the time `waited`.
     pub(crate) fn into_client_error(self, waited: Duration) -> ClientError {
+        if self.is_not_current() {
+            let reason = self.to_string();
+            return ClientError::NotCurrent { reason };
+        }
+
         match self {
             Self::Silent => timed_out(waited, "no response"),
             Self::Broken(reason) => ClientError::Unreachable { reason },
@@ -158,6 +181,12 @@ impl AskError {
 
 pub(crate) fn malformed(reason: impl ToString) -> AskError {
     AskError::Malformed(reason.to_string())
+}
+
+/// Returns the error for an answer that too few members have confirmed.
+pub fn not_current(message: String) -> AskError {
+    let help = "check that a quorum of the members is running and connected, and try again";
+    AskError::Problem(Problem::new(503, ProblemCode::NotCurrent, message, help))
 }
 
 /// Returns the error for a member that serves another ledger, with the status Misdirected Request.

@@ -169,11 +169,19 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     });
     assert!(!warnings(place, 2).contains("its own copy"));
 
-    let around = run(2, "list i/");
+    // A listing that leaves out the closed keys fails in every format, unless that is asked for.
+    for format in ["table", "json", "csv"] {
+        let list = format!("list i/ -o {format} --dir ledger/member-2");
+        place.fails(&words(&list), 1, "incomplete: closed");
+    }
+    let export = place.done(&words("list i/ -o csv --partial --dir ledger/member-2"));
+    assert!(export.contains(r#""i/26/","#), "{export}");
+    let around = run(2, "list i/ --partial");
+    assert_eq!(around["partial"], true);
     assert_eq!(column(&around, "entries", "key"), json!(["i/25", "i/27"]));
     assert_eq!(column(&around, "closed", "prefix"), json!(["i/26/"]));
     let verify_history = words("verify --genesis ledger/genesis.json --proof history");
-    run(2, "history --prefix i/ --proof history");
+    run(2, "history --prefix i/ --proof history --partial");
     let said = place.done(&verify_history);
     assert!(
         said.contains(r#"not complete: it leaves out the closed keys under "i/26/""#),

@@ -256,7 +256,7 @@ impl Ledger {
     }
 
     fn piece_count(&self, space: &str) -> usize {
-        let listing = self.json(&format!("list alice/_documents/{space}"));
+        let listing = self.json(&format!("list alice/_documents/{space} --partial"));
         listing["entries"].as_array().expect("entries").len()
     }
 
@@ -413,7 +413,7 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
         place.done(&Vec::from_iter(words))
     };
     assert_eq!(unsigned("rulebook export").trim(), rulebook.trim());
-    let pieces = ledger.json("list alice/_documents/packs/2027/");
+    let pieces = ledger.json("list alice/_documents/packs/2027/ --partial");
     let piece = pieces["entries"][0]["key"].as_str().expect("a key");
     let governed = unsigned(&format!("rulebook prove {piece} --proof p"));
     assert!(
@@ -607,7 +607,7 @@ fn an_interrupted_write_is_finished_by_repeating_it(ledger: &Ledger, log: &str) 
     let get = "file get invoices/3 --store files --out resumed --as bob";
     place.until("the document", || succeeds(get));
     assert!(ledger.read("resumed").as_deref() == Some(log));
-    let history = ledger.json("history invoices/3");
+    let history = ledger.json("history invoices/3 --partial");
     assert_eq!(history["entries"].as_array().map(Vec::len), Some(1));
 }
 

@@ -367,7 +367,9 @@ fn commands_reveal_only_on_request(place: &Place) {
 fn a_digest_that_cannot_be_revealed_is_reported(place: &Place) {
     let key = SPACES[3].key(1);
     for command in ["list", "history"] {
-        let page = place.json(&words(&format!("{command} {key} --reveal --dir ledger")));
+        let line = format!("{command} {key} --reveal --dir ledger");
+        place.fails(&words(&format!("{line} -o csv")), 1, "incomplete: private");
+        let page = place.json(&words(&format!("{line} --partial")));
         assert_eq!(page["unreadable"][0]["key"], key, "{page}");
     }
 }

@@ -144,6 +144,9 @@ class Machine:
         self.variables = {
             "CONSORTIUM_HOME": str(self.home),
             "CONSORTIUM_PROGRESS": "none",
+            # Listings are compared with the model, which knows what each key cannot read.
+            "CONSORTIUM_LIST_PARTIAL": "true",
+            "CONSORTIUM_HISTORY_PARTIAL": "true",
             "CONSORTIUM_TIMEOUT": str(DEADLINE_SECONDS),
         }
 

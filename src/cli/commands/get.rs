@@ -7,7 +7,7 @@ use crate::cli::shared::value::{GetArgs, Lookup, look_up};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, pairs, say};
+use crate::cli::shell::output::{Output, or_dash, pairs};
 use crate::cli::shell::terminal;
 use crate::cli::shell::values::key_of;
 use crate::client::entries::Content;
@@ -61,12 +61,13 @@ async fn totals(common: &Common, args: &GetArgs) -> Result<(), Failure> {
         pairs(&Vec::from_iter(rows))
     })?;
 
-    if totals.iter().any(|(_, value)| value.is_none()) {
-        say(
-            "note: a total is missing while the members still count it, or if it is private and \
-             --as MEMBER or --key NAME names no reader of all its records. It also needs their \
-             books if they are closed, and amounts that fit their type",
-        );
-    }
-    Ok(())
+    let Some((name, _)) = totals.iter().find(|(_, value)| value.is_none()) else {
+        return Ok(());
+    };
+    args.partial.require(
+        format!("the total {} is not known", terminal::line(name)),
+        "A public total is known once the members have counted it. A private one needs --as MEMBER \
+         or --key NAME with a reader of all its records, none of which may be in breach, and their \
+         books if they are closed. ",
+    )
 }

@@ -21,7 +21,6 @@ use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{say, short, warn};
 use crate::cli::shell::{signing, terminal};
-use crate::client::Page;
 use crate::client::confidential::{ConfidentialError, PRIVATE, is_private};
 use crate::client::entries::{Content, Entries, Entry, Error, Listing, QueryOptions, Unreadable};
 use crate::committee::Height;
@@ -225,16 +224,6 @@ impl EntryReader<'_> {
 
     /// Reads the version that `key` has now or had `at` a moment. Fails if it has a value that the
     /// page cannot show.
-    pub(crate) async fn only(
-        &self,
-        key: &Bytes,
-        at: Option<Moment>,
-        options: QueryOptions,
-    ) -> Result<Page, Failure> {
-        Ok(self.listing_of(key, at, options).await?.page().clone())
-    }
-
-    /// Like [`EntryReader::only`], for a caller that also needs the entry.
     pub(crate) async fn listing_of(
         &self,
         key: &Bytes,
@@ -249,6 +238,8 @@ impl EntryReader<'_> {
         let is_shown = match &entry.content {
             Content::Value(_) | Content::Absent | Content::Withheld => true,
             Content::Unreadable(Unreadable::NotRetained) => true,
+            // The caller saves the proof, which is evidence of the breach, and then fails.
+            Content::Unreadable(Unreadable::Breach) => options.is_for_proof,
             Content::Unreadable(Unreadable::NoReader) => self.source.genesis().is_none(),
             Content::Forgotten => options.keeps_digests && !is_private(key),
             Content::Unreadable(_) | Content::Closed | _ => false,
@@ -334,8 +325,8 @@ impl EntryReader<'_> {
         Ok(Some(event))
     }
 
-    /// Says which values on the current page of `pages` were asked for and could not be read. This
-    /// fails no command, because one writer must not be able to block the export of a whole space.
+    /// Says which values on the current page of `pages` were asked for and could not be read. The
+    /// listing goes on, because one writer must not be able to block the export of a whole space.
     pub(crate) fn report(&self, pages: &Listing) {
         for entry in pages.page_entries() {
             // The record says what is wrong with its parts.
@@ -414,6 +405,10 @@ impl EntryReader<'_> {
 
     /// Explains why a command that needs the value of `entry` cannot have it.
     pub(crate) async fn no_value(&self, entry: &Entry) -> Result<Failure, Failure> {
+        if let Some(breach) = self.remarks_on(entry).failure(&entry.key) {
+            return Ok(breach);
+        }
+
         if entry.content == Content::Unreadable(Unreadable::NoReader) {
             let key = entry.key.clone();
             let error = match self.confidential_prefix(&key).await? {

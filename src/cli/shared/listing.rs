@@ -2,6 +2,8 @@
 //!
 //! Only the current page is in memory, however long the listing is. If a later page fails, the
 //! output so far stays, a JSON document is left unclosed, and the command exits with an error.
+//!
+//! A record in breach is printed without its value, in every format.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +13,11 @@ use consortium_rulebook::Rulebook;
 use consortium_sheets::{Fields, HEADINGS, Locale, RECORD_HEADINGS};
 use serde_json::{Map, Value};
 
-use crate::application::records::{Answer, Entry, Query, Version};
+use crate::application::records::{Answer, Closing, Entry, Query, Version};
 use crate::blocks::{Chance, WithChance, time};
 use crate::cli::shared::page_tables;
 use crate::cli::shared::private_fields::{Remarks, answer_json};
+use crate::cli::shared::reads::gaps::{Gap, Gaps};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::{Columns, Output};
 use crate::cli::shell::spreadsheet::Sheet;
@@ -24,6 +27,9 @@ use crate::client::entries::StoredForm;
 
 /// The remarks on the records of one page, by their keys and version numbers.
 pub(crate) type PageRemarks = BTreeMap<(Bytes, u64), Remarks>;
+
+/// The `state` of a record in breach.
+const BREACH: &str = "breach";
 
 /// The output of one query.
 pub(crate) struct Listing {
@@ -35,6 +41,7 @@ pub(crate) struct Listing {
     has_remark_columns: bool,
     /// The rulebook against which a CSV file's confidential and forgettable records are checked.
     rulebook: Option<Arc<Rulebook>>,
+    pub(crate) gaps: Gaps,
 }
 
 enum Form {
@@ -55,9 +62,6 @@ impl Listing {
             first.sequence,
         );
         listing.add_field("certified", is_certified.into());
-        if let Some(age) = first.stale_for {
-            listing.add_field("stale_seconds", age.as_secs().into());
-        }
         listing
     }
 
@@ -89,6 +93,7 @@ impl Listing {
             fields,
             has_remark_columns: false,
             rulebook: None,
+            gaps: Gaps::default(),
         }
     }
 
@@ -126,17 +131,39 @@ impl Listing {
         remarks: &PageRemarks,
     ) -> Result<(), Failure> {
         match &mut self.form {
-            Form::Csv(sheet) => sheet.write(answer.entries.iter().map(|entry| {
-                let mut row = csv_row(entry);
-                if self.has_remark_columns {
+            Form::Csv(sheet) => {
+                let rows = answer.entries.iter().map(|entry| {
                     let cells = remarks_on(Some(entry), remarks).map(Remarks::cells);
                     let [hidden, breach] = cells.unwrap_or_default();
                     let breach = mismatch_of(entry, self.rulebook.as_deref()).unwrap_or(breach);
-                    let before_value = row.len() - 1..row.len() - 1;
-                    row.splice(before_value, [hidden, breach].map(String::into_bytes));
+
+                    let mut row = csv_row(entry);
+                    if let [.., state, value] = &mut row[..]
+                        && !breach.is_empty()
+                    {
+                        self.gaps.add(&entry.key, Gap::Breach);
+                        *state = BREACH.into();
+                        value.clear();
+                    }
+                    if self.has_remark_columns {
+                        let before_value = row.len() - 1..row.len() - 1;
+                        row.splice(before_value, [hidden, breach].map(String::into_bytes));
+                    }
+                    row
+                });
+                sheet.write(rows)?;
+
+                if sheet.has_truncated() {
+                    let longest = answer.entries.iter().max_by_key(|entry| {
+                        let version = entry.version.as_ref();
+                        version.and_then(|version| Some(version.value.as_ref()?.len()))
+                    });
+                    if let Some(entry) = longest {
+                        self.gaps.add(&entry.key, Gap::Truncated);
+                    }
                 }
-                row
-            })),
+                Ok(())
+            }
             Form::Table(columns) => {
                 let text = match page_tables::rows(query, answer) {
                     Some((headings, mut rows)) => {
@@ -180,13 +207,38 @@ impl Listing {
         }
     }
 
+    /// Records the closed prefixes that the listing has left out. A CSV file gets a row for each.
+    pub(crate) fn add_closed(&mut self, closings: &[Closing]) -> Result<(), Failure> {
+        for closing in closings {
+            self.gaps.add(&closing.prefix, Gap::Closed);
+            if let Form::Csv(sheet) = &mut self.form {
+                let mut row = vec![Vec::new(); HEADINGS.len()];
+                row[0] = closing.prefix.to_vec();
+                row[HEADINGS.len() - 2] = "closed".into();
+                if self.has_remark_columns {
+                    row.resize(RECORD_HEADINGS.len(), Vec::new());
+                }
+                sheet.write([row])?;
+            }
+        }
+
+        if !closings.is_empty() {
+            self.add_field("closed", closings.iter().map(Closing::to_json).collect());
+        }
+        Ok(())
+    }
+
     /// Adds a field to the JSON document.
     pub(crate) fn add_field(&mut self, name: &str, value: Value) {
         self.fields.insert(name.into(), value);
     }
 
     /// Ends the listing. `chance` is the error probability of finality, if it is probabilistic.
-    pub(crate) fn finish(self, chance: Option<Chance>) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self, chance: Option<Chance>) -> Result<(), Failure> {
+        if !self.gaps.is_empty() {
+            self.add_field("partial", true.into());
+        }
+
         let document = WithChance::new(Value::from(self.fields), chance);
         match (self.form, chance) {
             (Form::Json(None), _) => self.output.document(&document, |_| String::new()),
@@ -209,6 +261,10 @@ fn remarks_on<'a>(entry: Option<&Entry>, remarks: &'a PageRemarks) -> Option<&'a
     remarks.get(&(entry.key.clone(), entry.version.as_ref()?.number))
 }
 
+fn is_in_breach(remarks: &Remarks) -> bool {
+    remarks.failure(&[]).is_some()
+}
+
 /// Returns why the value of `entry` does not fit its fields, if the members could not check that.
 fn mismatch_of(entry: &Entry, rulebook: Option<&Rulebook>) -> Option<String> {
     let space = rulebook?.space_of(&entry.key)?;
@@ -227,6 +283,9 @@ fn mismatch_of(entry: &Entry, rulebook: Option<&Rulebook>) -> Option<String> {
 fn remark_rows(rows: &mut [Vec<String>], answer: &Answer, remarks: &PageRemarks) {
     let add = |cell: &mut String, entry: Option<&Entry>| {
         if let Some(remarks) = remarks_on(entry, remarks) {
+            if is_in_breach(remarks) {
+                cell.clear();
+            }
             remarks.add_to_cell(cell);
         }
     };
@@ -248,6 +307,10 @@ fn remark_rows(rows: &mut [Vec<String>], answer: &Answer, remarks: &PageRemarks)
 fn remark_items(items: &mut [Value], answer: &Answer, remarks: &PageRemarks) {
     let add = |item: &mut Value, entry: Option<&Entry>| {
         if let Some(remarks) = remarks_on(entry, remarks) {
+            if is_in_breach(remarks) {
+                item["state"] = BREACH.into();
+                item["value"] = Value::Null;
+            }
             remarks.add_to_json(item);
         }
     };

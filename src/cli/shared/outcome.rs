@@ -118,9 +118,7 @@ impl Kind {
 ///
 /// The transactions of an upgrade get a label, because they would look like failed accusations.
 pub(crate) fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> [String; 2] {
-    let bytes = operation.get("ledger").and(operation.get("bytes"));
-    let bytes = bytes.and_then(|bytes| hex::decode(bytes.as_str()?).ok());
-    let (shown, unchanged) = match bytes.and_then(|bytes| Payload::from_operation(&bytes)) {
+    let (shown, unchanged) = match upgrade_payload(operation) {
         Some(Payload::Consent(upgrade, _)) => (
             format!("consent to {}", upgrade.to),
             Some("announced (a consent changes no state)"),
@@ -143,6 +141,15 @@ pub(crate) fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> 
         Some(_) | None => describe(Kind::of_json(operation), outcome),
     });
     [shown, or_dash(result)]
+}
+
+fn upgrade_payload(operation: &Value) -> Option<Payload> {
+    let bytes = operation.get("ledger").and(operation.get("bytes"))?;
+    Payload::from_operation(&hex::decode(bytes.as_str()?).ok()?)
+}
+
+pub(crate) fn is_upgrade_consent(operation: &Value) -> bool {
+    matches!(upgrade_payload(operation), Some(Payload::Consent(..)))
 }
 
 /// Formats an operation's result as one line. `kind` says what kind of operation it was.

@@ -1,7 +1,6 @@
 //! Reads the value of one key, for `get` and `row`.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
@@ -14,10 +13,11 @@ use crate::api::{self, Encoding, ProblemCode, Value};
 use crate::application::records::{Moment, Query, references_in};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
-use crate::cli::shared::entry_reader::ReadAs;
+use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
 use crate::cli::shared::error_probability;
 use crate::cli::shared::listing::Listing;
 use crate::cli::shared::private_fields::{NOT_OPENED, Remarks};
+use crate::cli::shared::reads::gaps::{Gap, Partial};
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shared::record_proof::{self, Disclose};
@@ -29,7 +29,7 @@ use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::cli::shell::values::{self, key_of};
 use crate::client::confidential::is_private;
-use crate::client::entries::{Content, Entry, QueryOptions, StoredForm};
+use crate::client::entries::{Content, Entry, QueryOptions, StoredForm, Unreadable};
 use crate::client::{Api, AskError, Proved, Shown, check_proof};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
@@ -47,9 +47,6 @@ pub(crate) enum Lookup {
 pub(crate) struct Printed {
     #[serde(flatten)]
     pub(crate) value: Value,
-    /// The age of the value's block, if the value may be out of date.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) stale_seconds: Option<u64>,
     #[serde(flatten)]
     pub(crate) remarks: Remarks,
 }
@@ -73,6 +70,8 @@ pub(crate) struct GetArgs {
     /// Print the totals that the rulebook declares for the record, instead of its value.
     #[arg(long, conflicts_with_all = ["at", "proof"])]
     pub(crate) totals: bool,
+    #[command(flatten)]
+    pub(crate) partial: Partial,
     #[command(flatten)]
     pub(crate) source: ArchiveOption,
     #[command(flatten)]
@@ -106,7 +105,6 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
         output.value(&value.encoding.read(text).unwrap_or_default())?;
     }
 
-    printed.remarks.report(key)?;
     if value.value.is_some() {
         return Ok(Lookup::Found);
     }
@@ -225,7 +223,6 @@ async fn of_archive(
     };
     let mut printed = Printed {
         value,
-        stale_seconds: None,
         remarks: Remarks::default(),
     };
     if may_be_record(key, &printed.value) {
@@ -263,6 +260,13 @@ async fn complete_record(
 
     let entry = entries.read(key).await;
     let entry = entry.map_err(|error| reader.failure(error))?;
+    if let Some(path) = &args.proof
+        && args.reader.name().is_some()
+    {
+        record_proof::write(&reader, key, entry.version, Disclose::Fields(&[]), path).await?;
+    }
+    require_whole(&reader, &entry, args.partial)?;
+
     let whole = entry.value().map_err(|error| reader.failure(error))?;
     let (text, encoding) = whole.map(|bytes| Encoding::write(bytes)).unzip();
     value.value = text;
@@ -279,11 +283,21 @@ async fn complete_record(
         say(NOT_OPENED);
     }
     printed.remarks = reader.remarks_on(&entry);
+    Ok(())
+}
 
-    if let Some(path) = &args.proof
-        && args.reader.name().is_some()
-    {
-        record_proof::write(&reader, key, entry.version, Disclose::Fields(&[]), path).await?;
+/// Says which fields of `entry` are hidden. Fails if it is in breach, or if it lacks a field that
+/// is meant for the reader. The fields of other companies are not part of the reader's answer.
+fn require_whole(reader: &EntryReader<'_>, entry: &Entry, partial: Partial) -> Result<(), Failure> {
+    reader.remarks_on(entry).report(&entry.key)?;
+
+    for field in &entry.hidden_fields {
+        let gap = Gap::of_field(field.reason);
+        if !matches!(gap, Gap::Private | Gap::Withheld) {
+            let key = terminal::bytes(&entry.key);
+            let name = terminal::line(&field.name);
+            partial.require(format!("the field {name} of {key} is {}", gap.words()), "")?;
+        }
     }
     Ok(())
 }
@@ -296,13 +310,6 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
         .as_ref()
         .filter(|genesis| is_provable(genesis))
     {
-        if targets.members.len() == 1 {
-            // We have only one member to ask. If it is still catching up, it would return a valid
-            // proof of an old state. To detect that, first send a read that asks for no proof,
-            // because a member rejects such reads while it catches up.
-            targets.first(ask).await?;
-        }
-
         let mut printed = certified(targets, genesis, key, args).await?;
         printed.value.key = Encoding::write(key).0;
         return Ok(printed);
@@ -322,7 +329,6 @@ fn unproved(key: &[u8], value: Value) -> Printed {
     };
     Printed {
         value,
-        stale_seconds: None,
         remarks: Remarks::default(),
     }
 }
@@ -387,9 +393,6 @@ async fn certified(
     }
     let found = found.map_err(|error| proved::failure(targets, &error))?;
 
-    if let Some((age, reason)) = found.stale_for.zip(found.stale_reason) {
-        proved::note_stale(targets, found.height, age, reason);
-    }
     if let Some(path) = &args.proof {
         error_probability::write_proof(path, &found.proof, targets).await?;
     }
@@ -407,7 +410,6 @@ async fn certified(
     };
     Ok(Printed {
         value,
-        stale_seconds: found.stale_for.as_ref().map(Duration::as_secs),
         remarks: Remarks::default(),
     })
 }
@@ -431,7 +433,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
         source.write_proof(path, &page.proof).await?;
 
         if let Some(Entry {
-            content: Content::Value(_),
+            content: Content::Value(_) | Content::Unreadable(Unreadable::Breach),
             version,
             ..
         }) = opened
@@ -443,6 +445,10 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
         }
     }
 
+    if let Some(opened) = opened {
+        require_whole(&reader, opened, args.partial)?;
+    }
+
     let entry = page.answer.entries.first();
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
     if output.is_json() {
@@ -452,9 +458,6 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
         listing.finish(source.chance().await)?;
     } else if let Some(value) = value {
         output.value(value)?;
-    }
-    if let Some(opened) = opened {
-        reader.remarks_on(opened).report(&key)?;
     }
 
     let key = terminal::bytes(&key);
@@ -493,9 +496,13 @@ async fn get_private(
 
     let mut options = QueryOptions::default();
     options.is_for_proof = args.proof.is_some();
-    let page = reader.only(key, None, options).await?;
+    let pages = reader.listing_of(key, None, options).await?;
+    let page = pages.page();
     if let Some(path) = &args.proof {
         source.write_proof(path, &page.proof).await?;
+    }
+    if let Some(opened) = pages.page_entries().first() {
+        require_whole(&reader, opened, args.partial)?;
     }
     if is_confidential && args.proof.is_some() {
         say(
@@ -517,10 +524,8 @@ async fn get_private(
         proof: None,
     };
 
-    let stale_seconds = page.stale_for.map(|age| age.as_secs());
     let printed = Printed {
         value,
-        stale_seconds,
         remarks: Remarks::default(),
     };
     Ok(Some((printed, source.chance().await)))

@@ -64,6 +64,8 @@ pub(crate) enum ErrorName {
     OtherLedger,
     Unreachable,
     TimedOut,
+    NotCurrent,
+    Incomplete,
     NoProgress,
     InvalidResponse,
     TooFewResponses,

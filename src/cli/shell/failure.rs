@@ -28,7 +28,7 @@ pub(crate) enum Exit {
     Refused = 1,
     /// The arguments are invalid, or the PIN of the key command was rejected.
     Usage = 2,
-    /// No response arrived in time.
+    /// No response arrived in time, or no quorum has confirmed it.
     TimedOut = 3,
     /// A proof, a signature or another check failed.
     Violation = 4,
@@ -101,6 +101,17 @@ impl Failure {
         next: impl Into<NextStep>,
     ) -> Self {
         Self::new(Exit::Violation, name, what, next)
+    }
+
+    /// Returns the failure for a read that no quorum has confirmed.
+    fn not_current(reason: &str) -> Self {
+        let next = next![
+            "see which members are missing with ",
+            on_ledger("status"),
+            ". Without a quorum, `get` and `list` can still read an old state with --at HEIGHT"
+        ];
+        let what = terminal::line(reason);
+        Self::new(Exit::TimedOut, ErrorName::NotCurrent, what, next)
     }
 
     /// Returns the failure for a file that cannot be read or written.
@@ -178,6 +189,10 @@ impl From<io::Error> for Failure {
 /// Converts a member's error response. The text is untrusted, so it is kept to one line.
 impl From<&Problem> for Failure {
     fn from(problem: &Problem) -> Self {
+        if matches!(problem.code, ProblemCode::NotCurrent | ProblemCode::Behind) {
+            return Self::not_current(&problem.message);
+        }
+
         let next = if problem.help.is_empty() {
             next!["check the ledger with ", on_ledger("status")]
         } else {
@@ -217,6 +232,7 @@ impl From<ClientError> for Failure {
                      it executes at most once",
                 ],
             ),
+            ClientError::NotCurrent { reason } => return Self::not_current(reason),
             ClientError::Unreachable { .. } => (
                 Exit::Refused,
                 ErrorName::Unreachable,

@@ -113,6 +113,11 @@ impl Sheet {
         self.output.bytes(text.as_bytes())
     }
 
+    /// Returns whether any cell so far was too long.
+    pub(crate) fn has_truncated(&self) -> bool {
+        self.writer.has_truncated()
+    }
+
     fn end_row(&mut self) {
         self.writer.end_row();
         self.rows += 1;

@@ -400,9 +400,6 @@ fn if_down(origin: &Origin) -> NextStep {
 
 fn print_notice(notice: Notice) {
     match notice {
-        Notice::Unconfirmed => {
-            say("note: this answer is unverified: it has no proof, and too few members confirm it");
-        }
         Notice::Warning { text } => warn(&text),
         Notice::VoteRefused { dir, refusal } => say(format!("{}: {refusal}", dir.display())),
     }

@@ -8,13 +8,12 @@ mod values;
 
 use std::sync::atomic::Ordering;
 
-use consortium_api::{Condition, ProblemCode};
+use consortium_api::ProblemCode;
 use tokio::time::Instant;
 
 use crate::connect::challenge::Attested;
 use crate::error::{timed_out, unproved};
-use crate::read::certified::CONTACT_LIMIT;
-use crate::read::freshness::{Answer, Read, State, read};
+use crate::read::freshness::{Proved, Read, State, read};
 use crate::read::prover::Request;
 use crate::write::link::Link;
 use crate::{AskError, Client, ClientError};
@@ -25,7 +24,7 @@ impl Client {
     }
 
     /// Requests a proof from several members, and returns the newest verified answer.
-    async fn read_from<T: Answer, F>(
+    async fn read_from<T: Proved, F>(
         &self,
         link: &Link,
         state: State,
@@ -49,7 +48,7 @@ impl Client {
             rules: &shared.rules,
             state,
         };
-        let errors = match read(options, prove, |member| link.is_in_contact(member)).await {
+        let errors = match read(options, prove).await {
             Ok(found) => {
                 // Remember the height, so that later reads can detect an older state.
                 shared
@@ -76,22 +75,11 @@ impl Client {
         }
 
         let first = errors.into_iter().next().unwrap_or(AskError::Silent);
-        if let AskError::Problem(problem) = first {
-            return Err(timed_out(start.elapsed(), problem.message));
+        if let AskError::Problem(problem) = &first
+            && !first.is_not_current()
+        {
+            return Err(timed_out(start.elapsed(), &problem.message));
         }
         Err(first.into_client_error(start.elapsed()))
-    }
-}
-
-impl Link {
-    async fn is_in_contact(&self, member: usize) -> bool {
-        if let Some(api) = self.transport.doors().get(member) {
-            return api.is_ready(CONTACT_LIMIT).await;
-        }
-
-        self.transport.status(member).await.is_ok_and(|status| {
-            let has_quorum = u64::from(status.views.reachable) >= status.order.quorum;
-            has_quorum && status.views.condition == Condition::Live
-        })
     }
 }

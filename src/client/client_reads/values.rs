@@ -7,8 +7,7 @@ use consortium_application::records::Query;
 use crate::{CertifiedValue, Client, ClientError};
 
 impl Client {
-    /// Returns the current value of `key`, verified against the genesis file. See
-    /// [`CertifiedValue::stale_for`] for what happens if no quorum confirms that it is current.
+    /// Returns the current value of `key`, verified against the genesis file.
     ///
     /// A write that [`Client::submit`] has reported only as ordered or executed may still be
     /// missing for a moment.
@@ -20,8 +19,8 @@ impl Client {
     ///
     /// Returns [`ClientError::Unproved`] if the client's [`crate::TrustRoot`] has no
     /// genesis file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the
-    /// request or all deny access, and otherwise [`ClientError::TimedOut`] or
-    /// [`ClientError::Unreachable`].
+    /// request or all deny access, [`ClientError::NotCurrent`] if no quorum confirms the value, and
+    /// otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
         let link = &self.shared.link();
         let prove = |request| link.prover.certified(request, key);
@@ -103,7 +102,7 @@ impl Client {
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         match self.query(query).await {
             Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
-            Err(error) if error.is_closed_key() => Err(error),
+            Err(error) if error.is_closed_key() || error.is_not_current() => Err(error),
             // A custom transport need not support queries.
             Err(_) if self.shared.link().transport.doors().is_empty() => found,
             Err(error) => Err(found.err().unwrap_or(error)),

@@ -281,7 +281,7 @@ impl Keyring {
         self.0.opener.existing(key).await?.ok_or_else(none)
     }
 
-    /// Returns whether `seen` is current, or else is recent and the best that the client can get.
+    /// Returns whether `seen` can be relied on without a write that confirms it.
     fn accepts(&self, seen: &Seen) -> bool {
         let shared = &self.client().shared;
         let sizes = shared.rules.sizes();
@@ -290,15 +290,7 @@ impl Keyring {
         let is_recent = now.abs_diff(Duration::from_micros(seen.time_us)) < SPACE_AGE;
 
         // A single member could show a state from a time when it was a quorum by itself.
-        let Some(reason) = seen.stale_reason else {
-            return sizes.q > 1 || listed > 1 || is_recent;
-        };
-
-        let is_accepted = reason.is_tolerable() && is_recent;
-        if is_accepted {
-            shared.warn_of_stale_spaces(reason);
-        }
-        is_accepted
+        sizes.q > 1 || listed > 1 || is_recent
     }
 
     /// Submits an operation that needs no sealing, and waits until it is durable.

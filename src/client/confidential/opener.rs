@@ -21,7 +21,7 @@ use consortium_crypto::{Digest, PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
 
 use super::{ConfidentialError, is_private};
-use crate::{AskError, Members, Page, Proved, StaleReason, TrustRoot, lock};
+use crate::{AskError, Members, Page, Proved, TrustRoot, lock};
 
 /// How long what was read of a space is used. This bounds how long a writer can miss a new epoch.
 pub(super) const SPACE_AGE: Duration = Duration::from_secs(5);
@@ -187,7 +187,6 @@ pub(crate) struct Seen {
     pub(super) at: Instant,
     pub(super) height: Height,
     pub(super) time_us: u64,
-    pub(super) stale_reason: Option<StaleReason>,
     is_of_other_ledger: bool,
     /// Saves a keyring from reading its pins for every key.
     #[cfg(feature = "confidential")]
@@ -493,7 +492,6 @@ impl<P: Pages> Opener<P> {
             at,
             height: page.height,
             time_us: page.time_us,
-            stale_reason: page.stale_reason,
             #[cfg(feature = "confidential")]
             predecessors: Default::default(),
         });

@@ -497,7 +497,11 @@ impl Api {
         Attested::parse(status, &body)
     }
 
-    async fn fetch(&self, path: &str, limit: Duration) -> Result<(u16, Vec<u8>), AskError> {
+    pub(super) async fn fetch(
+        &self,
+        path: &str,
+        limit: Duration,
+    ) -> Result<(u16, Vec<u8>), AskError> {
         self.exchange(Method::GET, path, Bytes::new(), limit, limit)
             .await
     }

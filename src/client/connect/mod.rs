@@ -13,6 +13,7 @@ pub(crate) mod gather;
 mod group_size;
 pub(crate) mod hedge;
 pub(crate) mod http;
+pub(crate) mod last_known;
 pub(crate) mod member_api;
 pub(crate) mod members;
 pub(crate) mod roots;

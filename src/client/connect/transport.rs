@@ -91,9 +91,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the HTTP API through which the client reads the newest state of one member, so that
     /// it gets the member's attestation that the state is current.
     ///
-    /// The default returns `None`. Such reads then use [`Transport::value`]
-    /// and [`Transport::records`], and are always [marked](crate::CertifiedValue::stale_for) as
-    /// possibly out of date.
+    /// The default returns `None`. Such reads then fail with
+    /// [`ClientError::NotCurrent`](crate::ClientError::NotCurrent).
     fn attesting_api(&self, _member: usize) -> Option<&Api> {
         None
     }

@@ -1,7 +1,6 @@
 //! What a read, a listing, a history and a follower return for one key.
 
 use std::fmt;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::Version;
@@ -10,7 +9,6 @@ use consortium_crypto::PublicKey;
 use serde::de::DeserializeOwned;
 
 use super::Error;
-use crate::StaleReason;
 use crate::confidential::ConfidentialError;
 use crate::feed::Change;
 
@@ -42,11 +40,6 @@ pub struct Entry {
     /// For each of `signers`, the person for whom it says that it has acted. A follower does not
     /// learn them.
     pub people: Vec<Option<String>>,
-    /// The age of the state that was read, if it may be out of date. That is so if no quorum has
-    /// confirmed that it is current, and in an archive.
-    pub stale_for: Option<Duration>,
-    /// Why the members' answer may be out of date. It is `None` in an archive.
-    pub stale_reason: Option<StaleReason>,
     /// The private fields of the record that are missing from its value, sorted by name.
     pub hidden_fields: Vec<HiddenField>,
     /// The details if the content is [`Unreadable::Breach`].
@@ -245,8 +238,6 @@ impl Entry {
             client: None,
             signers: Vec::new(),
             people: Vec::new(),
-            stale_for: None,
-            stale_reason: None,
             hidden_fields: Vec::new(),
             breach: None,
             has_erasable_value: false,

@@ -206,6 +206,12 @@ impl Error {
         }
     }
 
+    /// Returns whether a read has failed because no quorum has confirmed that it is current.
+    pub fn is_not_current(&self) -> bool {
+        matches!(self, Self::Read(error) if error.is_not_current())
+            || matches!(self, Self::Client(error) if error.is_not_current())
+    }
+
     /// Returns whether the source claims that it lacks a closed key. Nothing has proved that yet.
     pub fn claims_closed(&self) -> bool {
         matches!(self, Self::NoBook)

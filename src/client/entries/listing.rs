@@ -233,8 +233,6 @@ impl Request {
 
         let reader = &self.entries.reader;
         let height = page.height;
-        let stale_for = reader.origin().staleness(page, page.stale_for);
-        let stale_reason = page.stale_reason;
         let mut items = items_of(&mut page.answer);
 
         let mut by_index = BTreeMap::new();
@@ -254,8 +252,6 @@ impl Request {
 
         let names = self.names(&entries).await?;
         for (item, entry) in items.iter_mut().zip(&mut entries) {
-            entry.stale_for = stale_for;
-            entry.stale_reason = stale_reason;
             if let Some(name) = names.get(&entry.stored_key) {
                 entry.key = name.clone();
             }

@@ -71,8 +71,9 @@ impl Entries {
     ///
     /// # Errors
     ///
-    /// [`Error::Read`] or [`Error::Archive`] if there is no valid answer. An entry that is absent,
-    /// forgotten, unreadable or closed is not an error.
+    /// [`Error::Read`] or [`Error::Archive`] if there is no valid answer, or if it
+    /// [`is_not_current`](Error::is_not_current). An entry that is absent, forgotten,
+    /// unreadable or closed is not an error.
     pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let entries = self.source_of(&key).await?;
@@ -342,8 +343,6 @@ impl Entries {
         let never_written = || Entry {
             key: key.clone(),
             version: Some(0),
-            stale_for: self.reader.origin().staleness(page, page.stale_for),
-            stale_reason: page.stale_reason,
             ..Entry::new(stored_key, Content::Absent)
         };
         Ok(Found {
@@ -383,12 +382,10 @@ impl Entries {
         }
 
         let value = value?;
-        let mut entry = match &value.value {
+        let entry = match &value.value {
             Some(stored) => self.open(key, stored, None, value.height).await?,
             None => absent,
         };
-        entry.stale_for = origin.staleness(&value, value.stale_for);
-        entry.stale_reason = value.stale_reason;
 
         Ok(Found {
             entry,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::{Closing, Query, Range, digest_in};
@@ -18,7 +18,7 @@ use super::Error;
 use crate::confidential::{Fetched, Pages, Verified};
 use crate::write::preparation::is_preparing;
 use crate::{
-    AskError, CertifiedValue, Client, ClientError, Members, Page, Proved, TrustRoot, closing_query,
+    AskError, CertifiedValue, Client, ClientError, Members, Page, TrustRoot, closing_query,
     dropped_at,
 };
 
@@ -221,21 +221,6 @@ impl Origin {
         if let Self::Members(live) = self {
             live.executed.fetch_max(count, Ordering::Relaxed);
         }
-    }
-
-    /// Returns the age of the state in `proved` if it may be out of date. `reported` is what the
-    /// read from the members has found.
-    pub(super) fn staleness(
-        &self,
-        proved: &impl Proved,
-        reported: Option<Duration>,
-    ) -> Option<Duration> {
-        if let Self::Members(_) = self {
-            return reported;
-        }
-
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Some(now.saturating_sub(Duration::from_micros(proved.header().timestamp_us)))
     }
 
     /// Returns the first page of the answer to `query`, from the newest state.

@@ -34,8 +34,6 @@ impl Source for Fake {
             time_us: 1,
             sequence: 5,
             proof: Proof::State(testing::state_proof(genesis)),
-            stale_for: None,
-            stale_reason: None,
         })
     }
 
@@ -187,7 +185,6 @@ async fn a_key_that_was_never_written_is_absent_in_version_0() {
     let (entries, _) = archive("records", GENESIS_VERSION);
     let entry = entries.read("a").await.expect("an answer");
     assert_eq!((entry.content, entry.version), (Content::Absent, Some(0)));
-    assert!(entry.stale_for.is_some(), "an archive may be out of date");
 }
 
 #[tokio::test]

@@ -3,19 +3,17 @@
 //! The client trusts nothing in a response except what its proof shows. The `freshness` module
 //! decides how many members are asked and which response is used.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 
-use super::freshness::{Answer, Proved, Read, State, read};
+use super::freshness::{Proved, Read, State, read};
 use super::prover::{Prover, Request};
 use crate::connect::challenge::Attested;
 use crate::error::malformed;
 use crate::verify::trust_root::{Shown, TrustRoot};
-use crate::{AskError, ClientError, Members, StaleReason};
+use crate::{AskError, ClientError, Members};
 
 /// The value of a key at a certified height, verified against the genesis file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,32 +29,13 @@ pub struct CertifiedValue {
     /// [`check_proof`](crate::check_proof), unless [short proofs](TrustRoot::with_short_proofs)
     /// were asked for.
     pub proof: Proof,
-    /// `None` if the read is current, which means that it includes every write that was durable
-    /// when it began. Otherwise the value may be out of date, and this is the age of the block that
-    /// it was read from. See `docs/use/clients.md`.
-    pub stale_for: Option<Duration>,
-    /// Why the value may be out of date. It is set together with `stale_for`.
-    pub stale_reason: Option<StaleReason>,
     /// The member's proof that confirms an absence, until `take_confirmation` verifies it.
     pub(super) record_map: Option<String>,
 }
 
-/// How long a member may take to say whether it is in contact with a quorum.
-pub(crate) const CONTACT_LIMIT: Duration = Duration::from_secs(2);
-
 impl Proved for CertifiedValue {
     fn proof(&self) -> &Proof {
         &self.proof
-    }
-
-    fn set_stale_for(&mut self, age: Duration) {
-        self.stale_for = Some(age);
-    }
-}
-
-impl Answer for CertifiedValue {
-    fn set_stale_reason(&mut self, reason: StaleReason) {
-        self.stale_reason = Some(reason);
     }
 }
 
@@ -80,8 +59,6 @@ impl CertifiedValue {
                 height,
                 state_root: root,
                 proof,
-                stale_for: None,
-                stale_reason: None,
                 record_map: None,
             }),
             Shown::State { .. } | Shown::Transaction(_) => Err(malformed(
@@ -109,13 +86,13 @@ impl Prover {
 }
 
 impl Members {
-    /// Returns the current value of `key` in the ledger of `rules`. See
-    /// [`CertifiedValue::stale_for`] for what happens if no quorum confirms that it is current.
+    /// Returns the current value of `key` in the ledger of `rules`.
     ///
     /// # Errors
     ///
     /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if a proof is invalid and no
-    /// member gives a valid one.
+    /// member gives a valid one. If no quorum confirms the value, the error
+    /// [`is_not_current`](AskError::is_not_current).
     pub async fn certified(
         &self,
         key: &[u8],
@@ -129,7 +106,7 @@ impl Members {
     }
 
     /// Requests a proof from several members, and returns the newest verified answer.
-    pub(crate) async fn read<T: Answer, F>(
+    pub(crate) async fn read<T: Proved, F>(
         &self,
         rules: &TrustRoot,
         state: State,
@@ -144,8 +121,7 @@ impl Members {
             rules,
             state,
         };
-        let is_in_contact = |member: usize| self.apis[member].is_ready(CONTACT_LIMIT);
-        let found = read(options, prove, is_in_contact).await;
+        let found = read(options, prove).await;
         found.map_err(|errors| errors.into_iter().next().unwrap_or(AskError::Silent))
     }
 }

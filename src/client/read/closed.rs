@@ -91,11 +91,7 @@ where
             Ok(page)
         }
     };
-    let (_, mut page) = hedge.first(limit, current).await.ok()?;
-
-    // The page may go on to open keys, which are only as current as the read of the closings.
-    page.stale_for = closings.stale_for;
-    page.stale_reason = closings.stale_reason;
+    let (_, page) = hedge.first(limit, current).await.ok()?;
     Some(page)
 }
 
@@ -129,13 +125,9 @@ impl CertifiedValue {
         proof.key = Bytes::new();
         proof.map = map.into();
 
-        let mut page = Page::of(Proof::State(proof), rules).ok()?;
-        if page.query != Query::Get(Bytes::copy_from_slice(key), None) {
-            return None;
-        }
-        page.stale_for = self.stale_for;
-        page.stale_reason = self.stale_reason;
-        Some(page)
+        let page = Page::of(Proof::State(proof), rules).ok()?;
+        let is_asked = page.query == Query::Get(Bytes::copy_from_slice(key), None);
+        is_asked.then_some(page)
     }
 
     /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
@@ -149,12 +141,10 @@ impl CertifiedValue {
         let is_older = rules
             .genesis()
             .is_some_and(|genesis| !genesis.rules().has(Feature::Closings));
-        if let Some(mut absence) = absence
+        if let Some(absence) = absence
             && is_older
             && value.is_none()
         {
-            absence.stale_for = absence.stale_for.or(page.stale_for);
-            absence.stale_reason = absence.stale_reason.or(page.stale_reason);
             return absence;
         }
 
@@ -162,8 +152,6 @@ impl CertifiedValue {
             value,
             height: page.height,
             state_root: page.header().state.unwrap_or_default(),
-            stale_for: page.stale_for,
-            stale_reason: page.stale_reason,
             proof: page.proof,
             record_map: None,
         }
@@ -215,6 +203,7 @@ impl Members {
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         match self.query_since(height, query, rules).await {
             Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
+            Err(error) if error.is_not_current() => Err(error),
             Err(error) => Err(found.err().unwrap_or(error)),
         }
     }

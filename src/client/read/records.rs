@@ -3,19 +3,17 @@
 //! The client computes each page from its proof and checks that the proof is for the query that it
 //! sent. All pages of one listing show the same state.
 
-use std::time::Duration;
-
 use consortium_api::ProblemCode;
 use consortium_application::records::{Moment, Query};
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 
 use super::closed::{closing_query, current_since_us, frozen_page};
-use super::freshness::{Answer, Proved, State};
+use super::freshness::{Proved, State};
 use super::prover::{Prover, Request};
 use crate::connect::challenge::Attested;
 use crate::error::malformed;
-use crate::{AskError, Members, Page, StaleReason, TrustRoot};
+use crate::{AskError, Members, Page, TrustRoot};
 
 impl Page {
     /// Verifies a member's response to `request`, and returns its page.
@@ -61,14 +59,18 @@ impl Proved for Page {
         &self.proof
     }
 
-    fn set_stale_for(&mut self, age: Duration) {
-        self.stale_for = Some(age);
-    }
-}
+    fn is_about_past(&self) -> bool {
+        let (Query::Get(_, Some(at))
+        | Query::List(_, Some(at))
+        | Query::Rules(_, Some(at))
+        | Query::Diff(_, _, Some(at))
+        | Query::Histories { at: Some(at), .. }) = self.query
+        else {
+            return false;
+        };
 
-impl Answer for Page {
-    fn set_stale_reason(&mut self, reason: StaleReason) {
-        self.stale_reason = Some(reason);
+        // A page never has a height above its state, but a later block can have the same time.
+        !self.query.looks_beyond(self.time_us) && at != Moment::Time(self.time_us)
     }
 }
 
@@ -124,12 +126,13 @@ impl Prover {
 }
 
 impl Members {
-    /// Runs `query` on the current state, and returns the verified page. See [`Page::stale_for`]
-    /// for what happens if no quorum confirms that it is current.
+    /// Runs `query` on the current state, and returns the verified page.
     ///
     /// # Errors
     ///
-    /// Fails if no member responds, and with [`AskError::Malformed`] if no proof is valid.
+    /// Fails if no member responds, and with [`AskError::Malformed`] if no proof is valid. If no
+    /// quorum confirms the page, the error [`is_not_current`](AskError::is_not_current), unless the
+    /// query is about a height or a time that the proved state includes.
     pub async fn query(&self, query: Query, rules: &TrustRoot) -> Result<Page, AskError> {
         self.query_since(Height(0), query, rules).await
     }

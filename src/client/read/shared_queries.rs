@@ -2,7 +2,7 @@
 //!
 //! Signing and verifying the attestations of a current read costs more than a small proof does. A
 //! write needs several such proofs, and so do the writes beside it, so they share a request to
-//! `GET /v1/queries`. Only a current answer is shared. After any other, each query is read alone.
+//! `GET /v1/queries`. If that request fails, each query is read alone.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,13 +14,13 @@ use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use futures_util::{FutureExt, TryFutureExt};
 
-use super::freshness::{Answer, Proved, State};
+use super::freshness::{Proved, State};
 use super::prover::{Prover, Request};
 use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, Crowd, is_about_route};
 use crate::connect::challenge::Attested;
 use crate::connect::member_api::PATH_BYTES_MAX;
 use crate::error::malformed;
-use crate::{AskError, Members, Page, StaleReason, TrustRoot};
+use crate::{AskError, Members, Page, TrustRoot};
 
 /// A query waits this long for an earlier one, which is little beside a distant round trip.
 const PATIENCE: Duration = Duration::from_millis(5);
@@ -34,23 +34,12 @@ const QUERY_BYTES_MAX: usize = PATH_BYTES_MAX / BATCH_MAX / 2 - 1;
 pub(crate) struct SharedQueries(Arc<Batcher<(Query, Bytes), Result<Page, AskError>>>);
 
 /// One page for each query of a batch, all from the same state.
-struct Pages {
-    pages: Vec<Page>,
-    is_stale: bool,
-}
+struct Pages(Vec<Page>);
 
 impl Proved for Pages {
     fn proof(&self) -> &Proof {
-        &self.pages[0].proof
+        &self.0[0].proof
     }
-
-    fn set_stale_for(&mut self, _: Duration) {
-        self.is_stale = true;
-    }
-}
-
-impl Answer for Pages {
-    fn set_stale_reason(&mut self, _: StaleReason) {}
 }
 
 impl SharedQueries {
@@ -98,8 +87,8 @@ async fn read_together(
     };
 
     let each = match members.read(&rules, State::Newest(Height(0)), prove).await {
-        Ok(found) if !found.is_stale => found.pages.into_iter().map(Ok).map(Some).collect(),
-        Ok(_) | Err(_) => Vec::new(),
+        Ok(Pages(pages)) => pages.into_iter().map(Ok).map(Some).collect(),
+        Err(_) => Vec::new(),
     };
     Answers {
         each,
@@ -131,10 +120,7 @@ impl Prover {
             if !pages.iter().map(|page| &page.query).eq(asked) {
                 return Err(malformed("its proofs do not match the request"));
             }
-            Ok(Pages {
-                pages,
-                is_stale: false,
-            })
+            Ok(Pages(pages))
         })
     }
 }

@@ -13,6 +13,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::read::freshness::State;
+use crate::read::prover::Prover;
 
 const KEY: &[u8] = b"order";
 /// No test waits for this limit.
@@ -57,7 +59,6 @@ impl Script {
             (Some(_), Conduct::Withholds) => serde_json::json!(self.page(usize::MAX)),
             (Some(_), Conduct::Repeats) => serde_json::json!(self.page(1)),
             (Some(from), _) => serde_json::json!(self.page(from.parse().unwrap())),
-            (None, _) if path == "/readyz" => serde_json::json!({}),
             (None, Conduct::HasJustRotated) => self.attested_end_of_view(path),
             (None, conduct) => {
                 serde_json::json!(self.value(!is_short || conduct == Conduct::Verbose))
@@ -158,8 +159,12 @@ impl Member {
         (0..views).for_each(|_| lock(&self.script).ledger.step());
     }
 
+    /// Fetches and verifies a proof, which need not be current.
     async fn read(&self, rules: &TrustRoot) -> Result<CertifiedValue, AskError> {
-        self.alone().certified(KEY, rules).await
+        let members = self.alone();
+        let prover = &Prover::of(&members.apis, rules.clone());
+        let prove = |request| prover.certified(request, KEY);
+        members.read(rules, State::Pinned, prove).await
     }
 
     fn alone(&self) -> Members {
@@ -269,8 +274,8 @@ async fn a_read_of_the_block_that_ended_a_view_is_current() {
     assert!(rules.resume(before));
     lock(&member.script).ledger.step_with(with_state);
 
-    let found = member.read(&rules.with_short_proofs()).await.unwrap();
-    assert_eq!(found.stale_reason, None);
+    let rules = rules.with_short_proofs();
+    member.alone().certified(KEY, &rules).await.unwrap();
     assert_eq!(member.requests("/v1/views"), ["/v1/views?from=3"]);
 }
 

@@ -12,6 +12,5 @@ pub(crate) mod known_views;
 pub(crate) mod page;
 pub(crate) mod pages_file;
 pub(crate) mod proof_file;
-pub(crate) mod stale_reason;
 pub(crate) mod trust_root;
 pub(crate) mod view_file;

@@ -1,13 +1,11 @@
 //! Computes a page of a query's result from its proof.
 
-use std::time::Duration;
-
 use consortium_application::records::{Answer, Query, check_answer};
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 
 use crate::error::unproved;
-use crate::{ClientError, StaleReason, TrustRoot};
+use crate::{ClientError, TrustRoot};
 
 /// One page of a query's result, with the proof that it was computed from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,11 +25,6 @@ pub struct Page {
     /// The proof, which anyone who has the genesis file can verify offline, unless
     /// [short proofs](TrustRoot::with_short_proofs) were asked for.
     pub proof: Proof,
-    /// The age of the state if it may be out of date, see
-    /// [`CertifiedValue::stale_for`](crate::CertifiedValue::stale_for).
-    pub stale_for: Option<Duration>,
-    /// Why the state may be out of date. It is set together with `stale_for`.
-    pub stale_reason: Option<StaleReason>,
 }
 
 impl Page {
@@ -70,8 +63,6 @@ impl Page {
             time_us: header.timestamp_us,
             sequence: header.receipts.size,
             proof,
-            stale_for: None,
-            stale_reason: None,
         })
     }
 }

@@ -162,6 +162,7 @@ impl From<ClientError> for Halt {
             ),
             ClientError::Refused { .. }
             | ClientError::TimedOut { .. }
+            | ClientError::NotCurrent { .. }
             | ClientError::Unreachable { .. }
             | ClientError::Conflict
             | ClientError::TooLong { .. }

@@ -222,7 +222,7 @@ fn typed_columns_survive_any_confidential_value_and_are_erased_with_it() {
     ];
     rig.shows(&problems, &want.join("\n"));
 
-    let export = rig.cli("list _private/bob/deals/ -o csv --as=bob");
+    let export = rig.cli("list _private/bob/deals/ -o csv --as=bob --partial");
     let row = |name: &str| {
         let start = format!("\"_private/bob/deals/{name}\"");
         export
@@ -231,8 +231,8 @@ fn typed_columns_survive_any_confidential_value_and_are_erased_with_it() {
             .expect(name)
     };
     assert_says(row("good"), r#""present","","","{"#);
-    assert_says(row("types"), r#""present","","order must be text","{"#);
-    assert_says(row("array"), r#""the value must be a JSON object","[1]""#);
+    assert_says(row("types"), r#""breach","","order must be text","""#);
+    assert_says(row("array"), r#""the value must be a JSON object","""#);
 
     let names = "SELECT name, problem FROM ledger.people";
     rig.shows(names, "Ada|");

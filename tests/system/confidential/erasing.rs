@@ -49,7 +49,10 @@ pub(super) fn erasure_reaches_proposals_a_stopped_member_and_its_old_data(four: 
     let [kept, erased] = ["kept", "erased"].map(|name| {
         let key = format!("{CLAIMS}{name}");
         through_alice.done(&format!("submit --as alice put {key} {name}"));
-        four.envelope_at_dave(&key, &shell.done(&format!("history {key} -o json")))
+        four.envelope_at_dave(
+            &key,
+            &shell.done(&format!("history {key} -o json --partial")),
+        )
     });
     let [(rejected_id, rejected), (agreed_id, agreed)] = ["rejected", "agreed"].map(|name| {
         let key = format!("{CLAIMS}{name}");

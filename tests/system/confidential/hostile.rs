@@ -180,7 +180,7 @@ fn an_envelope_that_does_not_open_names_its_signer_and_stops_no_list(four: &Ledg
             "{printed}{said}"
         );
     }
-    let listed = shell.json(&format!("list {DEALS} --as alice"));
+    let listed = shell.json(&format!("list {DEALS} --as alice --partial"));
     assert_eq!(listed["unreadable"][0]["signer"], "bob");
 }
 

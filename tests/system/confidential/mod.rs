@@ -236,7 +236,7 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
         "tail --from 0 --as carol",
         "diff 0",
     ] {
-        let printed = shell.done(&format!("{line} -o json"));
+        let printed = shell.done(&format!("{line} -o json --partial"));
         assert!(printed.contains(CONTROL), "{line}: {printed}");
     }
     let height = shell.json("get open/control")["height"]

@@ -65,7 +65,7 @@ impl Ledger {
     }
 
     fn versions(&self, prefix: &str) -> Vec<Value> {
-        let listing = self.json(&format!("list {prefix}"));
+        let listing = self.json(&format!("list {prefix} --partial"));
         let entries = listing["entries"].as_array().expect("entries");
         entries.iter().map(|it| it["version"].clone()).collect()
     }

@@ -87,7 +87,7 @@ fn private_columns_are_imported_once_and_never_reach_a_member() {
     assert_eq!(ledger.import(replacing), [0, 1, 99, 0]);
 
     // Bob edits a public field in his export, which must not cost the fields that he cannot see.
-    let export = ledger.done("list prices/100 -o csv --fields --as bob");
+    let export = ledger.done("list prices/100 -o csv --fields --as bob --partial");
     assert!(export.contains("price (not_party)"), "{export}");
     ledger.write("export.csv", &export);
     assert_eq!(ledger.import("export.csv --as bob"), [0, 0, 1, 0]);
@@ -194,9 +194,15 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
     assert_eq!(ledger.import(options), [0, 0, 2, 0]);
 
     // An export without a reader lacks the private fields, which an edited row would delete.
-    let export = ledger
-        .place
-        .done(&["list", "invoices/", "-o", "csv", "--dir", "ledger"]);
+    let export = ledger.place.done(&[
+        "list",
+        "invoices/",
+        "-o",
+        "csv",
+        "--partial",
+        "--dir",
+        "ledger",
+    ]);
     ledger.write("export.csv", &export);
     assert_eq!(ledger.import("export.csv --existing replace"), [0, 0, 2, 0]);
     ledger.write("export.csv", export.replace("due", "sent"));

@@ -36,7 +36,12 @@ fn each_company_sees_its_own_fields(shell: &Shell) {
         "history invoices/1",
         "diff 0",
     ] {
-        let bob = shell.says(&format!("{command} --as bob -o json"), 0, &["1111.25"]);
+        // Only `get` is about what one reader may see. A listing can be taken for all there is.
+        let json = format!("{command} --as bob -o json");
+        if !command.starts_with("get") {
+            shell.fails(&json, 1, "incomplete: private");
+        }
+        let bob = shell.says(&format!("{json} --partial"), 0, &["1111.25"]);
         assert_contains(&bob, &["\"hidden_fields\"", "\"contact\"", "\"not_party\""]);
         assert_lacks(&bob, &["Ada"]);
 
@@ -53,7 +58,7 @@ fn each_company_sees_its_own_fields(shell: &Shell) {
     }
     shell.says("get invoices/1", 0, &["no reader was named"]);
 
-    let height = &shell.json("history invoices/1", 0)["entries"][1]["height"];
+    let height = &shell.json("history invoices/1 --partial", 0)["entries"][1]["height"];
     shell.says(
         &format!("get invoices/1 --at {height} --as bob"),
         0,
@@ -143,16 +148,22 @@ fn a_breach_is_marked(shell: &Shell) {
     shell.run("submit --as carol set invoices/3 status=paid", 0);
 
     let rule = "only small invoices are paid";
-    shell.says(
-        "get invoices/3 --as bob",
-        4,
-        &["6543.21", "in breach", rule],
-    );
-    shell.says("list invoices/ --as bob", 0, &["(BREACH)", rule]);
-    assert_eq!(
-        shell.json("get invoices/3 --as bob", 4)["breach"]["version"],
-        2
-    );
+    let failure = format!("record_in_breach: {rule}");
+    let mut printed = String::new();
+    for options in ["", "-o json", "--partial", "--at 2999-01-01"] {
+        printed += &shell.fails(&format!("get invoices/3 --as bob {options}"), 4, &failure);
+    }
+
+    printed += &shell.says("list invoices/3 --as bob", 0, &["(BREACH)", rule]);
+    for format in ["json", "csv", "csv --fields"] {
+        let list = format!("list invoices/3 --as bob -o {format}");
+        printed += &shell.fails(&list, 1, "incomplete: in breach");
+    }
+    assert_lacks(&printed, &["6543.21", "seller"]);
+
+    let listed = &shell.json("list invoices/3 --as bob --partial", 0)["entries"][0];
+    assert_eq!(listed["state"], "breach");
+    assert_eq!(listed["breach"]["version"], 2);
     shell.run("get invoices/3 --as carol", 0);
 }
 
@@ -166,8 +177,10 @@ fn a_reader_erases_its_fields(shell: &Shell) {
     );
     shell.run("forget invoices/1 --as alice", 0);
 
-    let printed = shell.says("get invoices/1 --as alice", 0, &["999.25", "were erased"]);
-    let history = shell.run("history invoices/1 --as alice --reveal -o json", 0);
+    let get = "get invoices/1 --as alice";
+    assert_lacks(&shell.fails(get, 1, "incomplete: erased"), &["999.25"]);
+    let printed = shell.says(&format!("{get} --partial"), 0, &["999.25", "were erased"]);
+    let history = shell.run("history invoices/1 --as alice --reveal -o json", 1);
     assert_lacks(&(printed + &history), &["Ada"]);
 }
 

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use futures_util::TryStreamExt;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
@@ -23,7 +23,6 @@ pub(crate) struct Liar {
 struct Shared {
     member: String,
     client: reqwest::Client,
-    hidden: Mutex<&'static [&'static str]>,
     rewrite: Mutex<Rewrite>,
 }
 
@@ -38,7 +37,6 @@ impl Liar {
         let shared = Arc::new(Shared {
             member: member.into(),
             client: client.expect("a client"),
-            hidden: Mutex::new(&[]),
             rewrite: Mutex::new(Box::new(|_, _| {})),
         });
         let router = Router::new().fallback(forward);
@@ -49,11 +47,6 @@ impl Liar {
             shared,
             _runtime: runtime,
         }
-    }
-
-    /// Denies knowing the paths that begin with one of `prefixes`.
-    pub(crate) fn hide(&self, prefixes: &'static [&'static str]) {
-        *self.shared.hidden.lock().expect("no panic") = prefixes;
     }
 
     pub(crate) fn rewrite(&self, rewrite: impl FnMut(&str, &mut Value) + Send + 'static) {
@@ -72,11 +65,7 @@ impl Shared {
 }
 
 async fn forward(State(shared): State<Arc<Shared>>, uri: Uri) -> (StatusCode, Body) {
-    let (path, hidden) = (uri.to_string(), *shared.hidden.lock().expect("no panic"));
-    if hidden.iter().any(|prefix| path.starts_with(prefix)) {
-        let problem = json!({"status": 404, "code": "unknown_path", "message": "", "help": ""});
-        return (StatusCode::NOT_FOUND, problem.to_string().into());
-    }
+    let path = uri.to_string();
     let request = shared.client.get(format!("{}{path}", shared.member));
     let Ok(response) = request.send().await else {
         return (StatusCode::BAD_GATEWAY, Body::empty());

@@ -25,6 +25,12 @@ fn put(place: &Place, key: &str, value: &str) {
     place.agree(&["--dir", "ledger"], 4);
 }
 
+#[track_caller]
+fn assert_not_current(output: &Output) {
+    assert_eq!((code(output), out(output)), (3, ""), "{}", err(output));
+    assert_error(&err(output), "not_current");
+}
+
 /// Replaces the last digit of a hex string with another one.
 fn alter(hex: &mut Value) {
     let mut text = hex.as_str().expect("hex digits").to_owned();
@@ -73,16 +79,11 @@ fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
             fields.remove("attestations");
         }
     });
-    for hidden in [&[][..], &["/readyz"]] {
-        liar.hide(hidden);
-        let said = err(&ask(&place, &liar.url, &["get", "invoice"])).to_owned();
-        assert!(said.contains("may be out of date"), "{said}");
-        assert!(said.contains("lost contact"), "{said}");
-    }
+    assert_not_current(&ask(&place, &liar.url, &["get", "invoice"]));
 }
 
 #[test]
-fn an_unproved_value_needs_a_second_member_or_comes_with_a_note() {
+fn an_unproved_value_needs_a_second_member() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);
     put(&place, "invoice", "due");
@@ -97,13 +98,9 @@ fn an_unproved_value_needs_a_second_member_or_comes_with_a_note() {
         let listed = format!("{},{}", liar.url, others.join(","));
         place.run(&["get", "invoice", "--api", &listed])
     };
-    place.until("the value of the two correct members", || {
-        let output = get(&urls[1..3]);
-        let is_noted = err(&output).contains("unverified");
-        assert!(is_noted || out(&output).contains("due"), "{output:?}");
-        (!is_noted).then_some(())
-    });
-    assert!(err(&get(&urls[1..2])).contains("unverified"));
+    let output = get(&urls[1..3]);
+    assert!(out(&output).contains("due"), "{output:?}");
+    assert_not_current(&get(&urls[1..2]));
 }
 
 #[test]
@@ -206,7 +203,7 @@ fn batch_proofs_cover_earlier_views_and_checkpoints() {
 }
 
 #[test]
-fn reads_are_proved_and_fresh_or_say_how_old_they_are() {
+fn reads_are_proved_and_current() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &["--application", "records"]);
     let urls = urls(&place);
@@ -230,9 +227,11 @@ fn reads_are_proved_and_fresh_or_say_how_old_they_are() {
     // The second command sends the same request as the first, so its answer is a repetition.
     for (words, is_repeated) in reads.into_iter().zip([false, true, false, false]) {
         let output = ask(&place, &liar.url, words);
-        assert!(out(&output).contains("due"), "{words:?}: {}", err(&output));
-        let is_marked = err(&output).contains("out of date");
-        assert_eq!(is_marked, is_repeated, "{words:?}");
+        if is_repeated {
+            assert_not_current(&output);
+        } else {
+            assert!(out(&output).contains("due"), "{words:?}: {}", err(&output));
+        }
     }
     put(&place, "invoice", "paid");
     for words in reads {
@@ -248,18 +247,5 @@ fn reads_are_proved_and_fresh_or_say_how_old_they_are() {
         let output = ask(&place, &liar.url, words);
         assert_eq!((code(&output), out(&output)), (4, ""), "{words:?}");
         assert!(out(&ask(&place, &all, words)).contains("paid"), "{words:?}");
-    }
-
-    for member in &Dev::members(&place)[..2] {
-        signal("KILL", *member);
-    }
-    for words in reads {
-        let output = place.until("a note on the answer's age", || {
-            let output = ask(&place, &urls[3], words);
-            err(&output)
-                .contains("may be out of date")
-                .then_some(output)
-        });
-        assert!(out(&output).contains("paid"), "{words:?}");
     }
 }

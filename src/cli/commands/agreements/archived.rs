@@ -13,7 +13,7 @@ use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::archive::Archive;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::{Common, Signing};
-use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::output::Output;
 use crate::crypto::Digest;
 
 pub(super) async fn run(
@@ -72,16 +72,19 @@ fn search(archive: &mut Archive, id: Digest) -> Result<(Agreement, u64), Failure
     };
     let mut found: Option<(Agreement, u64)> = None;
     let mut height = archive.header().height;
+    // Whether the agreement was last seen open before a gap.
+    let mut is_uncertain = false;
 
     while !(found.as_ref().is_some_and(is_closed) && archive.is_certified()) && archive.advance()? {
         let header = archive.header();
         let is_after_gap = height.next() != header.height;
         height = header.height;
-        if is_after_gap && found.as_ref().is_some_and(|last| !is_closed(last)) {
-            say("warning: the missing blocks may have accepted or rejected this agreement");
+        if is_after_gap {
+            is_uncertain = found.as_ref().is_some_and(|last| !is_closed(last));
         }
 
         if let Some(mut answer) = archive.peek(&Query::AgreementTerms(id))? {
+            is_uncertain &= answer.agreements.is_empty();
             let newest = answer
                 .agreements
                 .pop()
@@ -91,6 +94,13 @@ fn search(archive: &mut Archive, id: Digest) -> Result<(Agreement, u64), Failure
     }
     archive.hide_progress();
 
+    if is_uncertain {
+        return Err(Failure::refused(
+            ErrorName::Incomplete,
+            format!("the archive lacks the blocks in which the agreement {id} has ended"),
+            "use an archive without that gap",
+        ));
+    }
     found.ok_or_else(|| {
         Failure::refused(
             ErrorName::NoAgreement,

@@ -290,10 +290,6 @@ fn print(event: Event) {
             "note: discarded the book of {}, because its closing was cancelled",
             subject::of(&prefix)
         ),
-        Event::Stale { height } => format!(
-            "note: the member's state at height {height} may be out of date, so later erasures may \
-             not have reached the closed books"
-        ),
         Event::WithoutMember { reason } => format!(
             "note: the closed books are only checked for missing and damaged pages. Copies, \
              repairs and erasures need the member, which does not respond: {}",

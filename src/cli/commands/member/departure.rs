@@ -37,7 +37,7 @@ pub(super) async fn leave(
 ) -> Result<(), Failure> {
     let dir = own_folder(common)?;
     let me = keys::member(&dir)?;
-    let list = targets.membership(true).await?;
+    let list = targets.last_known_membership(true).await?;
 
     let own = entry(&list, me);
     let is_leaving =
@@ -248,7 +248,11 @@ pub(super) async fn wait(
 ) -> OperationResult {
     let is_gone = |list: Membership| entry(&list, id).is_none();
     let departure = async {
-        while !targets.membership(false).await.is_ok_and(is_gone) {
+        while !targets
+            .last_known_membership(false)
+            .await
+            .is_ok_and(is_gone)
+        {
             sleep(POLL_EVERY).await;
         }
     };

@@ -17,6 +17,7 @@ use self::forget::ForgetArgs;
 use self::space::SpaceCommand;
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 use crate::cli::shared::entry_reader::ReadAs;
+use crate::cli::shared::reads::gaps::Partial;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
@@ -140,6 +141,8 @@ pub(crate) struct Reading {
     /// With -o csv, give each field of the JSON values its own column.
     #[arg(long)]
     fields: bool,
+    #[command(flatten)]
+    partial: Partial,
 }
 
 impl Reading {

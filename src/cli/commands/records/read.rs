@@ -3,6 +3,9 @@
 //! They fetch pages from one consistent state, and print each page before they fetch the next.
 //! Members respond with proofs, and the client extracts each page from its proof. The proof is
 //! verified if a genesis file is available.
+//!
+//! A listing that lacks a value ends with an error, unless the user has asked for a partial one. A
+//! table is for people, who see the gaps in its cells, so it fails only if it lacks whole keys.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -13,12 +16,13 @@ use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
 use crate::application::records::{
-    Answer, LIMIT_MAX, Moment, Next, Query, Range, is_for_fields, references_in,
+    Answer, Closing, LIMIT_MAX, Moment, Next, Query, Range, is_for_fields, references_in,
 };
 use crate::cli::commands::records::Reading;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
 use crate::cli::shared::listing::{Listing, PageRemarks};
 use crate::cli::shared::private_fields::{NOT_OPENED, leave_out_field_spaces};
+use crate::cli::shared::reads::gaps::Gaps;
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shell::failure::{ErrorName, Failure};
@@ -91,20 +95,27 @@ async fn print_all(
     let Walked {
         items,
         skipped,
+        gaps,
         next,
     } = walk(common, reader, pages, how, hides_fields, print).await?;
 
-    if !skipped.is_empty() {
-        listing.add_field("closed", skipped.into());
+    if is_export(output) {
+        listing.gaps.merge(gaps);
     }
+    listing.add_closed(&skipped)?;
     let unreadable = reader.unreadable();
     if !unreadable.is_empty() {
         listing.add_field("unreadable", unreadable.into());
     }
+    let verdict = listing.gaps.verdict(how.partial);
     listing.finish(source.chance().await)?;
 
     note_next(&query, next.as_ref(), how);
-    Ok(items)
+    verdict.map(|()| items)
+}
+
+fn is_export(output: Output) -> bool {
+    output.is_csv() || output.is_json()
 }
 
 /// Returns whether the output leaves out the spaces in which private fields are stored. It shows
@@ -175,6 +186,9 @@ async fn print_agreed(
             .any(|value| references_in(value).is_some());
 
         listing.answer(&query, &page.answer)?;
+        if is_export(output) {
+            listing.gaps.add_stored(&query, &page.answer);
+        }
         items += count(&page.answer);
 
         let limit = how.page_limit(items);
@@ -185,12 +199,13 @@ async fn print_agreed(
         page = reader.agreed(&query).await?;
     }
 
+    let verdict = listing.gaps.verdict(how.partial);
     listing.finish(None)?;
     if has_parts {
         say(NOT_OPENED);
     }
     note_next(&query, page.answer.next.as_ref(), how);
-    Ok(items)
+    verdict.map(|()| items)
 }
 
 /// Says how to continue a listing that has stopped before `next`.
@@ -214,7 +229,9 @@ fn note_next(query: &Query, next: Option<&Next>, how: &Reading) {
 struct Walked {
     items: usize,
     /// The closed prefixes that were left out.
-    skipped: Vec<serde_json::Value>,
+    skipped: Vec<Closing>,
+    /// The values that the items lack.
+    gaps: Gaps,
     /// Where to continue, if `--limit` or `--proof` has ended the walk.
     next: Option<Next>,
 }
@@ -229,12 +246,14 @@ async fn walk(
     mut visit: impl FnMut(&Query, &Answer, &PageRemarks) -> Result<(), Failure>,
 ) -> Result<Walked, Failure> {
     let mut skipped = Vec::new();
+    let mut gaps = Gaps::default();
     if !pages.is_sorted() {
-        let page = sorted(reader, pages, how.limit, &mut skipped).await?;
+        let page = sorted(reader, pages, how.limit, &mut skipped, &mut gaps).await?;
         visit(&page.query, &page.answer, &PageRemarks::new())?;
         return Ok(Walked {
             items: count(&page.answer),
             skipped,
+            gaps,
             next: page.answer.next,
         });
     }
@@ -252,6 +271,11 @@ async fn walk(
             leave_out_field_spaces(&mut answer);
         }
         visit(&pages.page().query, &answer, &reader.remarks(&pages))?;
+        for entry in pages.page_entries() {
+            if !(hides_fields && is_for_fields(&entry.key)) {
+                gaps.add_entry(&pages.page().query, entry);
+            }
+        }
         items += count(&answer);
 
         let limit = how.page_limit(items);
@@ -270,6 +294,7 @@ async fn walk(
     Ok(Walked {
         items,
         skipped,
+        gaps,
         next: pages.page().answer.next.clone(),
     })
 }
@@ -279,7 +304,7 @@ async fn advance(
     reader: &EntryReader<'_>,
     pages: &mut entries::Listing,
     limit: u16,
-    skipped: &mut Vec<serde_json::Value>,
+    skipped: &mut Vec<Closing>,
 ) -> Result<bool, Failure> {
     let has_next = pages.next_page(limit).await;
     if !has_next.map_err(|error| reader.failure(error))? {
@@ -296,7 +321,7 @@ async fn advance(
          --archive URL, which `consortium space show` names",
         terminal::bytes(&closing.prefix)
     ));
-    skipped.push(closing.to_json());
+    skipped.push(closing.clone());
     Ok(true)
 }
 
@@ -306,11 +331,20 @@ async fn sorted(
     reader: &EntryReader<'_>,
     mut pages: entries::Listing,
     limit: Option<u64>,
-    skipped: &mut Vec<serde_json::Value>,
+    skipped: &mut Vec<Closing>,
+    gaps: &mut Gaps,
 ) -> Result<Page, Failure> {
     let mut page = pages.page().clone();
     let all = &mut page.answer;
-    while advance(reader, &mut pages, LIMIT_MAX, skipped).await? {
+    loop {
+        // An entry that cannot be read has no known name, so it may belong anywhere in the order.
+        for entry in pages.page_entries() {
+            gaps.add_entry(&page.query, entry);
+        }
+        if !advance(reader, &mut pages, LIMIT_MAX, skipped).await? {
+            break;
+        }
+
         let answer = &pages.page().answer;
         all.entries.extend_from_slice(&answer.entries);
         all.differences.extend_from_slice(&answer.differences);

@@ -277,7 +277,6 @@ impl Reader<'_> {
             return Ok(false);
         };
 
-        proved::note_if_stale(targets, &page);
         if let Some(path) = &self.args.proof {
             packaged::write_file(
                 path,
@@ -299,7 +298,6 @@ impl Reader<'_> {
 
         let key = Place::Row(&found.table, row_key).key(&found.owner);
         let (page, version) = found.get(&key, self.args.at).await?;
-        proved::note_if_stale(&self.targets, &page);
         let Some((number, mut stored)) =
             version.and_then(|version| Some((version.number, version.value?)))
         else {

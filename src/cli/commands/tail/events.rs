@@ -7,7 +7,7 @@ use crate::api::{CloudEvent, Event};
 use crate::blocks::Chance;
 use crate::cli::shared::agreements::show;
 use crate::cli::shared::operation_words::Explainer;
-use crate::cli::shared::outcome::describe_ordered;
+use crate::cli::shared::outcome::{describe_ordered, is_upgrade_consent};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::{Output, short};
 use crate::cli::shell::spreadsheet::{Separator, Sheet};
@@ -45,6 +45,9 @@ struct Line<'a> {
     /// What the event did to an agreement. Its operation is in hex, which a script cannot read.
     #[serde(skip_serializing_if = "Option::is_none")]
     agreement: Option<Value>,
+    /// Whether the operation had no effect, although it is in a block.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    rejected: bool,
 }
 
 impl EventPrinter {
@@ -67,7 +70,12 @@ impl EventPrinter {
                 } else {
                     None
                 };
-                output.line(&Line { event, agreement }, |_| line(event, explainer))
+                let json = Line {
+                    event,
+                    agreement,
+                    rejected: is_rejected(event),
+                };
+                output.line(&json, |_| line(event, explainer))
             }
             Self::Cloud(output, chain, chance) => {
                 let json = serde_json::to_string(&CloudEvent::new(chain, event, *chance));
@@ -78,13 +86,21 @@ impl EventPrinter {
     }
 }
 
+/// Returns whether `event` has failed. A consent to an upgrade has an error code by design.
+fn is_rejected(event: &Event) -> bool {
+    event.result.code != 0 && !is_upgrade_consent(&event.operation)
+}
+
 fn line(event: &Event, explainer: &Explainer) -> String {
     let signer = event.signer.clone();
     let operation = explainer.decoded(event.operation.clone());
     let [operation, result] = describe_ordered(&operation, Some(&event.result));
 
+    // The mark comes before the operation, whose value could otherwise push it out of sight.
+    let mark = if is_rejected(event) { "rejected  " } else { "" };
+
     format!(
-        "{}  {}/{}  {}  {}  {operation}  {result}",
+        "{}  {}/{}  {}  {}  {mark}{operation}  {result}",
         event.sequence,
         event.height,
         event.index,
@@ -100,8 +116,10 @@ fn csv_rows(event: &Event, explainer: &Explainer) -> Vec<Vec<Vec<u8>>> {
     let name = Explainer::name(&operation);
     let keys = explainer.keys(&operation);
 
-    // Only the first row of an event has the details.
-    let is_simple = !keys.is_empty() && matches!(name, "put" | "del" | "get");
+    // Only the first row of an event has the details. A value that was not written appears only
+    // there, so that it cannot get into a sum.
+    let is_written = !is_rejected(event);
+    let is_simple = is_written && !keys.is_empty() && matches!(name, "put" | "del" | "get");
     let mut details = (!is_simple).then(|| explainer.words(&operation, DETAILS_CHARS_MAX));
 
     let mut row = |action: &str, key: Vec<u8>, value: Vec<u8>| {
@@ -128,7 +146,7 @@ fn csv_rows(event: &Event, explainer: &Explainer) -> Vec<Vec<Vec<u8>>> {
         row(
             &key_use.action,
             key_use.key,
-            key_use.value.unwrap_or_default(),
+            key_use.value.filter(|_| is_written).unwrap_or_default(),
         )
     });
     rows.collect()

@@ -23,7 +23,7 @@ use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::operation_words::Explainer;
 use crate::cli::shared::reads::archive::Archive;
 use crate::cli::shared::reads::proved;
-use crate::cli::shared::reads::reach::{Reach, reach};
+use crate::cli::shared::reads::reach::{Reach, last_known_reach, reach};
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shared::signers::note_unknown_signers;
 use crate::cli::shared::{entry_advice, error_probability};
@@ -60,6 +60,9 @@ pub(crate) struct TailArgs {
     /// Keep waiting for new transactions.
     #[arg(long, conflicts_with = "archive")]
     follow: bool,
+    /// Print what there is, even without a quorum, or from an archive with a gap.
+    #[arg(long)]
+    partial: bool,
     /// Show only transactions on keys that start with this prefix.
     #[arg(long)]
     prefix: Option<String>,
@@ -98,6 +101,16 @@ pub(crate) struct TailArgs {
 impl TailArgs {
     pub(crate) fn sequence(&self) -> Option<u64> {
         self.from.map(|position| position.sequence())
+    }
+
+    /// Returns the range of available events. Its end must be current if the output begins or ends
+    /// there.
+    async fn reach(&self, targets: &Targets) -> Result<Reach, Failure> {
+        let needs_no_end = self.from.is_some() && (self.follow || self.proof.is_some());
+        if self.partial || needs_no_end {
+            return last_known_reach(targets).await;
+        }
+        reach(targets).await
     }
 
     /// Returns the printer for the format that the options select.
@@ -189,7 +202,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     }
 
     let output = Output::new(common);
-    let Reach { chain, kept } = match (reach(&targets).await, args.sequence(), args.format) {
+    let Reach { chain, kept } = match (args.reach(&targets).await, args.sequence(), args.format) {
         // No member responded. With `--from` and `--follow`, the command can still wait for a
         // member to start. The exception is `--format`, whose output needs the chain id.
         (Err(_), Some(from), None) if args.follow => Reach {
@@ -268,14 +281,14 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
     let (from, end) = match (args.from, args.follow) {
         (Some(from), true) => {
             // If no member responds, the command still waits for one to start.
-            if let Ok(reached) = reach(&targets).await {
+            if let Ok(reached) = args.reach(&targets).await {
                 warn_of_skipping(from.sequence(), reached.kept.end);
             }
             (from, None)
         }
-        (None, true) => (reach(&targets).await?.kept.end.into(), None),
+        (None, true) => (args.reach(&targets).await?.kept.end.into(), None),
         (from, false) => {
-            let kept = reach(&targets).await?.kept;
+            let kept = args.reach(&targets).await?.kept;
             if from.is_none() && kept.start > 0 {
                 say(format!(
                     "note: the first {} transactions are pruned",
@@ -325,6 +338,7 @@ async fn of_archive(
     let mut last = VecDeque::new();
     let is_terminal = io::stdout().is_terminal();
     let mut has_matched = false;
+    let mut expected = from;
     while archive.advance()? {
         if archive.executed() <= from {
             continue;
@@ -334,6 +348,20 @@ async fn of_archive(
         }
 
         let transactions = archive.transactions()?;
+        let first = transactions.first().map(|first| first.receipt.sequence);
+        let first = first.unwrap_or(archive.executed());
+        if first > expected && args.from.is_some() && !args.partial {
+            return Err(Failure::refused(
+                ErrorName::Incomplete,
+                format!(
+                    "the archive lacks the transactions {expected} to {}",
+                    first - 1
+                ),
+                format!("use another archive, continue with --from {first}, or add --partial"),
+            ));
+        }
+        expected = archive.executed();
+
         for transaction in transactions
             .iter()
             .filter(|transaction| transaction.receipt.sequence >= from)

@@ -90,8 +90,10 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
 
     report.add_error_probability(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
+    let verdict = report.verdict().and_then(|()| report.require_success());
+    report.ok = verdict.is_ok();
     Output::new(common).document(&report, Report::table)?;
-    report.verdict()
+    verdict
 }
 
 /// Verifies the blocks and the closed books in an archive, which may have only one of the two.

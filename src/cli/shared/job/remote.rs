@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_api::SignedJobReport;
+use consortium_api::{SignedJobReport, Signers};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -118,7 +118,7 @@ impl Remote {
 
     async fn send(&self, job: &Job, api: &Api, is_ours: &Cell<bool>) -> Result<(), AskError> {
         if !is_ours.get() {
-            let (status, named) = tokio::try_join!(api.status(QUICK), api.signers(QUICK))?;
+            let (status, named) = tokio::try_join!(api.status(QUICK), last_known_signers(api))?;
             let signer = named
                 .signers
                 .iter()
@@ -137,5 +137,13 @@ impl Remote {
                 .replace(sent.err().map(|error| error.to_string()));
         }
         Ok(())
+    }
+}
+
+/// Returns the names that the member knows. A job must be able to report while there is no quorum.
+async fn last_known_signers(api: &Api) -> Result<Signers, AskError> {
+    match api.signers(QUICK).await {
+        Err(error) if error.is_not_current() => Ok(api.last_known_signers(QUICK).await?.stale),
+        current => current,
     }
 }

@@ -2,9 +2,12 @@
 
 use std::cmp::Reverse;
 use std::ops::Range;
+use std::time::Duration;
 
+use crate::api::Status;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::target::{QUICK, Targets};
+use crate::client::{Api, AskError};
 use crate::crypto::Digest;
 
 /// The chain id and the range of available events.
@@ -15,9 +18,26 @@ pub(crate) struct Reach {
 }
 
 /// Returns the chain id and the range of available events. It queries all members, so that a single
-/// one that lies or lags cannot decide the range.
+/// one that lies cannot decide the range. Fails unless a quorum confirms that its end is current.
 pub(crate) async fn reach(targets: &Targets) -> Result<Reach, Failure> {
-    let answers = targets.every(async |api, _| api.status(QUICK).await);
+    reach_by(targets, async |api, limit| {
+        // A member reports its status without a quorum, but answers no read of the state.
+        api.upgrade(limit).await?;
+        api.status(QUICK).await
+    })
+    .await
+}
+
+/// Like [`reach`], but the ledger may have later events that the members do not know of.
+pub(crate) async fn last_known_reach(targets: &Targets) -> Result<Reach, Failure> {
+    reach_by(targets, async |api, _| api.status(QUICK).await).await
+}
+
+async fn reach_by(
+    targets: &Targets,
+    status: impl AsyncFn(Api, Duration) -> Result<Status, AskError>,
+) -> Result<Reach, Failure> {
+    let answers = targets.every(status);
     let statuses = targets.responses(answers.await)?;
 
     let members = targets.asks();
@@ -32,7 +52,8 @@ pub(crate) async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     })
 }
 
-/// Returns the sequence numbers of the transactions that the members retain.
+/// Returns the sequence numbers of the transactions that the members retain, for a follower that
+/// also gets all later ones.
 pub(crate) async fn retained(targets: &Targets) -> Result<Range<u64>, Failure> {
-    Ok(reach(targets).await?.kept)
+    Ok(last_known_reach(targets).await?.kept)
 }

@@ -46,7 +46,6 @@ impl Reader {
         };
         let page = page.map_err(|error| proved::failure(targets, &error))?;
 
-        proved::note_if_stale(targets, &page);
         source::note_future(&page);
         Ok(page)
     }

@@ -158,11 +158,8 @@ impl ReadSource {
         }
     }
 
-    /// Says so if the first `page` of an answer may be out of date, or is about the future.
+    /// Says so if the first `page` of an answer is about the future.
     pub(crate) fn note_state(&self, page: &Page) {
-        if let Some(targets) = self.targets() {
-            proved::note_if_stale(targets, page);
-        }
         if !matches!(self, Self::Book(_)) {
             note_future(page);
         }

@@ -212,6 +212,21 @@ impl Report {
         ))
     }
 
+    /// Fails if the report is about a transaction that the ledger has rejected, because its valid
+    /// proof would otherwise pass for the proof of a write.
+    pub(crate) fn require_success(&self) -> Result<(), Failure> {
+        match &self.proof {
+            Some(ProofReport::Transaction { result, .. }) if result.code != 0 => {
+                Err(Failure::refused(
+                    ErrorName::Rejected,
+                    "the proof is valid, but it shows that the ledger rejected the transaction",
+                    "do not rely on its keys and values, because it has changed nothing",
+                ))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Adds the error probability to the report if the ledger's finality is probabilistic.
     pub(crate) fn add_error_probability(&mut self, genesis: &Genesis) {
         match error_probability::for_members(

@@ -177,11 +177,7 @@ impl Entries {
     /// reject its erasure, which would stop that of the other parts.
     async fn is_removed(&self, part: &Bytes) -> bool {
         let entry = read_boxed(self, part.clone()).await;
-        entry.is_ok_and(|entry| {
-            entry.version == Some(0)
-                && entry.content == Content::Absent
-                && entry.stale_for.is_none()
-        })
+        entry.is_ok_and(|entry| entry.version == Some(0) && entry.content == Content::Absent)
     }
 
     /// Adds a `part` in `space` to those that `company` or others have to erase. It belongs to its

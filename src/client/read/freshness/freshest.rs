@@ -45,23 +45,22 @@ impl<T: Proved> Freshest<T> {
         }
     }
 
-    /// Adds the answer of a member, and returns whether it is the newest so far.
-    pub(super) fn add(&mut self, answer: T) -> bool {
+    /// Adds the answer of a member.
+    pub(super) fn add(&mut self, answer: T) {
         self.answers += 1;
-        self.add_again(answer)
+        self.add_again(answer);
     }
 
     /// Like [`Freshest::add`], for a member that has already answered.
-    pub(super) fn add_again(&mut self, answer: T) -> bool {
+    pub(super) fn add_again(&mut self, answer: T) {
         if self.height() >= Some(answer.header().height) {
-            return false;
+            return;
         }
 
         let opening = answer.proof().views().last();
         let faults = |step: &Step| Sizes::of(step.body.seats.len().max(1)).f;
         self.view_faults = opening.map_or(self.view_faults, faults);
         self.newest = Some(answer);
-        true
     }
 
     /// Returns whether the read must wait for another answer, would benefit from one, or is

@@ -1,12 +1,15 @@
-//! Reads the newest state from several members, and says whether it is current.
+//! Reads the newest state from several members, and fails unless it is current.
 //!
 //! A proof shows that a value was once in the ledger, but not that it is current, because a member
 //! that lags or lies can prove an old state. Each read therefore has a nonce, and is current once a
-//! quorum of the committee has attested it (see [`Attestations`]). If that cannot be had, the read
-//! still returns the newest answer, but marks it as possibly stale.
+//! quorum of the committee has attested it (see [`Attestations`]).
 //!
 //! `round` decides whom to ask and what the responses amount to, and this module sends the
 //! requests. The guarantees are in `docs/use/clients.md`.
+//!
+//! Invariants:
+//! - An answer that is not current is returned only if its request names the past. Enforced by
+//!   `read`, through which every verified read of the state goes.
 
 mod freshest;
 mod round;
@@ -20,7 +23,7 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use futures_util::TryFutureExt;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use self::freshest::{Freshest, Need};
 use self::round::{Reply, Round, Verdict};
@@ -28,27 +31,31 @@ use super::prover::Request;
 use crate::connect::challenge::{Attested, Challenge};
 use crate::connect::gather::{Response, gather};
 use crate::connect::hedge::Hedge;
+use crate::error::not_current;
 use crate::keystore::random_bytes;
 pub use crate::verify::attestations::Attestations;
-use crate::{AskError, StaleReason, TrustRoot};
+use crate::{AskError, TrustRoot};
+
+/// For how long a read that lacks a quorum is repeated. That outlasts a restart of a member or a
+/// change of the committee, and still tells the caller soon that the ledger has stopped.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// An answer whose proof has been verified.
 pub trait Proved {
     /// Returns that proof.
     fn proof(&self) -> &Proof;
 
-    /// Records that the answer may be out of date, and its age.
-    fn set_stale_for(&mut self, age: Duration);
+    /// Returns whether the answer is about a moment that its state already includes, so that no
+    /// later write can change it.
+    fn is_about_past(&self) -> bool {
+        false
+    }
 
     /// Returns the certified header of the state that was read.
     fn header(&self) -> &Header {
         self.proof().header()
     }
-}
-
-/// A [`Proved`] answer of this crate, which also says why it may be out of date.
-pub(crate) trait Answer: Proved {
-    fn set_stale_reason(&mut self, reason: StaleReason);
 }
 
 /// The parameters of one read: which members to ask, the timeout, and what the client already
@@ -72,19 +79,16 @@ pub(crate) enum State {
 }
 
 /// Requests a proof from several members by calling `prove`, and returns the newest verified
-/// answer. The client may know too few members to see why that answer is not current. In that case,
-/// the closure `is_in_contact` asks the answering member whether it can reach a quorum.
+/// answer. Fails with `not_current` if no quorum confirms that answer.
 ///
 /// If no member gives a valid proof, returns the members' errors. Invalid proofs are listed first,
 /// and rejections next. Denials of access are merged into the first error.
-pub(crate) async fn read<T: Answer, F, C>(
-    options: Read<'_>,
+pub(crate) async fn read<T: Proved, F>(
+    mut options: Read<'_>,
     prove: impl Fn(Request) -> F,
-    is_in_contact: impl FnOnce(usize) -> C,
 ) -> Result<T, Vec<AskError>>
 where
     F: Future<Output = Result<Attested<T>, AskError>>,
-    C: Future<Output = bool>,
 {
     let Read {
         hedge,
@@ -98,29 +102,44 @@ where
         return first.map(|found| found.answer).map_err(|error| vec![error]);
     };
 
-    let nonce = random_bytes().map_err(|error| vec![AskError::Broken(error.to_string())])?;
-    let mut round = Round::new(rules, Digest(nonce), hedge.count(), known);
-    collect(options, Digest(nonce), &mut round, prove).await;
+    let start = Instant::now();
+    let mut unconfirmed = None;
+    loop {
+        let nonce = random_bytes().map_err(|error| vec![AskError::Broken(error.to_string())])?;
+        let mut round = Round::new(rules, Digest(nonce), hedge.count(), known);
+        collect(options, Digest(nonce), &mut round, &prove).await;
 
-    let (mut newest, verdict) = round.finish()?;
-    let reason = match verdict {
-        Verdict::Known(reason) => reason,
-        Verdict::IfInContact { member, reason } => {
-            if is_in_contact(member).await {
-                reason
-            } else {
-                Some(StaleReason::TooFewMembers)
-            }
+        let error = match round.finish() {
+            Ok(Verdict::Current(answer)) => return Ok(answer),
+            Ok(Verdict::Unconfirmed(answer)) if answer.is_about_past() => return Ok(answer),
+            Ok(Verdict::Unconfirmed(answer)) => describe_unconfirmed(answer.header()),
+            // A repetition may have had too little time, which must not hide the cause.
+            Err(errors) => match unconfirmed {
+                Some(error) if errors[0] == AskError::Silent => return Err(vec![error]),
+                Some(_) | None => return Err(errors),
+            },
+        };
+
+        let spent = start.elapsed() + RETRY_PAUSE;
+        if spent >= limit.min(CONFIRMED_WITHIN) {
+            return Err(vec![error]);
         }
-    };
-
-    if let Some(reason) = reason {
-        let made = Duration::from_micros(newest.header().timestamp_us);
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        newest.set_stale_for(now.saturating_sub(made));
-        newest.set_stale_reason(reason);
+        sleep(RETRY_PAUSE).await;
+        options.limit = limit - spent;
+        unconfirmed = Some(error);
     }
-    Ok(newest)
+}
+
+/// Returns the error for a read whose newest proved state, at `header`, no quorum has confirmed.
+fn describe_unconfirmed(header: &Header) -> AskError {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let age = now.saturating_sub(Duration::from_micros(header.timestamp_us));
+    not_current(format!(
+        "no quorum has confirmed that the answer is current; the newest proved state is block {}, \
+         made {} s ago",
+        header.height,
+        age.as_secs()
+    ))
 }
 
 /// Returns the first answer that `prove` verifies. A withheld proof is reported as such only if

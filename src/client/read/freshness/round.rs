@@ -6,10 +6,8 @@
 //! of the others. A direct read also ends that way if the client cannot reach enough members.
 //!
 //! Invariants:
-//! - With a genesis file, only a quorum of attestations leaves an answer unmarked. Enforced by
-//!   `verdict`.
-//! - One faulty member cannot make a missing quorum look harmless. Tested by
-//!   `the_mark_says_why_a_read_is_not_current`.
+//! - With a genesis file, only a quorum of attestations makes an answer current. Enforced by
+//!   `has_quorum`, and tested by `a_read_without_a_quorum_fails`.
 
 use std::time::Duration;
 
@@ -21,7 +19,7 @@ use super::{Attestations, Freshest, Need, Proved};
 use crate::connect::challenge::Attested;
 use crate::connect::denial::{Denials, exceeds_scopes, mostly_forbidden};
 use crate::connect::gather::{Next, Patience, SLOW_FACTOR};
-use crate::{AskError, StaleReason, TrustRoot};
+use crate::{AskError, TrustRoot};
 
 /// The largest quorum that is asked directly. Each answer has a proof that must be sent and
 /// verified, so relaying is cheaper for larger ones.
@@ -38,14 +36,10 @@ pub(super) struct Reply<T> {
     pub(super) attested: Attested<T>,
 }
 
-/// Whether the newest answer is marked as possibly stale, and why.
-pub(super) enum Verdict {
-    Known(Option<StaleReason>),
-    /// The mark is `reason` only if `member` reports that it can reach a quorum.
-    IfInContact {
-        member: usize,
-        reason: Option<StaleReason>,
-    },
+/// The newest answer of a round.
+pub(super) enum Verdict<T> {
+    Current(T),
+    Unconfirmed(T),
 }
 
 /// The responses to one read.
@@ -53,8 +47,6 @@ pub(super) struct Round<'a, T> {
     rules: &'a TrustRoot,
     listed: usize,
     freshest: Freshest<T>,
-    /// The member that gave the newest answer.
-    newest_member: usize,
     attestations: Attestations,
     /// The number of further seats that must attest before the newest answer is current.
     missing: usize,
@@ -79,7 +71,6 @@ impl<'a, T: Proved> Round<'a, T> {
             rules,
             listed,
             freshest: Freshest::new(listed, rules.faults(), known),
-            newest_member: 0,
             attestations: Attestations::new(rules, nonce),
             missing: rules.sizes().q,
             relayers: Vec::new(),
@@ -122,9 +113,7 @@ impl<'a, T: Proved> Round<'a, T> {
 
         let member = reply.member;
         let height = reply.attested.answer.header().height;
-        if self.freshest.add(reply.attested.answer) {
-            self.newest_member = member;
-        }
+        self.freshest.add(reply.attested.answer);
 
         // A newer answer can make earlier attestations count, which says nothing about this member.
         self.count(&[]);
@@ -152,9 +141,7 @@ impl<'a, T: Proved> Round<'a, T> {
             return;
         };
 
-        if self.freshest.add_again(reply.attested.answer) {
-            self.newest_member = reply.member;
-        }
+        self.freshest.add_again(reply.attested.answer);
         self.count(&reply.attested.attestations);
     }
 
@@ -195,8 +182,8 @@ impl<'a, T: Proved> Round<'a, T> {
         Next::Ask(self.requests_wanted(), patience)
     }
 
-    /// Returns the newest answer with its mark, or else the members' errors.
-    pub(super) fn finish(mut self) -> Result<(T, Verdict), Vec<AskError>> {
+    /// Returns the newest answer, or else the members' errors.
+    pub(super) fn finish(mut self) -> Result<Verdict<T>, Vec<AskError>> {
         let mut errors = std::mem::take(&mut self.errors);
         let is_beyond_scopes = exceeds_scopes(&errors, self.listed);
         let mut denials = Denials::default();
@@ -221,9 +208,11 @@ impl<'a, T: Proved> Round<'a, T> {
             return Err(errors.into_iter().filter(is_closed).collect());
         }
 
-        let verdict = self.verdict(serving);
-        if let Some(newest) = self.freshest.into_newest() {
-            return Ok((newest, verdict));
+        let has_quorum = self.has_quorum();
+        match self.freshest.into_newest() {
+            Some(newest) if has_quorum => return Ok(Verdict::Current(newest)),
+            Some(newest) => return Ok(Verdict::Unconfirmed(newest)),
+            None => {}
         }
 
         let as_failure = |error: &AskError| AskError::Broken(error.to_string());
@@ -243,44 +232,16 @@ impl<'a, T: Proved> Round<'a, T> {
         Err([first].into_iter().chain(errors).collect())
     }
 
-    /// Judges the newest answer. `serving` is the number of members that have not denied access.
-    fn verdict(&self, serving: usize) -> Verdict {
-        if self.is_current() {
-            return Verdict::Known(None);
+    /// Returns whether a quorum has confirmed the newest answer. A witness that has not come does
+    /// not matter, because a dead address must not block a ledger of one member.
+    fn has_quorum(&self) -> bool {
+        if self.rules.is_checked() {
+            return self.missing == 0;
         }
 
-        let member = self.newest_member;
-        let confirming = self.freshest.confirming();
-        let too_few = Verdict::Known(Some(StaleReason::TooFewMembers));
-
-        // Nothing is verified without a genesis file, so the client can only compare answers.
-        if !self.rules.is_checked() {
-            return if self.has_correct_answer() {
-                Verdict::Known(None)
-            } else if self.listed < confirming {
-                let reason = None;
-                Verdict::IfInContact { member, reason }
-            } else {
-                too_few
-            };
-        }
-
-        // If the whole quorum has answered, the other addresses may belong to no member at all.
-        let quorum = self.rules.sizes().q;
-        let lacks_only_witness = self.missing == 0;
-
-        // The members that the client does not list may be too slow for a relay.
-        // That explanation counts only if f + 1 members have answered this very read.
-        let responding = quorum.saturating_sub(self.missing);
-        let is_partial = self.listed < self.rules.sizes().n && responding > self.freshest.faults();
-        let has_few = serving < quorum || is_partial;
-        let lacks_addresses = has_few && self.freshest.answers() >= confirming.min(serving);
-        if !lacks_only_witness && !lacks_addresses {
-            return too_few;
-        }
-
-        let reason = Some(StaleReason::TooFewAddresses);
-        Verdict::IfInContact { member, reason }
+        // Without a genesis file the client sends no nonce, so a member asks the quorum itself
+        // before it answers. Enough answers then include that of a correct member.
+        self.freshest.need() != Need::Required
     }
 
     /// Adds `attestations`, and counts the seats for the newest answer.

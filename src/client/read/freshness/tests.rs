@@ -1,6 +1,6 @@
 //! Reads from members that lag, lie or are slow, on a paused clock.
 
-use std::future::{pending, ready};
+use std::future::pending;
 use std::sync::Mutex;
 
 use consortium_api::statements::{Attestation, Statement};
@@ -10,18 +10,15 @@ use consortium_committee::ViewId;
 use tokio::time::timeout;
 
 use super::*;
+use crate::connect::gather::Next;
 use crate::error::malformed;
 use crate::lock;
 use crate::verify::known_views::Goal;
 
-const TOO_FEW: Option<StaleReason> = Some(StaleReason::TooFewMembers);
-const FEW_ADDRESSES: Option<StaleReason> = Some(StaleReason::TooFewAddresses);
-
 #[derive(Debug)]
 struct Found {
     proof: Proof,
-    stale_for: Option<Duration>,
-    reason: Option<StaleReason>,
+    is_about_past: bool,
 }
 
 impl Proved for Found {
@@ -29,14 +26,8 @@ impl Proved for Found {
         &self.proof
     }
 
-    fn set_stale_for(&mut self, age: Duration) {
-        self.stale_for = Some(age);
-    }
-}
-
-impl Answer for Found {
-    fn set_stale_reason(&mut self, reason: StaleReason) {
-        self.reason = Some(reason);
+    fn is_about_past(&self) -> bool {
+        self.is_about_past
     }
 }
 
@@ -127,8 +118,7 @@ async fn respond(member: Member, request: Request) -> Result<Attested<Found>, As
 
     let answer = Found {
         proof: proof_at(0, height),
-        stale_for: None,
-        reason: None,
+        is_about_past: false,
     };
     Ok(Attested {
         answer,
@@ -147,7 +137,7 @@ type Turn = (usize, bool);
 struct Reader {
     rules: TrustRoot,
     state: State,
-    is_in_contact: bool,
+    is_about_past: bool,
     asked: Mutex<Vec<Turn>>,
 }
 
@@ -156,7 +146,7 @@ impl Reader {
         Self {
             rules: trust(),
             state: State::Newest(Height(0)),
-            is_in_contact: true,
+            is_about_past: false,
             asked: Mutex::default(),
         }
     }
@@ -171,16 +161,21 @@ impl Reader {
         let prove = |request: Request| {
             let asks_relay = request.challenge.is_some_and(|asked| asked.asks_relay);
             lock(&self.asked).push((request.member, asks_relay));
-            respond(members[request.member], request)
+            respond(members[request.member], request).map_ok(|mut found| {
+                found.answer.is_about_past = self.is_about_past;
+                found
+            })
         };
-        read(options, prove, |_| ready(self.is_in_contact)).await
+        read(options, prove).await
     }
 
-    /// Returns the height that was read, and the reason of its mark.
-    async fn read(&self, members: &[Member]) -> (u64, Option<StaleReason>) {
-        let found = self.try_read(members).await.expect("an answer");
-        assert_eq!(found.stale_for.is_some(), found.reason.is_some());
-        (found.header().height.0, found.reason)
+    /// Returns the height that was read, or `None` if the read is not current.
+    async fn read(&self, members: &[Member]) -> Option<u64> {
+        match self.try_read(members).await {
+            Ok(found) => Some(found.header().height.0),
+            Err(errors) if errors[0].is_not_current() => None,
+            Err(errors) => panic!("{members:?}: {errors:?}"),
+        }
     }
 }
 
@@ -197,13 +192,13 @@ async fn a_read_asks_no_more_members_than_it_needs() {
     ];
     for (members, further) in cases {
         let reader = Reader::new();
-        assert_eq!(reader.read(members).await, (9, None), "{members:?}");
+        assert_eq!(reader.read(members).await, Some(9), "{members:?}");
         let expected = [&direct[..], further].concat();
         assert_eq!(*lock(&reader.asked), expected, "{members:?}");
     }
 
     let reader = Reader::new();
-    assert_eq!(reader.read(&[Connected(9); 2]).await, (9, None));
+    assert_eq!(reader.read(&[Connected(9); 2]).await, Some(9));
     assert_eq!(*lock(&reader.asked), [(0, true)]);
 }
 
@@ -231,7 +226,7 @@ async fn one_faulty_member_cannot_make_a_read_stale() {
             &[faulty, Connected(9)],
         ];
         for members in cases {
-            assert_eq!(Reader::new().read(members).await, (9, None), "{members:?}");
+            assert_eq!(Reader::new().read(members).await, Some(9), "{members:?}");
         }
     }
 }
@@ -239,57 +234,56 @@ async fn one_faulty_member_cannot_make_a_read_stale() {
 #[tokio::test(start_paused = true)]
 async fn members_that_lag_make_no_read_current() {
     let lagging = [At(1), At(1), Frozen, Frozen];
-    assert_eq!(Reader::new().read(&lagging).await, (1, TOO_FEW));
+    assert_eq!(Reader::new().read(&lagging).await, None);
     let waiting = [At(1), At(1), Slow(9), Frozen];
-    assert_eq!(Reader::new().read(&waiting).await, (9, None));
+    assert_eq!(Reader::new().read(&waiting).await, Some(9));
 }
 
 #[tokio::test(start_paused = true)]
 async fn repeated_attestations_make_no_read_current() {
     for liar in [Repeats(1), Impersonates(1)] {
         let found = Reader::new().read(&[liar, At(1), Down, Down]).await;
-        assert_eq!(found, (1, TOO_FEW), "{liar:?}");
+        assert_eq!(found, None, "{liar:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_addresses_of_one_member_count_as_one_seat() {
     let found = Reader::new().read(&[At(1), Twin(1), At(1)]).await;
-    assert_eq!(found, (1, FEW_ADDRESSES));
+    assert_eq!(found, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_outside_the_committee_can_relay() {
     let found = Reader::new().read(&[Observer(9), Down, Down]).await;
-    assert_eq!(found, (9, None));
+    assert_eq!(found, Some(9));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_mark_says_why_a_read_is_not_current() {
-    // The columns are the marks if the answering member reaches a quorum, and if it does not.
-    let cases: [(&[Member], [Option<StaleReason>; 2]); 15] = [
-        (&[At(1), Down, Down, Down], [TOO_FEW; 2]),
-        (&[At(1), At(1), Boasts(1), Down], [TOO_FEW; 2]),
-        (&[Mute(1), At(1), Frozen, Frozen], [TOO_FEW; 2]),
-        (&[Mute(1), Down, Down, Down], [TOO_FEW; 2]),
-        (&[Mute(1), At(1), At(1), Frozen], [TOO_FEW; 2]),
-        (&[Mute(1), Mute(1), Frozen, Frozen], [TOO_FEW; 2]),
-        (&[Denies, Denies, Denies, At(1)], [FEW_ADDRESSES, TOO_FEW]),
-        (&[At(1)], [FEW_ADDRESSES, TOO_FEW]),
-        (&[At(1), At(1)], [FEW_ADDRESSES, TOO_FEW]),
-        (&[Mute(1), At(1), Boasts(1), Frozen], [TOO_FEW; 2]),
-        (&[Mute(1), At(1), Down], [TOO_FEW; 2]),
-        (&[At(1), At(1), Down], [FEW_ADDRESSES, TOO_FEW]),
-        (&[Repeats(1), Repeats(1), At(1)], [TOO_FEW; 2]),
-        (&[At(1), Down], [TOO_FEW; 2]),
-        (&[Mute(1), Down], [TOO_FEW; 2]),
+async fn a_read_without_a_quorum_fails() {
+    let cases: [&[Member]; 15] = [
+        &[At(1), Down, Down, Down],
+        &[At(1), At(1), Boasts(1), Down],
+        &[Mute(1), At(1), Frozen, Frozen],
+        &[Mute(1), Down, Down, Down],
+        &[Mute(1), At(1), At(1), Frozen],
+        &[Mute(1), Mute(1), Frozen, Frozen],
+        &[Denies, Denies, Denies, At(1)],
+        &[At(1)],
+        &[At(1), At(1)],
+        &[Mute(1), At(1), Boasts(1), Frozen],
+        &[Mute(1), At(1), Down],
+        &[At(1), At(1), Down],
+        &[Repeats(1), Repeats(1), At(1)],
+        &[At(1), Down],
+        &[Mute(1), Down],
     ];
-    for (members, reasons) in cases {
-        for (is_in_contact, reason) in [true, false].into_iter().zip(reasons) {
-            let mut reader = Reader::new();
-            reader.is_in_contact = is_in_contact;
-            assert_eq!(reader.read(members).await, (1, reason), "{members:?}");
-        }
+    for members in cases {
+        let mut reader = Reader::new();
+        assert_eq!(reader.read(members).await, None, "{members:?}");
+
+        reader.is_about_past = true;
+        assert_eq!(reader.read(members).await, Some(1), "{members:?}");
     }
 }
 
@@ -297,15 +291,16 @@ async fn the_mark_says_why_a_read_is_not_current() {
 async fn all_members_are_asked_for_a_height_that_the_client_has_seen() {
     let mut reader = Reader::new();
     reader.state = State::Newest(Height(9));
+    reader.is_about_past = true;
     let silent = [Mute(8), Mute(8), Mute(8), Mute(9)];
-    assert_eq!(reader.read(&silent).await, (9, TOO_FEW));
+    assert_eq!(reader.read(&silent).await, Some(9));
 
     // That height may not be durable yet, so a current answer outweighs it.
-    assert_eq!(reader.read(&[At(8); 4]).await, (8, None));
+    assert_eq!(reader.read(&[At(8); 4]).await, Some(8));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
+async fn a_read_from_a_sole_founder_asks_whether_the_committee_has_grown() {
     let mut genesis = full_genesis();
     genesis.founders.truncate(1);
     let rules = TrustRoot::of(&genesis).expect("a valid genesis");
@@ -314,8 +309,7 @@ async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
     for listed in [1, 2, 4] {
         let answer = Found {
             proof: proof_at(0, 1),
-            stale_for: None,
-            reason: None,
+            is_about_past: false,
         };
         let attested = Attested {
             answer,
@@ -329,15 +323,11 @@ async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
             has_relayed: false,
             attested,
         }));
-        let (_, verdict) = round.finish().expect("an answer");
-        match verdict {
-            Verdict::Known(reason) => assert_eq!((listed, reason), (1, None)),
-            // The other addresses may be dead, which must not block a ledger of one member.
-            Verdict::IfInContact { reason, .. } => {
-                assert!(listed > 1);
-                assert_eq!(reason, FEW_ADDRESSES);
-            }
-        }
+        let waits_for_witness = !matches!(round.next(Duration::ZERO), Next::Done);
+        assert_eq!(waits_for_witness, listed > 1);
+
+        // The other addresses may be dead, which must not block a ledger of one member.
+        assert!(matches!(round.finish(), Ok(Verdict::Current(_))));
     }
 }
 
@@ -384,20 +374,18 @@ fn only_seats_that_the_proof_covers_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_genesis_file_answers_are_only_compared() {
-    let cases: [(usize, &[Member], bool, Option<StaleReason>); 6] = [
-        (4, &[At(1)], true, None),
-        (4, &[At(1)], false, TOO_FEW),
-        (4, &[At(1), Frozen], true, TOO_FEW),
-        (4, &[At(1), Down, Down, At(1)], false, None),
-        (1, &[At(1), Down, Down], true, TOO_FEW),
-        (1, &[At(1), Down, At(1)], false, None),
+async fn without_a_genesis_file_a_correct_member_must_answer() {
+    let cases: [(&[Member], Option<u64>); 5] = [
+        (&[At(1)], Some(1)),
+        (&[At(1), At(9)], Some(9)),
+        (&[At(1), Frozen], Some(1)),
+        (&[At(1), Down, Down, At(9)], Some(9)),
+        (&[At(1), Down, Down, Down], None),
     ];
-    for (members_count, members, is_in_contact, reason) in cases {
+    for (members, height) in cases {
         let mut reader = Reader::new();
-        reader.rules = TrustRoot::unchecked(fill(2), members_count);
-        reader.is_in_contact = is_in_contact;
-        assert_eq!(reader.read(members).await, (1, reason), "{members:?}");
+        reader.rules = TrustRoot::unchecked(fill(2), members.len());
+        assert_eq!(reader.read(members).await, height, "{members:?}");
     }
 }
 
@@ -415,7 +403,7 @@ async fn withheld_proofs_outweigh_only_an_answer_that_is_not_current() {
     assert!(found.expect_err("it is withheld")[0].is_proof_withheld());
 
     let members = [Connected(9), Withholds, Withholds, Down];
-    assert_eq!(reader.read(&members).await, (9, None));
+    assert_eq!(reader.read(&members).await, Some(9));
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@
 //! - After [`Client::expire_spaces`], operations are checked only against spaces that were read
 //!   later. Concurrent operations share those requests. Enforced by `serves`.
 //! - No operation passes on an answer about its space that too few members have confirmed. Enforced
-//!   by `current_page`.
+//!   by `freshness::read`.
 //! - Queued operations are checked by the session's task, so that they keep their order. Enforced
 //!   by `screen`.
 //! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
@@ -51,8 +51,7 @@ use super::session::Job;
 use crate::error::{invalid, timed_out};
 use crate::private_prefix::{is_possible, is_private};
 use crate::{
-    AskError, Client, ClientError, ForgettableSpace, Members, Shared, StaleReason, TrustRoot, lock,
-    printable,
+    AskError, Client, ClientError, ForgettableSpace, Members, Shared, TrustRoot, lock, printable,
 };
 
 /// How long the spaces are cached, which saves [`Client::submit`] a request for each operation.
@@ -307,13 +306,6 @@ impl Shared {
         }
     }
 
-    /// Warns that a write relies on a read of its space that is not current.
-    pub(crate) fn warn_of_stale_spaces(&self, reason: StaleReason) {
-        self.warn(&format!(
-            "the settings of the spaces were read from a state that may be out of date: {reason}"
-        ));
-    }
-
     /// Returns whether `operation` passes without [`Shared::inspect`], which may have to wait.
     fn passes_at_once(&self, operation: &[u8], check: &Check) -> bool {
         if let Ok(mut state) = self.guard.state.try_lock()
@@ -435,14 +427,9 @@ impl Shared {
             .await;
 
         let limit = self.options.limit;
-        match (checked, spaces.source.stale_reason) {
-            (Ok(inspected), reason) => {
-                if let Some(reason) = reason {
-                    self.warn_of_stale_spaces(reason);
-                }
-                Ok(inspected)
-            }
-            (Err(AskError::Silent), Some(StaleReason::TooFewMembers)) => {
+        match checked {
+            Ok(inspected) => Ok(inspected),
+            Err(error) if error.is_not_current() => {
                 let what = "no quorum of members confirmed the settings of the spaces, so nothing \
                             was sent. Check that a quorum is running, and list all members";
                 Err(match spaces.source.complaint().await {
@@ -450,7 +437,7 @@ impl Shared {
                     None => timed_out(limit, what),
                 })
             }
-            (Err(error), _) => Err(error.into_client_error(limit)),
+            Err(error) => Err(error.into_client_error(limit)),
         }
     }
 }

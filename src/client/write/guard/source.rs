@@ -14,7 +14,7 @@ use consortium_committee::{Height, Sizes};
 use consortium_confidential::Names;
 use futures_util::future::join_all;
 use serde::Deserialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces, shared_bytes};
 use super::{Check, SPACES_AGE};
@@ -22,7 +22,7 @@ use crate::error::malformed;
 use crate::private_prefix::{is_possible, is_private};
 use crate::read::shared_queries::SharedQueries;
 use crate::read::withheld::since;
-use crate::{Api, AskError, Members, Page, StaleReason, TrustRoot};
+use crate::{Api, AskError, Members, Page, TrustRoot};
 
 /// How long a write that has already timed out waits for the members' explanation.
 const COMPLAINT_LIMIT: Duration = Duration::from_millis(300);
@@ -39,10 +39,8 @@ pub(super) struct MemberAnswers {
     rules: TrustRoot,
     /// The greatest height that the client had seen at `began_at`.
     known: Height,
-    /// It is set if an operation will be signed on these answers, so that they have to be current.
+    /// It is set if an operation will be signed on these answers, and shares its queries.
     for_signing: Option<SharedQueries>,
-    /// Why the answers for such an operation were not current, if any of them was not.
-    pub(super) stale_reason: Option<StaleReason>,
     /// Whether the ledger is known to have a block, although its height is not known yet.
     pub(super) is_not_empty: bool,
     began_at: Instant,
@@ -86,7 +84,6 @@ impl MemberAnswers {
             rules: rules.clone(),
             known,
             for_signing: None,
-            stale_reason: None,
             is_not_empty: false,
             began_at,
             expires_at: began_at + SPACES_AGE,
@@ -137,10 +134,7 @@ impl MemberAnswers {
     /// have gone on asking. Returns whether it was kept.
     pub(super) fn adopt(&mut self, early: Result<Page, AskError>, known: Height) -> bool {
         let is_final = match &early {
-            Ok(page) if page.stale_reason.is_none() && self.rules.is_checked() => true,
-            Ok(page) => {
-                page.height >= known && page.stale_reason.is_none_or(StaleReason::is_tolerable)
-            }
+            Ok(page) => self.rules.is_checked() || page.height >= known,
             Err(error) => error.is_proof_withheld(),
         };
         if is_final {
@@ -232,48 +226,15 @@ impl MemberAnswers {
         Ok(admission)
     }
 
-    /// Repeats `query` while too few members confirm its answer. That delays no write, because a
-    /// write needs a quorum too. A reader gets the first answer.
+    /// Returns the first page of `query`, which may have been read already.
     #[crate::compiled_once]
     async fn current_page(&mut self, query: Query) -> Result<Page, AskError> {
-        let mut members = self.members.clone();
-        let start = Instant::now();
-        let mut was_stale = false;
-
-        loop {
-            let read = match self.early.take_if(|_| query == spaces_from(Bytes::new())) {
-                Some(early) => early,
-                None => {
-                    let reader = self.reader(&members);
-                    self.retry(|| reader.read(query.clone())).await
-                }
-            };
-            let page = match read {
-                Err(AskError::Silent) if was_stale => break,
-                page => page?,
-            };
-            if self.for_signing.is_none() || !self.rules.is_checked() {
-                return Ok(page);
-            }
-            if page.stale_reason.is_none_or(StaleReason::is_tolerable) {
-                self.stale_reason = self.stale_reason.or(page.stale_reason);
-                return Ok(page);
-            }
-
-            was_stale = true;
-            members.limit = self
-                .members
-                .limit
-                .saturating_sub(start.elapsed() + RETRY_PAUSE);
-            if members.limit < RETRY_PAUSE {
-                break;
-            }
-            sleep(RETRY_PAUSE).await;
+        if let Some(early) = self.early.take_if(|_| query == spaces_from(Bytes::new())) {
+            return early;
         }
 
-        self.stale_reason = Some(StaleReason::TooFewMembers);
-        self.failure = Some((Instant::now(), AskError::Silent));
-        Err(AskError::Silent)
+        let reader = self.reader(&self.members);
+        self.retry(|| reader.read(query.clone())).await
     }
 
     /// Returns what one of the members reports about its own condition, for example that it has
@@ -334,6 +295,7 @@ impl MemberAnswers {
     }
 
     /// Repeats `request` while members restart, because the write that needs it would survive that.
+    /// Waiting for a quorum delays no write either, because a write needs a quorum too.
     async fn retry<T, F>(&mut self, request: impl Fn() -> F) -> Result<T, AskError>
     where
         F: Future<Output = Result<T, AskError>>,
@@ -344,8 +306,18 @@ impl MemberAnswers {
 
         let start = Instant::now();
         let mut breaks = 0;
+        let mut unconfirmed = None;
         loop {
-            let error = match request().await {
+            // Each attempt has the whole time limit, so a repetition must be cut short.
+            let answer = match &unconfirmed {
+                None => request().await,
+                Some(error) => {
+                    let left = self.members.limit.saturating_sub(start.elapsed());
+                    let answer = timeout(left, request()).await;
+                    answer.unwrap_or_else(|_| Err(AskError::clone(error)))
+                }
+            };
+            let error = match answer {
                 Ok(answer) => {
                     // On a slow network, the answers would otherwise expire before they are used.
                     self.expires_at += start.elapsed();
@@ -358,6 +330,10 @@ impl MemberAnswers {
                 AskError::Broken(_) => {
                     breaks += 1;
                     breaks < BREAKS_MAX
+                }
+                AskError::Problem(_) if error.is_not_current() => {
+                    unconfirmed = Some(error.clone());
+                    self.for_signing.is_some()
                 }
                 AskError::Problem(problem) if problem.passes() && !error.is_beyond_scopes() => true,
                 AskError::Problem(_) => return Err(error),
@@ -437,11 +413,13 @@ impl Members {
                 && can_vouch_for_empty(genesis, self.apis.len(), &names.collect());
         }
 
+        // Without the founders' names, only the member can have its height confirmed by a quorum.
         let asked = self.ask(|api, limit| async move {
-            api.get::<serde_json::Value>("/v1/genesis", limit).await
+            let confirmed = api.upgrade(limit).await?;
+            let genesis: serde_json::Value = api.get("/v1/genesis", limit).await?;
+            Ok(confirmed.height == Height(0) && genesis["successor_of"].is_null())
         });
-        let asked = asked.await;
-        asked.is_ok_and(|document| document["successor_of"].is_null())
+        asked.await.unwrap_or(false)
     }
 }
 

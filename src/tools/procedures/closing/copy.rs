@@ -195,13 +195,12 @@ impl<'a> Copier<'a> {
     pub(super) async fn copy_values(
         &self,
         archives: &[Arc<Books>],
-        report: Reporter<'_, Event>,
     ) -> Result<Option<MissingValues>, AccessError> {
-        let missing = self.copy_values_from(self.ledger, archives, report).await;
+        let missing = self.copy_values_from(self.ledger, archives).await;
 
         let Book { books, closing, .. } = &self.book;
         let chain = self.book.genesis.chain();
-        let erasures = self.erasures(report).await?;
+        let erasures = self.erasures().await?;
         block_in_place(|| match erasures.of(closing) {
             Erased::All => {
                 books.erase_all_among_blocks(&chain, |key| key.starts_with(&closing.prefix))
@@ -217,12 +216,11 @@ impl<'a> Copier<'a> {
         &self,
         members: &Ledger,
         archives: &[Arc<Books>],
-        report: Reporter<'_, Event>,
     ) -> Result<Option<MissingValues>, AccessError> {
-        let missing = self.fetch_values(members, archives, report).await;
+        let missing = self.fetch_values(members, archives).await;
 
         // A value may have been forgotten after we fetched it, even if a later one has failed.
-        let erased = self.erasures(report).await?.of(&self.book.closing).keys();
+        let erased = self.erasures().await?.of(&self.book.closing).keys();
         block_in_place(|| self.book.books.erase(&self.folder, &erased, true))?;
 
         let missing = missing?;
@@ -231,20 +229,19 @@ impl<'a> Copier<'a> {
         Ok(missing)
     }
 
-    async fn erasures(&self, report: Reporter<'_, Event>) -> Result<Erasures, AccessError> {
+    async fn erasures(&self) -> Result<Erasures, AccessError> {
         let height = self.book.anchor.header.height;
-        Erasures::read(self.ledger, &self.book.closing.prefix, height, report).await
+        Erasures::read(self.ledger, &self.book.closing.prefix, height).await
     }
 
     async fn fetch_values(
         &self,
         members: &Ledger,
         archives: &[Arc<Books>],
-        report: Reporter<'_, Event>,
     ) -> Result<Option<MissingValues>, AccessError> {
         let book = &self.book;
         let folder = &self.folder;
-        let mut erased = vec![self.erasures(report).await?.of(&book.closing).keys()];
+        let mut erased = vec![self.erasures().await?.of(&book.closing).keys()];
         let height = book.anchor.header.height;
         block_in_place(|| book.books.note_begun(folder, &book.closing.prefix, height))?;
         block_in_place(|| book.books.expect_values(folder))?;

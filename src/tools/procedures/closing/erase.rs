@@ -11,10 +11,9 @@ use consortium_committee::Height;
 use consortium_datadir::books::Keys;
 use consortium_datadir::forgettable::files::Place;
 
+use super::AccessError;
 use super::reader::each_page;
-use super::{AccessError, Event};
 use crate::ledger::Ledger;
-use crate::procedure::Reporter;
 
 /// The spaces and the erasures under one prefix.
 #[derive(Default)]
@@ -38,7 +37,6 @@ impl Erasures {
         ledger: &Ledger,
         prefix: &Bytes,
         height: Height,
-        report: Reporter<'_, Event>,
     ) -> Result<Self, AccessError> {
         let range = Range::of(prefix.clone());
         let mut found = Self {
@@ -46,7 +44,7 @@ impl Erasures {
             ..Self::default()
         };
 
-        each_page(ledger, Query::Spaces(range.clone()), report, |page| {
+        each_page(ledger, Query::Spaces(range.clone()), |page| {
             found.is_recent &= page.height >= height;
             let spaces = page.answer.spaces.iter();
             found
@@ -55,7 +53,7 @@ impl Erasures {
         })
         .await?;
 
-        each_page(ledger, Query::Erasures(range), report, |page| {
+        each_page(ledger, Query::Erasures(range), |page| {
             for erasure in &page.answer.erasures {
                 found.by_key.insert(erasure.key.clone(), erasure.clone());
             }

@@ -38,7 +38,7 @@ use bytes::Bytes;
 use consortium_api::{ProblemCode, Wait as Until};
 use consortium_application::kv;
 use consortium_application::records::{Closing, Phase, Space, Stamp};
-use consortium_client::{AskError, StaleReason};
+use consortium_client::AskError;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_datadir::books::{BookError, Books, locations};
@@ -119,12 +119,6 @@ pub enum Event {
     NoRecords,
     /// The member's `archive` job will not know of the archive, because `dir` cannot be written.
     ArchiveNotNoted { dir: PathBuf, error: io::Error },
-    /// A response shows a state that may be out of date.
-    Stale {
-        height: Height,
-        age: Duration,
-        reason: StaleReason,
-    },
     /// The members have voted on the operation called `name`.
     Voted {
         name: &'static str,
@@ -187,7 +181,7 @@ impl<'a, S: Signers> Close<'a, S> {
     }
 
     /// Brings the closing and the request in the state up to date.
-    async fn read(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
+    async fn read(&mut self) -> Result<(), AccessError> {
         let state = &mut self.state;
         let prefix = &state.options.prefix;
 
@@ -195,11 +189,11 @@ impl<'a, S: Signers> Close<'a, S> {
         let mut request = None;
         let mut request_height = None;
         if state.closing.is_none() {
-            let (found, height) = reader::request(self.ledger, prefix, report).await?;
+            let (found, height) = reader::request(self.ledger, prefix).await?;
             request = found;
             request_height = Some(height);
         }
-        let (closing, height) = reader::closing(self.ledger, prefix, report).await?;
+        let (closing, height) = reader::closing(self.ledger, prefix).await?;
 
         let oldest = request_height.unwrap_or(height).min(height);
         state.is_behind = oldest < self.height;
@@ -210,7 +204,7 @@ impl<'a, S: Signers> Close<'a, S> {
         Ok(())
     }
 
-    async fn find_unfinished(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
+    async fn find_unfinished(&mut self) -> Result<(), AccessError> {
         if !self.state.needs_finished_records() {
             return Ok(());
         }
@@ -224,7 +218,7 @@ impl<'a, S: Signers> Close<'a, S> {
             Ok(found) => self.state.unfinished = found,
             Err(error) => {
                 // The jobs may have had the records dropped meanwhile.
-                self.read(report).await?;
+                self.read().await?;
                 if self.state.needs_finished_records() {
                     return Err(error);
                 }
@@ -240,11 +234,7 @@ impl<'a, S: Signers> Close<'a, S> {
 
     /// Makes the ledger produce one block, and more while the closing `is_busy`, because only
     /// blocks advance it.
-    async fn advance(
-        &mut self,
-        is_busy: fn(Phase) -> bool,
-        report: Reporter<'_, Event>,
-    ) -> Result<(), Error<S::Error>> {
+    async fn advance(&mut self, is_busy: fn(Phase) -> bool) -> Result<(), Error<S::Error>> {
         let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
         let nothing = Bytes::from(nothing.expect("an empty operation must be within the limits"));
         let secret = match self.state.options.members.first() {
@@ -261,7 +251,7 @@ impl<'a, S: Signers> Close<'a, S> {
             let submitted = client.submit(nothing.clone(), Until::Durable).await;
             submitted.map_err(|error| AccessError::Request(error.into()))?;
 
-            self.read(report).await?;
+            self.read().await?;
             let phase = self.state.closing.as_ref().map(|closing| closing.phase);
             if self.state.is_cancelled || !phase.is_some_and(is_busy) {
                 return Ok(());
@@ -341,7 +331,7 @@ impl<'a, S: Signers> Close<'a, S> {
     async fn copy_values(&mut self, report: Reporter<'_, Event>) -> Result<(), Error<S::Error>> {
         let archives = self.other_copies()?;
         let copier = self.copier().await?;
-        let Some(mut missing) = copier.copy_values(&archives, report).await? else {
+        let Some(mut missing) = copier.copy_values(&archives).await? else {
             return Ok(());
         };
 
@@ -384,11 +374,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
     type Outcome = Outcome;
     type Error = Error<S::Error>;
 
-    async fn observe(
-        &mut self,
-        _: &History,
-        report: Reporter<'_, Event>,
-    ) -> Result<State, Self::Error> {
+    async fn observe(&mut self, _: &History, _: Reporter<'_, Event>) -> Result<State, Self::Error> {
         if self.was_frozen.is_none() {
             // A test ledger keeps the directory of a member that has left, which cannot confirm.
             if self.state.options.is_test_ledger && self.state.options.members.len() > 1 {
@@ -397,14 +383,14 @@ impl<S: Signers> Procedure for Close<'_, S> {
                 members.retain(|member| voters.contains(&member.name));
             }
 
-            self.space = reader::space(self.ledger, &self.state.options.prefix, report).await?;
+            self.space = reader::space(self.ledger, &self.state.options.prefix).await?;
             self.state.owner = self.space.as_ref().map(|space| space.owner.clone());
             self.state.is_writable = is_writable(self.ledger).await.map_err(AccessError::from)?;
             if self.state.options.is_cancellation {
                 self.read_proposals().await?;
             } else if let Some(space) = &self.space {
                 let prefix = &self.state.options.prefix;
-                let is_hidden = reader::is_hidden_name(self.ledger, space, prefix, report).await?;
+                let is_hidden = reader::is_hidden_name(self.ledger, space, prefix).await?;
                 self.state.hiding_space = is_hidden.then(|| space.prefix.clone());
 
                 let open = open_records(self.ledger, prefix);
@@ -412,13 +398,13 @@ impl<S: Signers> Procedure for Close<'_, S> {
             }
         }
         if !mem::take(&mut self.is_current) {
-            self.read(report).await?;
+            self.read().await?;
         }
 
         // A record can change until it is frozen, so the records are examined again after that.
         let is_frozen = self.state.closing.is_some();
         if self.was_frozen.replace(is_frozen) != Some(is_frozen) {
-            Box::pin(self.find_unfinished(report)).await?;
+            Box::pin(self.find_unfinished()).await?;
         }
 
         self.state.location = self.books.as_ref().map(|books| books.location());
@@ -448,23 +434,14 @@ impl<S: Signers> Procedure for Close<'_, S> {
             Step::Vote => self.vote(report).await?,
             Step::NoteArchive => self.note_archive(report)?,
             Step::Agree(member) => self.agree(member).await?,
-            Step::Seal => {
-                self.advance(|phase| phase == Phase::Sealing, report)
-                    .await?
-            }
+            Step::Seal => self.advance(|phase| phase == Phase::Sealing).await?,
             Step::Claim(member) => self.copier().await?.claim(&member.name)?,
             Step::CopyPages => self.copy_pages(report).await?,
             Step::CopyValues => self.copy_values(report).await?,
             Step::StoreAnchor => self.copier().await?.store_anchor()?,
             Step::Confirm(member) => self.confirm(member).await?,
-            Step::Drop => {
-                self.advance(|phase| phase == Phase::Dropping, report)
-                    .await?
-            }
-            Step::Reopen => {
-                self.advance(|phase| phase < Phase::Dropping, report)
-                    .await?
-            }
+            Step::Drop => self.advance(|phase| phase == Phase::Dropping).await?,
+            Step::Reopen => self.advance(|phase| phase < Phase::Dropping).await?,
         }
 
         // Copying can take hours, so the ledger is read again after its last step.

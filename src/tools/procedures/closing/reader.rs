@@ -12,9 +12,8 @@ use consortium_client::confidential::{Names, is_private};
 use consortium_committee::Height;
 use consortium_rulebook::Rulebook;
 
-use super::{AccessError, Event};
+use super::AccessError;
 use crate::ledger::{Ledger, Progress};
-use crate::procedure::Reporter;
 
 /// The number of hex digits that the ledger stores in place of a hidden name.
 const TAG_DIGITS: usize = 64;
@@ -23,16 +22,15 @@ const TAG_DIGITS: usize = 64;
 pub(super) async fn closing(
     ledger: &Ledger,
     prefix: &Bytes,
-    report: Reporter<'_, Event>,
 ) -> Result<(Option<Closing>, Height), AccessError> {
     let query = Query::Closings(Range::of(prefix.clone())).limited(1);
-    let mut page = first_page(ledger, query, report).await?;
+    let mut page = first_page(ledger, query).await?;
     Ok((page.answer.closings.pop(), page.height))
 }
 
 /// Returns whether the members prove that they have begun to drop the records under `prefix`.
 pub(crate) async fn is_dropped(ledger: &Ledger, prefix: &Bytes) -> bool {
-    let found = closing(ledger, prefix, &mut drop).await;
+    let found = closing(ledger, prefix).await;
     matches!(found, Ok((Some(closing), _)) if closing.phase >= Phase::Dropping)
 }
 
@@ -40,10 +38,9 @@ pub(crate) async fn is_dropped(ledger: &Ledger, prefix: &Bytes) -> bool {
 pub(super) async fn request(
     ledger: &Ledger,
     prefix: &Bytes,
-    report: Reporter<'_, Event>,
 ) -> Result<(Option<ClosingRequest>, Height), AccessError> {
     let query = Query::ClosingRequests(Range::of(prefix.clone()));
-    let page = first_page(ledger, query, report).await?;
+    let page = first_page(ledger, query).await?;
 
     // A quiet ledger has no block that would remove an expired request, so our clock counts too.
     let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -63,7 +60,6 @@ pub(super) async fn is_hidden_name(
     ledger: &Ledger,
     space: &Space,
     prefix: &Bytes,
-    report: Reporter<'_, Event>,
 ) -> Result<bool, AccessError> {
     let name = &prefix[space.prefix.len()..];
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
@@ -78,53 +74,36 @@ pub(super) async fn is_hidden_name(
         from: 0,
         limit: 1,
     };
-    let found = first_page(ledger, query, report).await?.answer.confidential;
+    let found = first_page(ledger, query).await?.answer.confidential;
     Ok(found.is_some_and(|space| space.names == Names::Hidden))
 }
 
 /// Returns the space that contains `prefix`.
-pub(super) async fn space(
-    ledger: &Ledger,
-    prefix: &Bytes,
-    report: Reporter<'_, Event>,
-) -> Result<Option<Space>, AccessError> {
-    let page = first_page(ledger, Query::Spaces(Range::of(prefix.clone())), report).await?;
+pub(super) async fn space(ledger: &Ledger, prefix: &Bytes) -> Result<Option<Space>, AccessError> {
+    let page = first_page(ledger, Query::Spaces(Range::of(prefix.clone()))).await?;
     let mut spaces = page.answer.spaces.into_iter();
     Ok(spaces.find(|space| prefix.starts_with(&space.prefix)))
 }
 
 /// Returns the first page of `query`. It waits briefly for a state that includes everything that
 /// the members have executed.
-pub(super) async fn first_page(
-    ledger: &Ledger,
-    query: Query,
-    report: Reporter<'_, Event>,
-) -> Result<Page, AccessError> {
+pub(super) async fn first_page(ledger: &Ledger, query: Query) -> Result<Page, AccessError> {
     query.to_bytes().map_err(AccessError::Query)?;
     let trust = ledger.trust()?;
     let progress = Progress::ask(ledger).await?;
 
     let members = ledger.asks();
-    let page = progress
+    Ok(progress
         .read(|| members.query(query.clone(), trust))
-        .await?;
-    if let Some((age, reason)) = page.stale_for.zip(page.stale_reason) {
-        report(Event::Stale {
-            height: page.height,
-            age,
-            reason,
-        });
-    }
-    Ok(page)
+        .await?)
 }
 
 pub(crate) async fn each_page(
     ledger: &Ledger,
     query: Query,
-    report: Reporter<'_, Event>,
     mut visit: impl FnMut(&Page),
 ) -> Result<(), AccessError> {
-    let mut next = Some(first_page(ledger, query.limited(LIMIT_MAX), report).await?);
+    let mut next = Some(first_page(ledger, query.limited(LIMIT_MAX)).await?);
     while let Some(page) = next {
         visit(&page);
         next = ledger.asks().next_page(&page, ledger.trust()?).await?;

@@ -94,7 +94,7 @@ async fn unfinished_under(
     let mut count = 0;
     let mut first_key = None;
     let query = Query::List(Range::of(prefix.clone()), None);
-    each_page(ledger, query, &mut drop, |page| {
+    each_page(ledger, query, |page| {
         for entry in &page.answer.entries {
             let value = entry
                 .version
@@ -127,7 +127,7 @@ pub(crate) async fn writers(
     };
 
     let mut writers = BTreeSet::new();
-    each_page(ledger, query, &mut drop, |page| {
+    each_page(ledger, query, |page| {
         for version in page.answer.entries.iter().flat_map(|entry| &entry.version) {
             writers.extend(version.signers().map(account_of).map(str::to_owned));
         }

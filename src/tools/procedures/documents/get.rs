@@ -102,7 +102,7 @@ pub struct Get<'a> {
 
 impl<'a> Get<'a> {
     /// Reads the document in an entry. It is read only once, so that all steps concern one version.
-    /// `on_page` gets the page that it comes from, whose state may be out of date.
+    /// `on_page` gets the page that it comes from.
     pub async fn of_entry(
         lookup: Lookup<'a>,
         transfer: Transfer<'a>,

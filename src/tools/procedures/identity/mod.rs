@@ -323,7 +323,7 @@ impl<'a> ReplaceIdentity<'a> {
         }
 
         self.reconnect()?;
-        let list = self.ledger.membership(false).await?;
+        let list = self.ledger.last_known_membership(false).await?;
         if let Some(new) = &self.new
             && entry(&list, MemberId::of(&new.public())).is_some()
         {
@@ -360,7 +360,7 @@ impl<'a> ReplaceIdentity<'a> {
     async fn switched(&mut self, announced_at: Option<Height>) -> Result<State, Error> {
         self.reconnect()?;
         let id = MemberId::of(&self.new_key().public());
-        let list = self.ledger.membership(true).await?;
+        let list = self.ledger.last_known_membership(true).await?;
 
         // The audit trail records the inherited key, but not one that a view change has created.
         let is_inherited = |key: &PublicKey| {
@@ -444,7 +444,7 @@ impl Procedure for ReplaceIdentity<'_> {
         }
         if let State::Switched(state) = &mut self.state
             && history.is_waiting_for(&Wait::ConsensusKey)
-            && let Ok(list) = self.ledger.membership(false).await
+            && let Ok(list) = self.ledger.last_known_membership(false).await
             && voting_key(&list, state.id) != state.inherited_key
         {
             state.inherited_key = None;

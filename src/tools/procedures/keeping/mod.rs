@@ -216,7 +216,7 @@ impl<C: Connect> Keeper<C> {
         self.others = None;
         self.load_archives();
 
-        let (ledger, state) = match self.observe(report).await {
+        let (ledger, state) = match self.observe().await {
             Ok(observed) => observed,
             Err(blind) => {
                 self.ledger = None;
@@ -255,7 +255,7 @@ impl<C: Connect> Keeper<C> {
     }
 
     /// Returns the member and its state, which is read again if the ledger has changed.
-    async fn observe(&mut self, report: Reporter<'_, Event>) -> Result<(Ledger, Rc<State>), Blind> {
+    async fn observe(&mut self) -> Result<(Ledger, Rc<State>), Blind> {
         let ledger = match self.ledger.take() {
             Some(ledger) => ledger,
             None => block_in_place(|| self.connect.own_member()).map_err(Blind::Failed)?,
@@ -288,11 +288,6 @@ impl<C: Connect> Keeper<C> {
             let is_current = state.sequence >= tip.sequence;
             self.state_pace
                 .ended(start, is_current.then_some(tip.height));
-
-            if state.is_stale && !self.follows && !state.sealed.is_empty() {
-                let height = state.height;
-                report(Event::Stale { height });
-            }
             self.adopt(state);
         }
 

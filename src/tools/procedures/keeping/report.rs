@@ -1,7 +1,6 @@
 //! What a keeper tells its operator. The texts come from other parties, and must be escaped.
 
 use bytes::Bytes;
-use consortium_committee::Height;
 
 use crate::closing::AccessError;
 
@@ -23,10 +22,6 @@ pub enum Event {
     /// The book of a cancelled closing has been removed.
     Discarded {
         prefix: Bytes,
-    },
-    /// The member's state may be out of date, so later erasures may be unknown.
-    Stale {
-        height: Height,
     },
     /// The member does not respond, so the books were checked only against their own anchors.
     WithoutMember {

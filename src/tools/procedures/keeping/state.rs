@@ -26,7 +26,6 @@ pub(super) struct State {
     pub(super) height: Height,
     /// The number of transactions that the state includes.
     pub(super) sequence: u64,
-    pub(super) is_stale: bool,
     /// The sealed closings, by their content digests.
     pub(super) sealed: BTreeMap<Digest, Closing>,
     pub(super) unfinished: Vec<Closing>,
@@ -46,9 +45,8 @@ impl State {
         let mut state = Self::default();
         let mut heights = BTreeSet::new();
         let query = Query::Closings(Range::of(""));
-        each_page(ledger, query, &mut drop, |page| {
+        each_page(ledger, query, |page| {
             heights.insert((page.height, page.sequence));
-            state.is_stale |= page.stale_for.is_some();
             for closing in &page.answer.closings {
                 if let Some(content) = closing.content {
                     state.sealed.insert(content, closing.clone());
@@ -64,7 +62,7 @@ impl State {
         state.is_writable = is_writable(ledger).await?;
         if state.is_writable {
             let query = Query::ClosingRequests(Range::of(""));
-            each_page(ledger, query, &mut drop, |page| {
+            each_page(ledger, query, |page| {
                 state
                     .requests
                     .extend_from_slice(&page.answer.closing_requests);
@@ -79,7 +77,7 @@ impl State {
             |closing: &Closing| closing.is_forgettable || is_private(&closing.prefix);
         if state.sealed.values().any(needs_spaces) {
             let (newest, _) = heights.last().copied().unwrap_or_default();
-            state.erasures = Erasures::read(ledger, &Bytes::new(), newest, &mut drop).await?;
+            state.erasures = Erasures::read(ledger, &Bytes::new(), newest).await?;
         }
 
         // The key is looked up each time, because it can be replaced while the job runs.

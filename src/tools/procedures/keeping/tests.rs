@@ -74,7 +74,6 @@ async fn keep_with(members: &TestLedger, all: &Ledger, number: usize, archive: &
         Event::Withdrawn { .. } => events.push("withdrawn"),
         Event::Discarded { .. } => events.push("discarded"),
         Event::WithoutMember { .. } => events.push("without member"),
-        Event::Stale { .. } => {}
     };
     while Box::pin(keeper.pass(&mut report)).await {}
 
@@ -93,7 +92,7 @@ async fn submit(members: &TestLedger, number: usize, operation: Operation) -> u1
 async fn closing(members: &TestLedger, prefix: &[u8]) -> Closing {
     let query = Query::Closings(Range::of(prefix.to_vec()));
     let mut found = None;
-    each_page(&members.connect(), query, &mut drop, |page| {
+    each_page(&members.connect(), query, |page| {
         found = page.answer.closings.first().cloned();
     })
     .await

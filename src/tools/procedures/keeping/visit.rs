@@ -429,9 +429,7 @@ impl<C: Connect> Keeper<C> {
         let mut archives = self.other_copies(visit, books);
         archives.extend(self.archives[0].open().ok().flatten());
         let copy = async |members: &Ledger| {
-            let missing = copier
-                .copy_values_from(members, &archives, &mut drop)
-                .await?;
+            let missing = copier.copy_values_from(members, &archives).await?;
             Ok::<_, AccessError>(missing.map_or(0, |missing| missing.count))
         };
         let mut missing = copy(visit.ledger).await.map_err(text)?;
@@ -470,7 +468,7 @@ impl<C: Connect> Keeper<C> {
         let Visit { state, closing, .. } = visit;
         let mut is_unchanged = false;
         let query = Query::Closings(Range::of(closing.prefix.clone()));
-        let read = each_page(visit.ledger, query, &mut drop, |page| {
+        let read = each_page(visit.ledger, query, |page| {
             is_unchanged |= page.answer.closings.iter().any(|current| {
                 current.content == closing.content
                     && state.confirmation(current) == state.confirmation(closing)

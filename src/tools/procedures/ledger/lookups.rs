@@ -1,22 +1,24 @@
 //! Reads what comes without a proof, such as the membership list, by comparing several members.
 //!
-//! A response is accepted if f + 1 members give it. If several members were asked, at least two
-//! must agree, even if f is 0. Members execute a block at slightly different times, so they can
-//! disagree briefly. The request is therefore repeated for a moment if no response is accepted, or
-//! if some member has a newer one.
+//! A member answers only after a quorum has confirmed its state, and a response is accepted if
+//! f + 1 members give it. Members execute a block at slightly different times, so they can disagree
+//! briefly. The request is therefore repeated for a moment if no response is accepted, or if some
+//! member has a newer one.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use consortium_api::{Ballots, Membership, Signers};
-use consortium_client::{Api, AskError};
+use consortium_client::{Api, AskError, not_current};
 use consortium_committee::{Height, Sizes};
 use tokio::time::{Instant, sleep};
 
-use super::{Ledger, Notice, RequestError};
+use super::{Ledger, RequestError};
 
-/// For how long, and at what interval, the members are asked again.
-const AGREED_WITHIN: Duration = Duration::from_secs(1);
+/// For how long the members are asked again if one of them has a newer response.
+const NEWEST_WITHIN: Duration = Duration::from_secs(1);
+/// For how long they are asked again if too few of them agree.
+const AGREED_WITHIN: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(50);
 
 impl Ledger {
@@ -31,6 +33,20 @@ impl Ledger {
             } == *b
         };
         self.agreed(ask, |list| list.height, is_same).await
+    }
+
+    /// Like [`Ledger::membership`], but falls back on the list that the members last knew. It is
+    /// for a procedure that restores a quorum, or whose member has just lost its seat or its key.
+    pub async fn last_known_membership(&self, history: bool) -> Result<Membership, RequestError> {
+        match self.membership(history).await {
+            Err(error) if error.is_not_current() => {}
+            current => return current,
+        }
+
+        let ask = async |api: Api, limit| api.last_known_membership(history, limit).await;
+        let lists = self.responses(self.every(ask).await)?;
+        let newest = self.asks.newest(lists, |list| list.stale.height);
+        Ok(newest.expect("a member must have responded").stale)
     }
 
     /// Like [`Ledger::membership`], for the ballots and the audit trail with their descriptions.
@@ -50,8 +66,8 @@ impl Ledger {
         self.agreed(ask, |list| list.height, is_same).await
     }
 
-    /// Sends the request `ask`, and returns the newest response on which enough members agree. If
-    /// there is none, it reports [`Notice::Unconfirmed`] and returns an unconfirmed response.
+    /// Sends the request `ask`, and returns the newest response on which enough members agree.
+    /// Fails with `not_current` if there is none.
     pub async fn agreed<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError> + Copy,
@@ -61,9 +77,9 @@ impl Ledger {
         let listed = self.apis.len().max(1);
         let genesis = self.genesis.as_ref();
         let founders = genesis.map_or(0, |genesis| genesis.founders.len());
-        let faults = Sizes::of(listed.max(founders)).f.max(1).min(listed - 1);
+        let faults = Sizes::of(listed.max(founders)).f.min(listed - 1);
 
-        let deadline = Instant::now() + AGREED_WITHIN;
+        let start = Instant::now();
         let mut first_newest = None;
         loop {
             let mut answers = self.responses(self.every(ask).await)?;
@@ -80,15 +96,16 @@ impl Ledger {
                     .count()
                     >= faults
             };
-            let is_late = Instant::now() >= deadline;
+            let is_late = start.elapsed() >= NEWEST_WITHIN;
             if let Some(at) = (0..answers.len()).find(is_backed) {
                 if is_late || height(&answers[at]) >= newest || is_same(&answers[0], &answers[at]) {
                     return Ok(answers.swap_remove(at));
                 }
-            } else if is_late {
-                self.notify(Notice::Unconfirmed);
-                let at = Sizes::of(listed).f.min(answers.len() - 1);
-                return Ok(answers.swap_remove(at));
+            } else if start.elapsed() >= AGREED_WITHIN {
+                return Err(self.unserved(not_current(format!(
+                    "the answer has no proof, and fewer than {} members agree on it",
+                    faults + 1
+                ))));
             }
 
             sleep(RETRY).await;

@@ -68,11 +68,16 @@ pub enum RequestError {
     Client(#[from] ClientError),
 }
 
+impl RequestError {
+    /// Returns whether a read has failed because no quorum has confirmed it.
+    pub fn is_not_current(&self) -> bool {
+        matches!(self, Self::Unserved { source, .. } if source.is_not_current())
+    }
+}
+
 /// Something that the user should know about a request that has not failed.
 #[derive(Clone, Debug)]
 pub enum Notice {
-    /// A response has no proof, and too few members confirm it.
-    Unconfirmed,
     /// The client warns of an operation that it is about to sign.
     Warning { text: String },
     /// The ledger has refused the vote of the member in `dir`, and the next member is tried.

@@ -87,7 +87,8 @@ impl Progress {
         let height = members.newest(tips.iter().map(|tip| tip.height), |height| *height);
         let is_at_genesis = tips.len() >= Sizes::of(ledger.apis().len().max(1)).q
             && genesis.is_none_or(|genesis| genesis.successor_of.is_none())
-            && tips.iter().all(|tip| tip.height == Height(0));
+            && tips.iter().all(|tip| tip.height == Height(0))
+            && is_confirmed_at_genesis(ledger).await;
 
         Ok(Self {
             executed: executed.unwrap_or_default(),
@@ -115,4 +116,14 @@ impl Progress {
     fn is_in(&self, found: &impl Proved) -> bool {
         found.header().receipts.size >= self.executed
     }
+}
+
+/// Returns whether a quorum confirms that there is no block. A member's status does not show that,
+/// because the member may have missed all blocks, but it answers no other read without a quorum.
+async fn is_confirmed_at_genesis(ledger: &Ledger) -> bool {
+    let members = ledger.asks();
+    let status = members.ask(|api, limit| async move { api.upgrade(limit).await });
+    Box::pin(status)
+        .await
+        .is_ok_and(|status| status.height == Height(0))
 }

@@ -254,7 +254,7 @@ impl<'a> Rejoin<'a> {
     /// Reads the members and their committee from `ledger`, which must reach other members.
     pub async fn new(ledger: &'a Ledger, dir: &'a Path, options: Options) -> Result<Self, Error> {
         let chain = ledger.chain().await?;
-        let list = ledger.membership(false).await?;
+        let list = ledger.last_known_membership(false).await?;
 
         // Several members are asked, because a single one may be partitioned.
         let statuses = ledger.every(async |api, limit| api.status(limit).await);

@@ -142,7 +142,7 @@ impl<'a> Claim<'a> {
         prepared: Prepared<'a>,
     ) -> Result<Self, Error> {
         let Prepared { dir, plan, old } = prepared;
-        let list = ledger.membership(false).await?;
+        let list = ledger.last_known_membership(false).await?;
         let new = keys::identity(dir)?;
 
         let state = State {

@@ -15,9 +15,9 @@ fn all_clients_behave_alike() {
         .then(rows![
             a_read_takes_no_invented_value,
             a_read_takes_the_newest_response,
-            a_client_with_one_address_reads_without_a_mark,
-            a_repeated_answer_is_marked,
-            answers_without_a_quorum_are_marked,
+            a_client_with_one_address_gets_a_current_answer,
+            a_repeated_answer_is_refused,
+            answers_without_a_quorum_are_refused,
             an_absence_counts_only_if_the_ordered_tree_confirms_it,
             a_closed_key_is_never_taken_for_an_absent_one,
         ]);
@@ -48,12 +48,12 @@ fn a_read_takes_no_invented_value(scene: &mut Scene<'_>) {
 fn a_read_takes_the_newest_response(scene: &mut Scene<'_>) {
     let (key, stale) = (scene.key("fresh"), Liar::stale(&scene.members[0]));
     let (get, history) = (read("get", &key), read("history", &key));
-    for value in ["old", "new"] {
-        scene.run(&format!("submit put {key} {value}"));
-        scene.connect_only_to(stale.url());
-        assert_eq!(scene.ok(&get), "old");
-        assert_eq!(scene.ok(&history), json!(["old"]));
-    }
+    scene.run(&format!("submit put {key} old"));
+    scene.connect_only_to(stale.url());
+    assert_eq!(scene.ok(&get), "old");
+    assert_eq!(scene.ok(&history), json!(["old"]));
+    scene.run(&format!("submit put {key} new"));
+
     // Each read uses a new client, which has not seen the newer block yet.
     scene.connect_first_to(stale.url());
     assert_eq!(scene.ok(&get), "new");
@@ -61,39 +61,39 @@ fn a_read_takes_the_newest_response(scene: &mut Scene<'_>) {
     assert_eq!(scene.ok(&history), json!(["new", "old"]));
 }
 
-/// Reads `key`, and returns whether the client says that the result may be out of date.
+/// Reads `key`, and returns whether that fails because the answer is not current.
 #[track_caller]
-fn is_marked(scene: &mut Scene<'_>, key: &str) -> bool {
+fn is_refused(scene: &mut Scene<'_>, key: &str) -> bool {
     let reply = scene.call(&read("get", key));
-    assert!(reply.get("ok").is_some(), "{reply}");
-    let said = reply["stderr"].as_str().expect("text");
-    said.contains("may be out of date")
+    let is_refused = reply["code"] == "not_current";
+    assert!(is_refused || reply.get("ok").is_some(), "{reply}");
+    is_refused
 }
 
-fn a_client_with_one_address_reads_without_a_mark(scene: &mut Scene<'_>) {
+fn a_client_with_one_address_gets_a_current_answer(scene: &mut Scene<'_>) {
     let key = scene.key("relayed");
     scene.ok(&put(&key, "paid"));
     scene.connect_only_to(scene.members[2].clone());
     assert_eq!(scene.ok(&read("get", &key)), "paid");
     for key in [key, scene.key("never")] {
-        assert!(!is_marked(scene, &key), "{key}");
+        assert!(!is_refused(scene, &key), "{key}");
     }
 }
 
-fn a_repeated_answer_is_marked(scene: &mut Scene<'_>) {
+fn a_repeated_answer_is_refused(scene: &mut Scene<'_>) {
     let key = scene.key("repeated");
     let repeater = Liar::stale(&scene.members[0]);
     scene.ok(&put(&key, "due"));
     for is_stale in [false, true] {
         scene.connect_only_to(repeater.url());
-        assert_eq!(is_marked(scene, &key), is_stale);
+        assert_eq!(is_refused(scene, &key), is_stale);
     }
 
     scene.connect_first_to(repeater.url());
-    assert!(!is_marked(scene, &key));
+    assert!(!is_refused(scene, &key));
 }
 
-fn answers_without_a_quorum_are_marked(scene: &mut Scene<'_>) {
+fn answers_without_a_quorum_are_refused(scene: &mut Scene<'_>) {
     let key = scene.key("unconfirmed");
     scene.ok(&put(&key, "due"));
 
@@ -102,7 +102,7 @@ fn answers_without_a_quorum_are_marked(scene: &mut Scene<'_>) {
     for (listed, is_stale) in [(&[0, 1][..], true), (&[0, 1, 3], true), (&[0, 1, 2], false)] {
         let urls = Vec::from_iter(listed.iter().map(|at| alone[*at].url()));
         scene.connect_within(&urls, 60);
-        assert_eq!(is_marked(scene, &key), is_stale, "{listed:?}");
+        assert_eq!(is_refused(scene, &key), is_stale, "{listed:?}");
     }
 }
 

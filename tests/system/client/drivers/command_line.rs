@@ -101,12 +101,12 @@ impl<'a> CommandLine<'a> {
             "forget" => write(&["forget", key]),
             "get" | "get_forgettable" => Ok(self.document(call, &["get", key])?["value"].take()),
             "history" => {
-                let page = run(&["history", key])?;
+                let page = run(&["history", key, "--partial"])?;
                 let values = items(&page["entries"]).map(|entry| entry["value"].clone());
                 Ok(values.collect())
             }
             "list" => {
-                let page = run(&["list", key])?;
+                let page = run(&["list", key, "--partial"])?;
                 let column = |list: &str, field: &str| {
                     Value::from_iter(items(&page[list]).map(|it| it[field].clone()))
                 };
@@ -114,7 +114,7 @@ impl<'a> CommandLine<'a> {
                 Ok(serde_json::json!({ "keys": keys, "closed": closed }))
             }
             "list_at" => {
-                let page = run(&["list", key, "--at", &call["at"].to_string()])?;
+                let page = run(&["list", key, "--partial", "--at", &call["at"].to_string()])?;
                 let states = items(&page["entries"]).map(|entry| entry["state"].clone());
                 Ok(states.collect())
             }
@@ -247,6 +247,9 @@ impl<'a> CommandLine<'a> {
             Some(EXIT_UNPROVED) => "unproved",
             Some(_) | None => panic!("the program ended with {status}: {message}"),
         };
+        if message.contains(r#""name":"not_current""#) {
+            return Failure::new(kind, message).with_code("not_current");
+        }
         Failure::new(kind, message)
     }
 

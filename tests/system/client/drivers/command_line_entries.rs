@@ -62,7 +62,7 @@ impl CommandLine<'_> {
     }
 
     fn listing(&self, name: &str, call: &Value) -> Result<Value, Failure> {
-        let mut command = self.command(call, &[name, text(&call["key"]), "--reveal"]);
+        let mut command = self.command(call, &[name, text(&call["key"]), "--reveal", "--partial"]);
         command.args(call["at"].as_u64().map(|height| format!("--at={height}")));
         let page = self.run(&mut command)?;
 

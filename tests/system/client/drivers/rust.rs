@@ -3,7 +3,6 @@
 //! A call that mentions `_private/` goes through the `Keyring`, and any other through the `Client`.
 //! The field `keyring` (true or false) overrides that choice.
 
-use std::cell::Cell;
 use std::fs;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -19,7 +18,7 @@ use consortium::client::entries::{Content, Entries};
 use consortium::client::feed::Position;
 use consortium::client::{
     Api, AskError, Client, ClientError, Discovery, HttpTransport, Keystore, Members, Options,
-    PagesFile, StaleReason, TrustRoot, check_proof_file, failed_key_of, printable,
+    PagesFile, TrustRoot, check_proof_file, failed_key_of, printable,
 };
 use consortium_rules::{Revision, RuleSet};
 use futures_util::future::join_all;
@@ -69,11 +68,7 @@ impl Driver for Rust {
         let collect = move |warning: &str| drop(sender.try_send(format!("warning: {warning}\n")));
         connection.client.on_warning(collect);
         let mut reply = reply(self.runtime.block_on(Box::pin(connection.perform(call))));
-        let mut stderr = String::from_iter(warnings.try_iter());
-        if let Some(reason) = connection.stale_reason.take() {
-            stderr += &format!("warning: this answer may be out of date: {reason}\n");
-        }
-        reply["stderr"] = stderr.into();
+        reply["stderr"] = String::from_iter(warnings.try_iter()).into();
         reply
     }
 }
@@ -94,8 +89,6 @@ struct Connection {
     keyring: Keyring,
     keystore: Keystore,
     members: Members,
-    /// The mark of the last `get`, which the other clients report as a warning.
-    stale_reason: Cell<Option<StaleReason>>,
 }
 
 impl Connection {
@@ -117,7 +110,6 @@ impl Connection {
             client,
             keystore,
             members: Members::new(apis, limit),
-            stale_reason: Cell::default(),
         }
     }
 
@@ -174,7 +166,6 @@ impl Connection {
             }
             "get" => {
                 let found = client.get(key).await?;
-                self.stale_reason.set(found.stale_reason);
                 Ok(found.value.as_deref().map(show).into())
             }
             "get_forgettable" => {
@@ -436,6 +427,9 @@ fn result_of(submitted: Submitted) -> Result<String, Failure> {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
+        if error.is_not_current() {
+            return Self::new("failed", &error).with_code("not_current");
+        }
         if let ClientError::Refused { problem } = &error {
             return Self::new("failed", &error).with_code(&problem.code.to_string());
         }
@@ -446,6 +440,9 @@ impl From<ClientError> for Failure {
 
 impl From<AskError> for Failure {
     fn from(error: AskError) -> Self {
+        if error.is_not_current() {
+            return Self::new("failed", &error).with_code("not_current");
+        }
         let is_unproved = matches!(error, AskError::Malformed(_));
         Self::new(if is_unproved { "unproved" } else { "failed" }, error)
     }

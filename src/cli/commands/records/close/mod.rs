@@ -25,7 +25,6 @@ use crate::cli::shared::closing::{listing, subject};
 use crate::cli::shared::effects;
 use crate::cli::shared::membership::application_ballot::{Preview, print_vote};
 use crate::cli::shared::membership::folders;
-use crate::cli::shared::reads::proved;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Meter, Output, say};
@@ -207,7 +206,6 @@ async fn run<'a>(
 
     let mut printer = Printer {
         common,
-        targets,
         prefix,
         is_dry_run,
         companion,
@@ -276,7 +274,6 @@ impl Signers for ChosenSigners<'_> {
 /// Prints the events of a run, and asks before it agrees to the closing.
 struct Printer<'a> {
     common: &'a Common,
-    targets: &'a Targets,
     prefix: Bytes,
     is_dry_run: bool,
     companion: Option<Contents>,
@@ -418,11 +415,6 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
                  after this copy only if it writes to the same archive",
                 dir.display()
             )),
-            Event::Stale {
-                height,
-                age,
-                reason,
-            } => proved::note_stale(self.targets, height, age, reason),
             Event::Voted { name, decision } => {
                 let effect = self.effect.as_deref();
                 self.vote = Some(print_vote(self.common, name, decision, effect));
