@@ -7,6 +7,7 @@ use clap::Args;
 use consortium_procedures::ledger::Progress;
 use consortium_sheets::Locale;
 use serde::Serialize;
+use serde_json::json;
 use tokio::task::block_in_place;
 
 use crate::api::{self, Encoding, ProblemCode, Value};
@@ -265,7 +266,7 @@ async fn complete_record(
     {
         record_proof::write(&reader, key, entry.version, Disclose::Fields(&[]), path).await?;
     }
-    require_whole(&reader, &entry, args.partial)?;
+    require_whole(common, &reader, &entry, args.partial)?;
 
     let whole = entry.value().map_err(|error| reader.failure(error))?;
     let (text, encoding) = whole.map(|bytes| Encoding::write(bytes)).unzip();
@@ -288,8 +289,21 @@ async fn complete_record(
 
 /// Says which fields of `entry` are hidden. Fails if it is in breach, or if it lacks a field that
 /// is meant for the reader. The fields of other companies are not part of the reader's answer.
-fn require_whole(reader: &EntryReader<'_>, entry: &Entry, partial: Partial) -> Result<(), Failure> {
-    reader.remarks_on(entry).report(&entry.key)?;
+fn require_whole(
+    common: &Common,
+    reader: &EntryReader<'_>,
+    entry: &Entry,
+    partial: Partial,
+) -> Result<(), Failure> {
+    let remarks = reader.remarks_on(entry);
+    let output = Output::new(common);
+    if entry.breach.is_some() && output.is_json() {
+        // This document has no `value`, but what a correction needs.
+        let mut document = json!({"key": Encoding::write(&entry.key).0, "state": "breach"});
+        remarks.add_to_json(&mut document);
+        output.document(&document, |_| String::new())?;
+    }
+    remarks.report(&entry.key)?;
 
     for field in &entry.hidden_fields {
         let gap = Gap::of_field(field.reason);
@@ -446,7 +460,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     }
 
     if let Some(opened) = opened {
-        require_whole(&reader, opened, args.partial)?;
+        require_whole(common, &reader, opened, args.partial)?;
     }
 
     let entry = page.answer.entries.first();
@@ -502,7 +516,7 @@ async fn get_private(
         source.write_proof(path, &page.proof).await?;
     }
     if let Some(opened) = pages.page_entries().first() {
-        require_whole(&reader, opened, args.partial)?;
+        require_whole(common, &reader, opened, args.partial)?;
     }
     if is_confidential && args.proof.is_some() {
         say(

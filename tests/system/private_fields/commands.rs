@@ -150,20 +150,23 @@ fn a_breach_is_marked(shell: &Shell) {
     let rule = "only small invoices are paid";
     let failure = format!("record_in_breach: {rule}");
     let mut printed = String::new();
-    for options in ["", "-o json", "--partial", "--at 2999-01-01"] {
+    for options in ["", "--partial", "--at 2999-01-01"] {
         printed += &shell.fails(&format!("get invoices/3 --as bob {options}"), 4, &failure);
     }
 
     printed += &shell.says("list invoices/3 --as bob", 0, &["(BREACH)", rule]);
-    for format in ["json", "csv", "csv --fields"] {
+    for format in ["csv", "csv --fields"] {
         let list = format!("list invoices/3 --as bob -o {format}");
         printed += &shell.fails(&list, 1, "incomplete: in breach");
     }
     assert_lacks(&printed, &["6543.21", "seller"]);
 
-    let listed = &shell.json("list invoices/3 --as bob --partial", 0)["entries"][0];
-    assert_eq!(listed["state"], "breach");
-    assert_eq!(listed["breach"]["version"], 2);
+    let listed = shell.json("list invoices/3 --as bob", 1)["entries"][0].take();
+    for entry in [listed, shell.json("get invoices/3 --as bob", 4)] {
+        assert_eq!(entry["state"], "breach");
+        assert!(entry["value"].is_null(), "{entry}");
+        assert_eq!(entry["breach"]["version"], 2);
+    }
     shell.run("get invoices/3 --as carol", 0);
 }
 

@@ -63,8 +63,14 @@ async fn unfinished_referrers(
     let mut found = None;
     let mut listing = entries.list(&source.prefix).await?;
     while let Some(entry) = listing.next().await? {
-        let Content::Value(json) = &entry.content else {
-            continue;
+        // A record in breach may still need the one that it refers to for its correction.
+        let disputed = entry
+            .breach
+            .as_ref()
+            .and_then(|breach| breach.disputed.as_ref());
+        let json = match (&entry.content, disputed) {
+            (Content::Value(json), _) | (_, Some(json)) => json,
+            (_, None) => continue,
         };
         let record: Value = serde_json::from_slice(json).unwrap_or_default();
         let mut keys = references
