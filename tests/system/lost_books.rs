@@ -40,7 +40,8 @@ fn a_lost_book_fails_the_verification_and_one_that_is_kept_elsewhere_is_listed()
             fs::remove_dir_all(values).expect("removed");
         }
     }
-    let report = place.json(&words(&verify("moved")));
+    place.fails(&words(&verify("moved")), 1, "incomplete: lacks 1");
+    let report = place.json(&words(&format!("{} --partial", verify("moved"))));
     assert_eq!(report["absent_books"][0]["prefix"], "i/26/");
     assert_eq!(
         report["absent_books"][0]["keepers"][0]["member"],

@@ -46,6 +46,9 @@ pub(crate) struct RestoreArgs {
     /// --founder it also becomes the only founder.
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
+    /// Restore even if the source lacks forgettable values, which are then lost.
+    #[arg(long)]
+    allow_missing_values: bool,
 }
 
 /// Returns advice for a source that fails verification.
@@ -248,6 +251,7 @@ fn successor(
         },
         name: args.name.as_ref().unwrap_or(&old.name),
         out: &out,
+        allows_missing_values: args.allow_missing_values,
         show: terminal::bytes,
     };
     let verify = || -> Result<_, Failure> {
@@ -335,8 +339,7 @@ fn note_values(source: StoredLedger<'_>, folder: &Path, Carried { written, lacki
     }
     if lacking > 0 {
         say(format!(
-            "warning: {source} lacks the contents of {lacking} forgettable values. Another \
-             surviving member may have them"
+            "warning: {source} lacks the contents of {lacking} forgettable values"
         ));
     }
 }
@@ -344,6 +347,11 @@ fn note_values(source: StoredLedger<'_>, folder: &Path, Carried { written, lacki
 fn explain(error: Error<Failure>, source: StoredLedger<'_>) -> Failure {
     match error {
         Error::Unverified(failure) => failure,
+        Error::MissingValues { .. } => Failure::refused(
+            ErrorName::Incomplete,
+            format!("no genesis file was written, because {source} lacks forgettable values"),
+            "restore from a member or an archive that has them, or add --allow-missing-values",
+        ),
         Error::Running => Failure::refused(
             ErrorName::MemberRunning,
             format!("a member is still running in {source}"),

@@ -21,6 +21,7 @@ use clap::Args;
 use consortium_datadir::member_dir::read_genesis;
 
 use crate::blocks::{Genesis, Predecessor, time};
+use crate::cli::shared::reads::gaps::Partial;
 use crate::cli::shared::verification::proof::of_proof;
 use crate::cli::shared::verification::stamps::StampOptions;
 use crate::cli::shared::verification::stored::{self, StoredLedger};
@@ -90,10 +91,24 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
 
     report.add_error_probability(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
-    let verdict = report.verdict().and_then(|()| report.require_success());
+    let verdict = report
+        .verdict()
+        .and_then(|()| report.require_success())
+        .and_then(|()| require_values(&report, args.partial));
     report.ok = verdict.is_ok();
     Output::new(common).document(&report, Report::table)?;
     verdict
+}
+
+/// Fails if an archive lacks forgettable values, because it then cannot replace another copy.
+fn require_values(report: &Report, partial: Partial) -> Result<(), Failure> {
+    let Some(count) = report.missing_values else {
+        return Ok(());
+    };
+    partial.require(
+        format!("the archive lacks {count} of the forgettable values that have not been erased"),
+        "If a member has them, run `consortium archive` there to add them. ",
+    )
 }
 
 /// Verifies the blocks and the closed books in an archive, which may have only one of the two.
@@ -111,12 +126,6 @@ fn of_archive(
         StoredLedger::Archive { url, genesis_file }.verify(common, genesis)?
     };
 
-    if let Some(count) = report.missing_values {
-        say(format!(
-            "warning: the archive lacks {count} of the forgettable values that have not been \
-             erased. If a member has them, run `archive` there to add them"
-        ));
-    }
     if books.missing_values > 0 {
         *report.missing_values.get_or_insert(0) += books.missing_values;
     }
@@ -293,6 +302,8 @@ pub(crate) struct VerifyArgs {
         conflicts_with = "predecessor_dir"
     )]
     pub(crate) predecessor_archive: Option<String>,
+    #[command(flatten)]
+    partial: Partial,
     #[command(flatten)]
     pub(crate) stamps: StampOptions,
 }

@@ -75,6 +75,8 @@ pub struct Request<'a> {
     pub name: &'a str,
     /// The path of the new genesis file. The other files are written beside it.
     pub out: &'a Path,
+    /// Whether the successor may lack forgettable values that the source does not have.
+    pub allows_missing_values: bool,
     /// Formats a key prefix in the description of a [`Loss`].
     pub show: fn(&[u8]) -> String,
 }
@@ -183,6 +185,8 @@ pub enum Error<E> {
     Running,
     #[error("{}: {}", .0.file, .0.what)]
     Damaged(Damage),
+    #[error("the source lacks the contents of {count} forgettable values")]
+    MissingValues { count: u64 },
     #[error("founder '{name}' reuses a consensus key of the old ledger")]
     ReusedKey { name: String },
     #[error(transparent)]
@@ -467,7 +471,12 @@ impl<'a, E> Restore<'a, E> {
         let values =
             self.with_origin(|origin| forgettable_successor::carry(origin, self.legacy(), out))?;
         let values = values.map_err(FileError::at(&folder))?;
+        let count = values.lacking;
         report(Event::Copied { folder, values });
+
+        if count > 0 && !self.request.allows_missing_values {
+            return Err(Error::MissingValues { count });
+        }
         Ok(())
     }
 

@@ -209,6 +209,7 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
             founders: Founders::Sole(dir),
             name: "successor",
             out,
+            allows_missing_values: false,
             show: |bytes| bytes.escape_ascii().to_string(),
         };
         Restore::new(request, &verify)
