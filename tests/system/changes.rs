@@ -30,7 +30,7 @@ fn tail_prints_changes_and_says_where_to_continue() {
     assert!(sheet.contains(",delete,a,"), "{sheet}");
     assert!(err(&run(&["tail", "--from", position])).contains("add --changes"));
     let beyond = err(&run(&["tail", "--changes", "--from", "999999"]));
-    assert!(beyond.contains("skips its next changes"), "{beyond}");
+    assert!(beyond.contains("out_of_range"), "{beyond}");
 }
 
 #[test]

@@ -133,6 +133,7 @@ fn a_party_signs_only_after_it_has_the_proposed_bytes() {
     assert_eq!(ledger.read("draft").as_deref(), Some(TEXT));
 
     let accept = format!("agreement accept {id} --as bob");
+    ledger.fails(&accept, 2, "needs_store");
     let save = format!("{accept} --store files --save signed");
     let piece = format!("files/{}/00000000", draft["id"].as_str().expect("an id"));
     let (piece, aside) = (ledger.place.path(&piece), ledger.place.path("aside"));

@@ -9,9 +9,8 @@ use consortium_procedures::documents::acceptance::{self, Check};
 use crate::application::records::Agreement;
 use crate::cli::shared::document_report::{explain, printer};
 use crate::cli::shared::writer::Writer;
-use crate::cli::shell::failure::Failure;
+use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
-use crate::cli::shell::output::warn;
 
 /// The options of `agreement accept` that concern documents.
 #[derive(Debug, Args)]
@@ -48,15 +47,24 @@ impl DocumentCheck {
             save: self.save.as_deref(),
         };
         let mut print = printer(common);
+        let mut is_unchecked = false;
         let report = |event| {
             if matches!(event, Event::NotChecked) {
-                warn("the agreement has a document, which --store or --file would check");
+                is_unchecked = true;
             } else {
                 print(event);
             }
         };
 
         let checked = acceptance::check(&writer.entries, agreement, check, report).await;
-        checked.map_err(|error| explain(writer, error))
+        checked.map_err(|error| explain(writer, error))?;
+        if is_unchecked {
+            return Err(Failure::usage(
+                ErrorName::NeedsStore,
+                "nothing was signed, because the agreement has a document that was not checked",
+                "check it with --store URL or --file FILE, or add --skip-documents",
+            ));
+        }
+        Ok(())
     }
 }

@@ -204,7 +204,7 @@ pub(crate) async fn warn(
         }
     }
 
-    warnings::of_divisions(rules);
+    warnings::refuse_divisions(rules)?;
     if own.hides_values() {
         warnings::of_hidden_values(rules);
     }

@@ -279,26 +279,18 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
     let genesis = targets.need_genesis()?;
 
     let (from, end) = match (args.from, args.follow) {
-        (Some(from), true) => {
-            // If no member responds, the command still waits for one to start.
-            if let Ok(reached) = args.reach(&targets).await {
-                warn_of_skipping(from.sequence(), reached.kept.end);
-            }
-            (from, None)
-        }
-        (None, true) => (args.reach(&targets).await?.kept.end.into(), None),
-        (from, false) => {
+        // If no quorum responds, the command still waits for one.
+        (Some(from), true) => (from, reach(&targets).await.ok().map(|reach| reach.kept.end)),
+        (from, _) => {
             let kept = args.reach(&targets).await?.kept;
-            if from.is_none() && kept.start > 0 {
+            if from.is_none() && !args.follow && kept.start > 0 {
                 say(format!(
                     "note: the first {} transactions are pruned",
                     kept.start
                 ));
             }
-            if let Some(from) = from {
-                warn_of_skipping(from.sequence(), kept.end);
-            }
-            (from.unwrap_or(kept.start.into()), Some(kept.end))
+            let start = if args.follow { kept.end } else { kept.start };
+            (from.unwrap_or(start.into()), Some(kept.end))
         }
     };
 
@@ -315,6 +307,17 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
         follower = follower.reveal();
     }
 
+    if let Some(end) = end.filter(|end| from.sequence() > *end) {
+        return Err(Failure::usage(
+            ErrorName::OutOfRange,
+            format!(
+                "the ledger has only {end} transactions, so --from would skip its next changes"
+            ),
+            format!("check that position, or use --from {end} to start at the next change"),
+        ));
+    }
+
+    let end = end.filter(|_| !args.follow);
     changes::print(&targets, follower, end, Output::new(common), args.separator).await
 }
 
@@ -461,17 +464,6 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
         "note: the ledger has {end} transactions, so the transaction with sequence number {from} \
          does not exist yet. {what}"
     )
-}
-
-/// Warns if the feed starts after the ledger's next transaction. That is not an error, because the
-/// position may come from a member that is ahead.
-fn warn_of_skipping(from: u64, end: u64) {
-    if from > end {
-        say(format!(
-            "warning: the ledger has only {end} transactions, so --from skips its next changes \
-             until sequence number {from}. Check that position"
-        ));
-    }
 }
 
 /// Returns the last [`LAST`] matching events in the sequence range `kept`, reading no event twice.

@@ -10,6 +10,7 @@ use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, RuleSet};
 
 use crate::application::records::{self, Who};
+use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
 
@@ -28,7 +29,9 @@ impl Access<'_> {
 
 /// Prints the warnings that need no ledger. `is_hidden` says whether the values are hidden.
 pub(crate) fn offline(rules: &RuleSet, is_hidden: bool) {
-    of_divisions(rules);
+    for rule in rules.rules().iter().filter(|rule| rule.divides_amount()) {
+        say(format!("warning: {}", warnings::division(rule)));
+    }
     if is_hidden {
         of_hidden_values(rules);
     }
@@ -43,11 +46,17 @@ pub(crate) fn offline(rules: &RuleSet, is_hidden: bool) {
     }
 }
 
-/// Prints a warning for each rule that would silently drop the cents of an amount such as `13.00`.
-pub(crate) fn of_divisions(rules: &RuleSet) {
-    for rule in rules.rules().iter().filter(|rule| rule.divides_amount()) {
-        say(format!("warning: {}", warnings::division(rule)));
-    }
+/// Fails if a rule would silently drop the cents of an amount such as `13.00`.
+pub(crate) fn refuse_divisions(rules: &RuleSet) -> Result<(), Failure> {
+    let Some(rule) = rules.rules().iter().find(|rule| rule.divides_amount()) else {
+        return Ok(());
+    };
+    let what = warnings::division(rule);
+    Err(Failure::usage(
+        ErrorName::InvalidRules,
+        what,
+        "correct the rule",
+    ))
 }
 
 /// Prints a warning for each rule that cannot work in a space whose values are hidden.
