@@ -8,7 +8,7 @@ use consortium::client::api::Wait;
 use consortium::client::entries::{Change, Error, Hidden};
 use serde_json::{Value, json};
 
-use super::companies::{Companies, Company, RULEBOOK, assert_refused, invoice, total_and_terms};
+use super::companies::{Companies, Company, assert_refused, invoice, total_and_terms};
 
 /// Returns a transaction that gives `key` this `part` from alice to bob, without any check.
 pub(super) fn unchecked(key: &str, number: u8, status: &str, part: Value) -> Transaction {
