@@ -128,6 +128,15 @@ class Outcome:
     def json(self) -> Any:
         return json.loads(self.succeeded().output)
 
+    def listing(self) -> Any:
+        """Returns a listing that may lack values, because the model says which it should have.
+
+        The option `--partial` would also do that, but the previous release lacks it.
+        """
+        if self.status == 1 and '"name":"incomplete"' in self.messages:
+            return json.loads(self.output)
+        return self.json()
+
     def failed_with(self, *reasons: str) -> None:
         is_expected = self.status == 1 and any(it in self.messages for it in reasons)
         require(is_expected, f"expected a rejection with one of {reasons}, but {self}")

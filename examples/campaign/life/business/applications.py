@@ -72,7 +72,7 @@ class Feed(Service):
         return [self.machine.program, "tail", *options, *self.key.options()]
 
     def _load(self) -> None:
-        listing = self.key.run("list", "").json()
+        listing = self.key.run("list", "").listing()
         self.copy, self._loaded = readable_entries(listing), listing["sequence"]
         self._loaded_height = listing["height"]
 

@@ -83,7 +83,7 @@ class Archive(Feature):
         life, reader = self.life, self.life.pick().billing
         self.await_height(self._height)
         options = ["--archive", self.url, "--genesis", "genesis.json", "--key", "billing"]
-        found = readable_entries(reader.machine.consortium("list", "", *options).json())
+        found = readable_entries(reader.machine.consortium("list", "", *options).listing())
         require_equal(f"as {reader.name} reads the archive", found, life.model.visible_to(reader))
 
     def audit(self) -> None:

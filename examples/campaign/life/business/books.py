@@ -33,8 +33,8 @@ class Period:
     entries: dict[str, Any] = field(default_factory=dict)
 
 
-def with_values(listing: Outcome) -> dict[str, Any]:
-    return {it["key"]: it for it in listing.json()["entries"] if it["state"] == "present"}
+def with_values(outcome: Outcome) -> dict[str, Any]:
+    return {it["key"]: it for it in outcome.listing()["entries"] if it["state"] == "present"}
 
 
 class Books(Feature):
@@ -113,7 +113,6 @@ class Books(Feature):
         subject = f"{keeper.name}'s copy of {period.prefix}"
         archive = self._confirmed_archive(period, keeper)
         listing = self._read(archive, reader, "list", period.prefix, "--reveal")
-        require(listing.status == 0, f"{subject} cannot be read: {listing}")
         found = with_values(listing)
 
         # Private fields need the rulebook and their parts, which lie outside the book.

@@ -30,7 +30,7 @@ class Delivery(Service):
         return [self.company.program, "deliver", "erp", *options, "--", "cat"]
 
     def _load(self) -> None:
-        listing = self.company.billing.run("list", self.prefix).json()
+        listing = self.company.billing.run("list", self.prefix).listing()
         self.copy, self._loaded = readable_entries(listing), listing["sequence"]
 
     def start_over(self) -> None:

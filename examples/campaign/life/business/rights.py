@@ -12,7 +12,7 @@ class Rights(Feature):
     def check(self) -> None:
         life = self.life
         for key in life.all_keys():
-            found = readable_entries(key.run("list", "").json())
+            found = readable_entries(key.run("list", "").listing())
             require_equal(f"as {key.name} reads it", found, life.model.visible_to(key))
         for company in life.companies:
             self._check_tokens(company)
@@ -53,6 +53,6 @@ class Rights(Feature):
         # A successor has never seen the key, and rightly treats it as a stranger.
         if (key.machine.dir / "genesis.json").read_bytes() == self.life.genesis.read_bytes():
             require("client admit" not in write.messages, f"the advice does not fit: {write}")
-        readable = readable_entries(run("list", "_private/", *options).json())
+        readable = readable_entries(run("list", "_private/", *options).listing())
         leaked = [name for name, it in readable.items() if it.value not in key.known]
         require(not leaked, f"a retired key of {former.name} decrypts {leaked}")

@@ -195,7 +195,7 @@ class Sales(Feature):
         self._retired_checked = len(life.model.retired)
 
     def _check_listing(self, reader: Key) -> None:
-        entries = reader.run("list", SALES, "--reveal").json()["entries"]
+        entries = reader.run("list", SALES, "--reveal").listing()["entries"]
         closed = tuple(it.prefix for it in self._closed)
         found = {it["key"]: it for it in entries if not it["key"].startswith(closed)}
         require(set(found) == {it.key for it in self._sales}, f"{reader.name} lists {set(found)}")
@@ -203,7 +203,7 @@ class Sales(Feature):
             self._compare(found[sale.key], sale.versions[-1], reader)
 
     def _check_history(self, sale: Sale, reader: Key) -> None:
-        entries = reader.run("history", sale.key, "--reveal").json()["entries"]
+        entries = reader.run("history", sale.key, "--reveal").listing()["entries"]
         require(len(entries) == len(sale.versions), f"{sale.key} has the versions {entries}")
         for entry, version in zip(reversed(entries), sale.versions, strict=True):
             self._compare(entry, version, reader)
