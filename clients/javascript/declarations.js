@@ -20,6 +20,8 @@ const RULEBOOK_PARTIES = bytes("_tables/rulebook,agreed");
 const AGE_MS_MAX = 1000;
 const PAGE_ENTRIES = 100;
 const SHARED_TABLES = /^(_private\/[^/]+\/)?_tables\//;
+/** The spaces that hold the encrypted pieces of documents, and so have no fields. */
+const DOCUMENTS = /^[^/]*\/_documents\//;
 
 /** What the ledger allows a writer to send. */
 export class Declarations {
@@ -87,7 +89,7 @@ export class Declarations {
 
   /**
    * Returns why the plain `value` must not be written to `key` or compared with it, or null.
-   * @param {Uint8Array} key @param {Uint8Array} value @param {{forgettable: boolean} | null} space
+   * @param {Uint8Array} key @param {Uint8Array} value @param {object | null} space
    */
   refusal(key, value, space) {
     // A proposal must not block a space that has been created since.
@@ -104,7 +106,8 @@ export class Declarations {
     if (fields.length === 0) {
       // Such a space would publish a private record that gets this key by mistake.
       const declared = this.inEffect.flatMap((other) => other.fields);
-      if (space.forgettable || declared.every(({ name }) => name !== PARTS_FIELD)) return null;
+      const isForDocuments = DOCUMENTS.test(new TextDecoder().decode(key));
+      if (isForDocuments || declared.every(({ name }) => name !== PARTS_FIELD)) return null;
       const why = "its space declares no fields, although the rulebook has private ones";
       return undeclared(key, why, "Correct the key, or declare the fields of its space.");
     }

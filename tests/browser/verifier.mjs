@@ -60,6 +60,7 @@ rules.small = 'new.amount < get("invoices/" + new.invoice).total'
 [spaces.people]
 owner = "alice"
 forgettable = true
+fields = { name = "text", size = "integer", sha256 = "text" }
 
 [spaces.deals]
 owner = "alice"

@@ -24,6 +24,8 @@ RULEBOOK_PARTIES = b"_tables/rulebook,agreed"
 """A short entry that exists if a rulebook of any edition is in effect."""
 AGE_SECONDS_MAX = 1
 SHARED_TABLES = re.compile(rb"(_private/[^/]+/)?_tables/")
+DOCUMENTS = re.compile(rb"[^/]*/_documents/")
+"""The spaces that hold the encrypted pieces of documents, and so have no fields."""
 
 Fields = dict[str, "Fields"]
 """The fields of an object, each with those inside it. A simple value has none."""
@@ -62,9 +64,7 @@ class Declarations:
                 return fields
         return None
 
-    def refusal(
-        self, key: bytes, value: bytes, *, has_space: bool, is_forgettable: bool
-    ) -> Refused | None:
+    def refusal(self, key: bytes, value: bytes, *, has_space: bool) -> Refused | None:
         """Returns why the plain `value` must not be written to `key` or compared with it."""
         if self.in_effect is None:
             # A proposal must not block a space that has been created since.
@@ -82,7 +82,8 @@ class Declarations:
         if not fields:
             # Such a space would publish a private record that gets this key by mistake.
             declared = self.in_effect.values()
-            if is_forgettable or all(private_fields.PARTS_FIELD not in other for other in declared):
+            has_private_fields = any(private_fields.PARTS_FIELD in other for other in declared)
+            if DOCUMENTS.match(key) or not has_private_fields:
                 return None
             why = "its space declares no fields, although the rulebook has private ones"
             return undeclared(key, why, "correct the key, or declare the fields of its space")

@@ -290,10 +290,7 @@ class Guard:
             return None
 
         declarations = self._declarations
-        is_forgettable = bool(space and space.forgettable)
-        refusal = declarations.refusal(
-            key, value, has_space=space is not None, is_forgettable=is_forgettable
-        )
+        refusal = declarations.refusal(key, value, has_space=space is not None)
         if refusal or space or declarations.in_effect is not None or self._is_scratch_pad:
             return refusal
         return undeclared(key, "it lies in no space", "correct the key, or create its space")

@@ -14,9 +14,10 @@ pub(crate) fn uses_key_name(node: &Node) -> bool {
     is_key(node) || !is_lookup && node.children().iter().any(uses_key_name)
 }
 
-/// Returns whether the expression divides something that it has read from a value.
+/// Returns whether an operand of `/` outside `round` has been read from a value.
 pub(crate) fn divides_amount(node: &Node) -> bool {
-    let is_division = matches!(node, Node::Binary(Binary::Divide, parts) if is_amount(&parts[0]));
+    let is_division =
+        matches!(node, Node::Binary(Binary::Divide, parts) if parts.iter().any(is_amount));
     is_division || node.children().iter().any(divides_amount)
 }
 

@@ -84,7 +84,8 @@ impl Rule {
         self.root.mentions(&[Input::Height])
     }
 
-    /// Returns whether the rule divides a stored number without converting it to an integer first.
+    /// Returns whether the rule drops the remainder of a division with a stored number, although
+    /// its author has not converted that number to an integer.
     pub fn divides_amount(&self) -> bool {
         divides_amount(&self.root)
     }

@@ -13,13 +13,14 @@ pub struct Protection {
     pub hides_values: bool,
 }
 
+/// The rest of a sentence about a rule or a formula for which [`Rule::divides_amount`] holds.
+pub const DROPS_REMAINDER: &str = "divides with / alone, which drops the remainder even for 13.00 / 2. \
+    Write round(a / b, 2) for a quotient with two decimal places, or int(a) / int(b) if the \
+    remainder is to be dropped";
+
 /// Returns the warning for a rule that would silently drop the cents of an amount such as `13.00`.
 pub fn division(rule: &Rule) -> String {
-    format!(
-        "rule \"{}\" divides a value, which drops the remainder even for 13.00 / 2, and fails for \
-         12.50. Multiply instead, or write int(x) / 2 if you mean that",
-        rule.message()
-    )
+    format!("rule \"{}\" {DROPS_REMAINDER}", rule.message())
 }
 
 /// Returns the warning for a rule that reads the values of its space, although they are hidden.

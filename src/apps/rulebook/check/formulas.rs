@@ -1,4 +1,7 @@
-//! Warns of computed fields whose readers or decimal places are probably not what is intended.
+//! Refuses a formula that drops a remainder, and warns of computed fields whose readers or decimal
+//! places are probably not what is intended.
+
+use consortium_rules::warnings::DROPS_REMAINDER;
 
 use super::tokens::{is_number, is_word, tokens};
 use super::{Finding, Report};
@@ -15,6 +18,15 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     for formula in &space.formulas {
         let field = space.field(&formula.field);
         let field = field.expect("a formula must have a field");
+        if let Some(value) = &formula.value
+            && value.compiled.rules()[0].divides_amount()
+        {
+            let problem = format!("the formula of {} {DROPS_REMAINDER}", field.name);
+            let problem = Finding::new(space, space.line, &problem);
+            report.problems.push(problem);
+            continue;
+        }
+
         let warnings = [
             other_readers(book, field, formula),
             missing_round(book, field, formula),

@@ -17,6 +17,8 @@ mod types;
 
 use std::fmt;
 
+use consortium_confidential::PRIVATE;
+
 use crate::book::{Edition, Rulebook};
 use crate::space::Space;
 
@@ -88,7 +90,7 @@ impl Rulebook {
             return refusals;
         }
         for space in &self.spaces {
-            if space.is_enforced() && space.fields.is_empty() {
+            if !space.prefix.starts_with(PRIVATE.as_bytes()) && space.fields.is_empty() {
                 let message = format!(
                     "the space {} has no fields, so it would publish a private record that gets \
                      one of its keys by mistake. Declare its fields",

@@ -43,6 +43,9 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         if has_private_key(book, space, term) {
             notes.mistakes.push(PRIVATE_KEY.into());
         }
+        if rule.divides_amount() {
+            notes.mistakes.push(warnings::DROPS_REMAINDER.into());
+        }
         notes.doubts.extend(signer_doubts(book, &signers));
         let simplified = simplify(space, rule);
         let mistakes = simplified.iter().flat_map(|found| &found.mistakes);
@@ -157,9 +160,6 @@ fn read_warnings(book: &Rulebook, space: &Space, rule: &Rule, reads: &[&Read]) -
 
 fn other_warnings(space: &Space, rule: &Rule) -> Vec<String> {
     let mut found = Vec::new();
-    if rule.divides_amount() {
-        found.push(warnings::division(rule));
-    }
     if rule.uses_contents() && !space.is_enforced() {
         found.push(warnings::hidden_contents(rule));
     }

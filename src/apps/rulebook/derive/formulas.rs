@@ -175,12 +175,6 @@ impl<'a> Names<'a> {
         };
 
         let value = PrivateRule::of_formula(space, &field.name, &expanded.text)?;
-        if value.compiled.rules()[0].divides_amount() {
-            return Err(
-                "/ alone drops the remainder: divide in round, as in round(a / b, 2)".into(),
-            );
-        }
-
         formula.has_lasting_lookups = expanded.inputs.iter().all(|input| {
             let other = self.space(&input.space);
             input.via.is_empty() || other.keeps(&input.name) && !other.is_deletable

@@ -126,6 +126,31 @@ fn a_calculation_that_can_succeed_is_not_reported() {
 }
 
 #[test]
+fn a_division_that_drops_its_remainder_unasked_is_read_but_refused() {
+    let total = "totals.all.sum = 'lines.n'\n\
+                 [spaces.lines]\nowner = 'alice'\nfields = { s.refers_to = 's', n = 'integer' }";
+    let in_rule = |term: &str| format!("rules.r = '{term} < 9'\n{total}");
+    let in_formula =
+        |term: &str| format!("fields.x = {{ type = 'decimal', computed = '{term}' }}\n{total}");
+
+    for (text, is_refused) in [
+        (in_rule("new.n / 2"), true),
+        (in_rule("100 / n"), true),
+        (in_rule("all / 2"), true),
+        (in_rule("round(n / 2, 2)"), false),
+        (in_rule("int(n) / int(2)"), false),
+        (in_formula("n / 2"), true),
+        (in_formula("100 / n"), true),
+        (in_formula("round(100 / n, 2)"), false),
+    ] {
+        let problems = check(&format!("fields.n = 'integer'\n{text}")).problems;
+        let is_named = |found: &Finding| found.message.contains("round(a / b, 2)");
+        assert!(problems.iter().all(is_named), "{text}: {problems:?}");
+        assert_eq!(!problems.is_empty(), is_refused, "{text}");
+    }
+}
+
+#[test]
 fn edition_1_and_a_space_without_fields_beside_a_private_field_are_read_but_refused() {
     let private = "fields.total = { type = 'decimal', readers = ['alice'] }";
     let with_notes = |rest: &str| {
@@ -140,8 +165,11 @@ fn edition_1_and_a_space_without_fields_beside_a_private_field_are_read_but_refu
     ] {
         assert_finds(&parse(&text).check().problems, 1, "edition = 2");
     }
-    assert_finds(&checked(&with_notes("")).problems, 4, "notes has no fields");
-    for rest in ["fields.text = 'text'", "readers = []", "forgettable = true"] {
+    for rest in ["", "forgettable = true"] {
+        let problems = checked(&with_notes(rest)).problems;
+        assert_finds(&problems, 4, "notes has no fields");
+    }
+    for rest in ["fields.scan = 'document'", "readers = []"] {
         assert_eq!(checked(&with_notes(rest)).problems, [], "{rest}");
     }
 }
@@ -159,7 +187,6 @@ fn a_doubtful_rule_gets_a_warning_and_a_proper_one_gets_none() {
         (FIELDS, "old == null || old.status != 'payed'", "'paid'?"),
         (FIELDS, "new.due < '31.12.2027'", "not a date"),
         (FIELDS, "old == null || !has(old.m) || old.m > 0", "'m'"),
-        (FIELDS, "new.n / 2 > 1", "drops the remainder"),
         ("", "signed('bob')", "nowhere else"),
         ("", "signed('alice') || signed('')", "nobody can be"),
         ("", "get('open/1') != null", "everybody may write"),

@@ -171,7 +171,6 @@ fn a_definition_that_cannot_work_or_would_leak_is_refused() {
         (computed("order.prize"), "did you mean 'price'?"),
         (computed("order.note"), "erasable"),
         (computed("now"), "cannot use now"),
-        (computed("order.price / 3"), "divide in round"),
         (
             computed("s.s.s.s.s.x") + "\nfields.s.refers_to = 's'",
             "at most four references",

@@ -299,8 +299,9 @@ fn dividing_a_stored_number_is_noticed() {
     for (source, expected) in [
         ("new.vat == new.net * 19 / 100", true),
         ("new.all(l, l.cents / 2 > 0)", true),
+        ("8 / new.n > 2", true),
         (
-            "int(new.n) / 2 + size(new) / 2 + now / 60 > 8 / new.n",
+            "int(new.n) / 2 + size(new) / 2 + now / 60 > 8 / int(new.n)",
             false,
         ),
     ] {

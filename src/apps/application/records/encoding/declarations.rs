@@ -54,6 +54,12 @@ pub fn is_for_programs(key: &[u8]) -> bool {
     is_reserved(key) || is_private_table(key) || is_for_fields(key)
 }
 
+/// Returns whether `key` lies under `OWNER/_documents/`. The spaces there have no fields, because
+/// they hold the encrypted pieces of documents.
+fn is_for_documents(key: &[u8]) -> bool {
+    key.split(|byte| *byte == b'/').nth(1) == Some(b"_documents")
+}
+
 /// Why a value must not be sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -161,11 +167,12 @@ impl Declarations {
         self.space_of(key).is_some() || is_for_programs(key)
     }
 
-    /// Returns whether the space of `key`, unless it is forgettable, would publish a private record
-    /// that gets this key by mistake.
+    /// Returns whether the space of `key` would show all members a private record that gets this
+    /// key by mistake. A forgettable space does so too, until the value is erased.
     pub(crate) fn would_publish_records(&self, key: &[u8]) -> bool {
         self.fields_of(key).is_some_and(<[String]>::is_empty)
             && !key.starts_with(PRIVATE.as_bytes())
+            && !is_for_documents(key)
             && self.spaces.iter().any(Declaration::has_private_fields)
     }
 
@@ -323,7 +330,7 @@ impl Admission {
             if !is_placed || !declarations.covers(key) {
                 return Err(Undeclared::Space);
             }
-            if placement == Placement::InSpace && declarations.would_publish_records(key) {
+            if declarations.would_publish_records(key) {
                 return Err(Undeclared::NoFields);
             }
             return declarations.check_fields(key, value);

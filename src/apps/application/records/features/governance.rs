@@ -186,12 +186,9 @@ fn check_declares_fields(proposal: &RulebookProposal) -> Result<(), Outcome> {
         return Err(refused(Code::BadRules, "a rulebook must have edition 2"));
     };
 
-    let mut lasting = proposal
-        .spaces
-        .iter()
-        .filter(|space| !space.settings.is_forgettable);
-    if lasting.any(|space| declarations.would_publish_records(&space.prefix)) {
-        let why = "a rulebook with private fields must declare the fields of every ordinary space";
+    let mut spaces = proposal.spaces.iter();
+    if spaces.any(|space| declarations.would_publish_records(&space.prefix)) {
+        let why = "a rulebook with private fields must declare the fields of every public space";
         return Err(refused(Code::BadRules, why));
     }
     Ok(())

@@ -90,6 +90,8 @@ fn a_proposal_must_declare_what_could_publish_a_private_field() {
     let notes = terms("notes/", "alice", &["alice"]);
     let mut people = terms("people/", "alice", &["alice"]);
     people.settings.is_forgettable = true;
+    let mut pieces = terms("alice/_documents/packs/", "alice", &["alice"]);
+    pieces.settings.is_forgettable = true;
 
     let beside_packs = |ledger: &Ledger, fieldless: &SpaceTerms| {
         let spaces = [packs.clone(), fieldless.clone()];
@@ -106,11 +108,13 @@ fn a_proposal_must_declare_what_could_publish_a_private_field() {
     let mut ledger = business();
     let first_edition = ledger.proposal(std::slice::from_ref(&notes));
     assert_eq!(ledger.code("alice", first_edition), "bad_rules");
-    assert_eq!(
-        ledger.code("alice", beside_packs(&ledger, &notes)),
-        "bad_rules"
-    );
-    assert_eq!(ledger.code("alice", beside_packs(&ledger, &people)), "done");
+    for (fieldless, code) in [
+        (&notes, "bad_rules"),
+        (&people, "bad_rules"),
+        (&pieces, "done"),
+    ] {
+        assert_eq!(ledger.code("alice", beside_packs(&ledger, fieldless)), code);
+    }
 
     // Format 6 adopts such a rulebook. Members refuse values for that space after the upgrade.
     ledger.format = 6;
