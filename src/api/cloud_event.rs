@@ -26,7 +26,7 @@ pub struct CloudEvent<'a> {
     sequence: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     signer: Option<&'a str>,
-    /// Lets a router tell successful operations from rejected ones without parsing `data`.
+    /// Lets a router tell the reasons for a rejection apart without parsing `data`.
     resultcode: u16,
     datacontenttype: &'static str,
     data: WithChance<&'a Event>,
@@ -42,7 +42,10 @@ impl<'a> CloudEvent<'a> {
             specversion: "1.0",
             id: sequence.to_string(),
             source: format!("urn:consortium:{chain}"),
-            r#type: "consortium.transaction.executed",
+            r#type: match event.result.code {
+                0 => "consortium.transaction.executed",
+                _ => "consortium.transaction.rejected",
+            },
             time: attribute(&event.time),
             subject: attribute(&event.subject),
             sequence: format!("{sequence:020}"),

@@ -72,6 +72,12 @@ pub enum Refusal {
         /// The member's state, as text that completes the sentence "this member is …".
         state: String,
     },
+    /// No quorum has confirmed that the member's state is current.
+    #[error("this member's state may be out of date: {reason}")]
+    NotCurrent {
+        /// Why the confirmation has failed.
+        reason: String,
+    },
     /// The client read an event stream too slowly. It can resume after the last event that it
     /// received.
     #[error("this reader fell too far behind the event stream")]
@@ -225,6 +231,11 @@ impl From<Refusal> for Problem {
                 let help =
                     "Ask another member, or retry later. GET /readyz?verbose shows the reason.";
                 return Self::new(503, ProblemCode::NotReady, message, help).retry_after(1_000);
+            }
+            Refusal::NotCurrent { .. } => {
+                let help = "Ask another member, or retry later. Over HTTP, most reads give an old \
+                            answer if you add stale=true.";
+                return Self::new(503, ProblemCode::NotCurrent, message, help).retry_after(1_000);
             }
             Refusal::Lagging => return Self::slow_reader(),
             Refusal::Failed { .. } => (

@@ -115,8 +115,9 @@ fn an_application_of_the_first_release_runs_unchanged() {
     let _dev = Dev::run(place.other(&program, &words));
     let submit = |operation: Value| {
         let (status, told) = place.post("ledger/member-0", &json!({ "operation": operation }));
-        assert_eq!(status, 200, "{told:#}");
-        told["result"]["code"].as_u64().expect("a code")
+        let code = told["result"]["code"].as_u64().expect("a code");
+        assert_eq!(status, if code == 0 { 200 } else { 422 }, "{told:#}");
+        code
     };
     assert_eq!(
         submit(json!({"open": {"account": "ada", "balance": 10}})),

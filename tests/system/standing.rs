@@ -3,12 +3,12 @@
 //! Source: `docs/operate/monitor.md`. In: members as processes, their folders.
 //! Out: what callers are told from the first moment on.
 //! Holds: an answer is the ledger's present state or a refusal, never an old one.
-//! Elsewhere: the rule itself (`node::sync::lag`), tables (`storage`), crashes (`ledger.rs`).
+//! Elsewhere: the rule itself (`node::current`), tables (`storage`), crashes (`ledger.rs`).
 
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::{Place, Running, signal};
 
@@ -20,9 +20,6 @@ const MEMBERS: [&str; 4] = [
 ];
 /// Writes of each round.
 const WRITES: usize = 60;
-
-/// A member that is frozen for less gives what was true a moment ago.
-const FROZEN: Duration = Duration::from_secs(3);
 
 /// A ledger of four of which the first three run.
 fn three_of_four() -> (Place, Vec<Running>) {
@@ -109,20 +106,27 @@ fn who_is_behind_is_not_ready_and_gives_no_old_answer() {
     gives_no_old_answer(&place, MEMBERS[3], "two");
     // One that was frozen does not know that it was.
     signal("STOP", back.0.id());
-    let since = Instant::now();
-    write(&place, "meanwhile");
-    place.until("a pause that the member must notice", || {
-        (since.elapsed() > FROZEN).then_some(())
-    });
     write(&place, "three");
     signal("CONT", back.0.id());
     gives_no_old_answer(&place, MEMBERS[3], "three");
-    // Without a quorum the ledger rests, and is still read.
+    // Without a quorum it gives an old answer only on request, and still shows its status.
     for member in running {
         member.kill();
     }
-    let (status, text) = asked(&place, MEMBERS[3], "/v1/kv/last");
-    assert!(status == 200 && text.contains("three"), "{text}");
+    for (path, expected, part) in [
+        ("/v1/kv/last", 503, "not_current"),
+        ("/v1/kv/last?certified=true", 503, "not_current"),
+        ("/v1/membership", 503, "not_current"),
+        ("/v1/blocks/1000000", 503, "not_current"),
+        ("/readyz", 503, "not_ready"),
+        ("/v1/kv/last?stale=true", 203, r#"{"stale":{"key":"last","value":"three""#),
+        ("/v1/blocks/1", 200, "height"),
+        ("/v1/status", 200, "height"),
+        ("/v1/health", 200, "findings"),
+    ] {
+        let (status, text) = asked(&place, MEMBERS[3], path);
+        assert!(status == expected && text.contains(part), "{path}: {text}");
+    }
 }
 
 #[test]

@@ -175,7 +175,7 @@ export async function waitingAgreements(member) {
   if (genesis.application !== "records") return null;
   if (counted?.signal !== signal || performance.now() - counted.ms > RECOUNT_MS) {
     const path = `v1/agreements?${new URLSearchParams({ member: status.name, limit: `${PAGE}` })}`;
-    // A member that lags refuses this query, and its overview must still say so.
+    // A member that is not current refuses this query, and its overview must still say so.
     const page = await member.ifPermitted(path).catch(() => null);
     const names = page?.agreements?.length && (await member.said("v1/signers").catch(() => null));
     if (names) page.agreements = page.agreements.filter(hasItsSigners(names.signers));

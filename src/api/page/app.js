@@ -234,6 +234,10 @@ function trouble(error) {
     return { content: told("Closed", "plain", "This member reports:", said, rest) };
   }
   const again = ". This page keeps retrying. You can also open the same page on any other member.";
+  if (error.code === "not_current") {
+    const content = told("No current answer", "open", "It cannot be confirmed:", said, again);
+    return { content, goesOn: true };
+  }
   if (error.code === "unreachable") {
     return {
       content: told("The member does not answer", "open", "It may be down:", said, again),

@@ -99,9 +99,10 @@ export async function block(member, { subject, options }) {
   }
   const [it, membership] = await Promise.all([
     member.said(`v1/blocks/${height}?first=${first}&limit=${PAGE_TRANSACTIONS}`),
-    member.said("v1/membership"),
+    member.membership(),
   ]);
-  const names = new Map(membership.members.map((/** @type {any} */ { id, name }) => [id, name]));
+  const { members = [] } = membership?.current ?? membership?.stale ?? {};
+  const names = new Map(members.map((/** @type {any} */ { id, name }) => [id, name]));
   const signers = it.signers.map((/** @type {string} */ id) => names.get(id) ?? id.slice(0, 12));
   const rows = it.transactions.map((/** @type {any} */ one) => [
     transactionLink(one),

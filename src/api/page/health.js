@@ -133,7 +133,7 @@ function clockCell({ is_self: isSelf, clock_ahead_ms: ms }) {
   return ms === null ? soft("unknown") : `${ms < 0 ? "−" : "+"}${duration(Math.abs(ms))}`;
 }
 
-/** @param {any} health @param {any[]} members @param {any} membership Null without the scope. */
+/** @param {any} health @param {any[]} members @param {any} membership Null if unknown. */
 function membersTable(health, members, membership) {
   const entries = new Map(membership?.members.map((/** @type {any} */ it) => [it.id, it]));
   const rows = members.map((it) => {
@@ -191,12 +191,10 @@ export function memberList(status, health, membership) {
 
 /** @type {View} */
 export async function members(member) {
-  const [health, membership] = await Promise.all([
-    member.said("v1/health"),
-    member.ifPermitted("v1/membership"),
-  ]);
+  const [health, membership] = await Promise.all([member.said("v1/health"), member.membership()]);
+  const list = membership?.current ?? membership?.stale;
   /** @type {any[]} */
-  const [entries, seats] = [membership?.members ?? [], member.status.views.committee];
+  const [entries, seats] = [list?.members ?? [], member.status.views.committee];
   const lost = new Set(seats.flatMap((/** @type {any} */ it) => (it.lost ? [it.id] : [])));
   /** @type {Content[][]} */
   const rows = entries.map((/** @type {any} */ it) => [
@@ -208,9 +206,9 @@ export async function members(member) {
   return [
     el("div", { class: "title" }, heading("", "Members"), unproved(member.status.name)),
     summary(member.status, health, Infinity),
-    membersTable(health, sorted(health), membership),
+    membersTable(health, sorted(health), membership?.current),
     legend(member.status),
-    el("h2", {}, "Membership list"),
+    el("h2", {}, membership?.stale ? "Last known membership list" : "Membership list"),
     membership
       ? table(["Member", "Membership", "Address", "Identity key"], rows)
       : note("plain", "The membership list needs the scope read."),

@@ -81,6 +81,21 @@ export class Member {
     });
   }
 
+  /**
+   * Returns the membership list, or null if the reader lacks the scope. Operators need it most when
+   * there is no quorum, so the list may be `stale`, which is the member's last known one.
+   * @returns {Promise<{current?: any, stale?: any} | null>}
+   */
+  async membership() {
+    try {
+      const current = await this.ifPermitted("v1/membership");
+      return current && { current };
+    } catch (error) {
+      if (error.code !== "not_current") throw error;
+      return this.said("v1/membership?stale=true");
+    }
+  }
+
   /** The proof in its answer. @param {string} path @returns {Promise<object>} */
   async proof(path) {
     // There is no other member to ask, so a long chain of views may take any time.

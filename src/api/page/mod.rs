@@ -36,7 +36,7 @@ const CONSOLE_FILES: &[(&str, &str)] = files! {
         "verify.js";
     "../../../clients/javascript/":
         "access.js" "answers.js" "arguments.js" "bytes.js" "credentials.js" "disclosure.js"
-        "ed25519.js" "errors.js" "forgettable.js" "format3.js" "freshness.js" "genesis.js"
+        "ed25519.js" "errors.js" "forgettable.js" "format3.js" "genesis.js"
         "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js" "trees.js"
         "view-chain.js" "views.js" "finality.js" "invisible.js" "closed.js" "attachment.js"
         "attestations.js" "read-round.js" "nearest.js" "pages-file.js" "updates.js";

@@ -19,9 +19,11 @@ const NEWEST_BLOCKS = 5;
 /** @type {View} */
 export async function overview(member) {
   const { status, genesis } = member;
-  const [health, membership, replication] = await Promise.all(
-    ["health", "membership", "replication"].map((name) => member.ifPermitted(`v1/${name}`)),
-  );
+  const [health, membership, replication] = await Promise.all([
+    member.ifPermitted("v1/health"),
+    member.membership(),
+    member.ifPermitted("v1/replication"),
+  ]);
   // The membership list and the content of blocks need the same scope.
   const blocks = membership && (await member.blocks(status.height, NEWEST_BLOCKS, 1));
   const processes = replication && processTable(replication.processes);
@@ -32,7 +34,7 @@ export async function overview(member) {
     el("div", {}, waitingBallots(health), await waitingAgreements(member)),
     activity(member, health),
     el("h2", {}, "Members"),
-    el("div", {}, memberList(status, health, membership)),
+    el("div", {}, memberList(status, health, membership?.current)),
     el("div", {}, processes && [el("h2", {}, "Replication"), processes]),
     el("h2", {}, "Newest blocks"),
     el(

@@ -1,4 +1,4 @@
-//! The parameters `current`, `nonce` and `relay`, with which a client asks for a current read.
+//! The parameters `current`, `nonce` and `relay`, with which a client asks for attestations.
 //!
 //! The member waits before it chooses the state, so the proof covers all attestations. A waiting
 //! read occupies a connection, so such reads share a bounded number of slots. A read that gets no
@@ -12,12 +12,12 @@ use super::slots::Caller;
 use super::state::Member;
 use crate::Problem;
 
-/// What a read with `current=true` asks of the member.
+/// What a read with `current=true` and a nonce asks of the member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CurrentRead {
-    /// The client's challenge, if it wants attestations.
-    pub nonce: Option<Digest>,
+    /// The client's challenge.
+    pub nonce: Digest,
     /// Whether to collect the attestations of the other committee members too.
     pub is_relayed: bool,
     /// If this is false, the member must respond at once and must not ask its peers.
@@ -34,7 +34,7 @@ pub(super) struct WithAttestations<T> {
 }
 
 impl CurrentRead {
-    /// Checks a request's three parameters. Returns `None` unless it asks for a current read.
+    /// Checks a request's three parameters. Returns `None` unless it asks for attestations.
     pub(super) fn of(
         is_current: bool,
         nonce: Option<Digest>,
@@ -47,7 +47,7 @@ impl CurrentRead {
             return Err(Problem::malformed("relay=true needs a nonce"));
         }
 
-        Ok(is_current.then_some(Self {
+        Ok(nonce.map(|nonce| Self {
             nonce,
             is_relayed,
             may_wait: true,
@@ -55,7 +55,7 @@ impl CurrentRead {
     }
 }
 
-/// Waits as `read` asks. Returns the attestations if it has a nonce.
+/// Waits as `read` asks. Returns the attestations, if there is such a read.
 pub(super) async fn wait(
     member: &Member,
     caller: Caller,
@@ -80,5 +80,5 @@ pub(super) async fn wait(
 
 async fn ask(member: &Member, read: CurrentRead) -> Result<Option<Vec<String>>, Problem> {
     let attestations = member.state.read(member.host.make_current(read)).await?;
-    Ok(read.nonce.is_some().then_some(attestations))
+    Ok(Some(attestations))
 }

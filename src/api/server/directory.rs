@@ -55,8 +55,6 @@ pub(super) async fn grant(
     let body = read_body(state, &pass, request, ClientGrant::BYTES_MAX).await?;
     let text = String::from_utf8_lossy(body.trim_ascii()).into_owned();
 
-    // A member that lags could accept a serial number that its peers have already replaced.
-    member.catch_up().await?;
     state.read(member.host.add_grant(text)).await?;
     state.switch.gate.log_write(&pass, "a client's scopes");
 

@@ -25,7 +25,6 @@ pub(super) async fn dry_run(
     request: Request,
 ) -> Result<Json<DryRun>, Problem> {
     let request = read_request(&member, &pass, request).await?;
-    member.catch_up().await?;
     if let Some(problem) = member.host.plain_text_problem(&request) {
         return Err(problem);
     }
@@ -48,7 +47,6 @@ pub(super) async fn dry_runs(
         return Err(Problem::malformed(message));
     }
     pass.charge(requests.len())?;
-    member.catch_up().await?;
 
     for (index, request) in requests.iter().enumerate() {
         if let Some(problem) = member.host.plain_text_problem(request) {

@@ -113,14 +113,6 @@ impl Problem {
         .retry_after(1_000)
     }
 
-    pub(super) fn behind(why: &str) -> Self {
-        let help = "Ask another member, or retry later. GET /readyz?verbose shows the reason. To \
-                    read a key from this member's last certified state instead, add \
-                    certified=true.";
-        let message = format!("this member may be behind the others: {why}");
-        Self::new(503, ProblemCode::Behind, message, help).retry_after(1_000)
-    }
-
     /// Replaces the generic advice with advice that fits the route.
     pub(super) fn with_help(mut self, help: &'static str) -> Self {
         self.help = help.into();

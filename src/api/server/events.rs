@@ -3,7 +3,8 @@
 //! The stream has the format that the HTML standard defines for `EventSource`. The ID of a message
 //! is the event's sequence number, so a client can resume at any member with `Last-Event-ID`. When
 //! a filter skips events, the stream sends a message that has only an ID. An `EventSource` then
-//! updates its last event ID without firing an event.
+//! updates its last event ID without firing an event. A rejected transaction has the event type
+//! `rejected`, so a listener for ordinary messages does not receive it.
 //!
 //! Invariants:
 //! - Events are delivered or reported as skipped in sequence order, without gaps. Tested by
@@ -272,7 +273,13 @@ impl OpenStream {
         let id = step.last();
         self.next = id + 1;
         match step {
-            Chosen::Event(event) => format!("id: {id}\ndata: {}\n\n", self.json(&event, chance)),
+            Chosen::Event(event) => {
+                let kind = match event.result.code {
+                    0 => "",
+                    _ => "event: rejected\n",
+                };
+                format!("id: {id}\n{kind}data: {}\n\n", self.json(&event, chance))
+            }
             Chosen::Passed { .. } => format!("id: {id}\n\n"),
         }
     }

@@ -90,11 +90,13 @@ pub(super) async fn put(
     let short = || Problem::malformed("the body must begin with 32 bytes of salt");
     let salt = *body.first_chunk().ok_or_else(short)?;
 
-    member.catch_up().await?;
-    let stored = member
-        .state
-        .read(store.keep(key, salt, body.slice(32..)))
-        .await?;
+    // An upload follows its transaction at once, which this member may not have executed yet.
+    let keep = || store.keep(key.clone(), salt, body.slice(32..));
+    let mut stored = member.state.read(keep()).await?;
+    if stored == Holding::Absent {
+        member.confirm().await?;
+        stored = member.state.read(keep()).await?;
+    }
     let digest = found(stored)?;
 
     if pass.has_credential() {
@@ -115,9 +117,6 @@ pub(super) async fn get(
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
 
-    // Wait for the member to catch up, so that it does not serve a value that has since been
-    // erased.
-    member.catch_up().await?;
     let holding = store.give(key.clone(), digest);
     found(member.read_key(&key, holding).await?).map(Json)
 }

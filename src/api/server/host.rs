@@ -270,13 +270,13 @@ pub trait Host: Send + Sync + 'static {
     /// [`Refusal::Pruned`] if `from` is older than the oldest retained event.
     fn events(&self, from: u64, filter: EventFilter) -> Answer<'_, Events>;
 
-    /// Returns the reason why this member's state may be out of date, or `None` if the state is
-    /// current. Must respond from memory.
+    /// Waits until a quorum has confirmed that this member's certified state has every write that
+    /// was durable when this method was called.
     ///
-    /// While the state may be out of date, the server responds with 503 to reads of the latest
-    /// state, unless they ask for a proof. A lookup of an unknown transaction also gets 503 instead
-    /// of 404, because the transaction may be in a block that this member lacks.
-    fn behind(&self) -> Option<String>;
+    /// # Errors
+    ///
+    /// [`Refusal::NotCurrent`] if the member lacks blocks or cannot reach a quorum.
+    fn confirm(&self) -> Answer<'_, ()>;
 
     /// Returns one proof for the events with the given sequence numbers, which must be in ascending
     /// order. The proof may cover only a prefix of that list, but always covers the first event.
@@ -314,6 +314,8 @@ pub trait Host: Send + Sync + 'static {
     /// Returns all metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 
-    /// Returns the readiness checks in a fixed order. Must respond from memory.
+    /// Returns the readiness checks in a fixed order. They fail unless a quorum has recently
+    /// confirmed the member's state. Anybody may ask for them, so the host must limit how often
+    /// that makes it contact its peers.
     fn ready(&self) -> Answer<'_, Vec<ReadyCheck>>;
 }

@@ -232,16 +232,13 @@ pub(super) async fn records(
     Ask(parameters): Ask<Parameters>,
 ) -> Result<Json<WithAttestations<WithChance<Records>>>, Problem> {
     let read = CurrentRead::of(parameters.current, parameters.nonce, parameters.relay)?;
-    if read.is_some() && parameters.state.is_some() {
+    if parameters.current && parameters.state.is_some() {
         let message = "current=true reads the newest state, so it cannot be combined with state";
         return Err(Problem::malformed(message));
     }
 
     if pass.limited().is_some() {
         check_query(&pass, name, &parameters)?;
-    }
-    if !parameters.certified && parameters.state.is_none() {
-        member.catch_up().await?;
     }
 
     let attestations = current::wait(&member, caller, &pass, read).await?;

@@ -17,11 +17,12 @@ use super::errors::respond;
 use super::extract::{Ask, Named, NoQuery, on, switch};
 use super::host::Proving;
 use super::proofs::{ABSENCE, OTHER_APPLICATION, record_map};
+use super::rejected::respond_with_result;
 use super::slots::Caller;
 use super::state::Member;
 use crate::{
     Block, Checkpoints, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX, PAGE_TRANSACTIONS_MAX,
-    PAGE_VIEWS_MAX, Page, Problem, ProblemCode, Signers, Snapshot, Transaction, Value, Views,
+    PAGE_VIEWS_MAX, Page, Problem, ProblemCode, Signers, Snapshot, Value, Views,
 };
 
 #[derive(Deserialize)]
@@ -120,7 +121,7 @@ pub(super) async fn transaction(
     Extension(pass): Extension<Pass>,
     Named((client, sequence)): Named<(String, u64)>,
     Ask(query): Ask<ProofQuery>,
-) -> Result<Json<WithChance<Transaction>>, Problem> {
+) -> Result<Response, Problem> {
     let client: PublicKey = client
         .parse()
         .map_err(|why| Problem::malformed(format!("client: {why}")))?;
@@ -134,15 +135,7 @@ pub(super) async fn transaction(
         member.state.read(found)
     };
 
-    let was_behind = member.host.behind().is_some();
-    let mut found = ask(with_proof).await;
-    if was_behind && matches!(&found, Err(problem) if problem.status == 404) {
-        // Catch up before responding with 404, because the transaction may be in a block that this
-        // member lacks. If the member wrongly responded with 404, the client might submit the
-        // operation as a new transaction, and the operation would execute twice.
-        member.catch_up().await?;
-        found = ask(with_proof).await;
-    }
+    let found = ask(with_proof).await;
 
     // A proof is not found until the transaction is durable. To a caller that asked for no proof,
     // 404 would wrongly mean that the transaction has not executed.
@@ -151,17 +144,18 @@ pub(super) async fn transaction(
         return Err(Problem::not_certified_yet());
     }
 
-    let mut found = found?;
+    let found = found?;
     if with_proof {
         let needed = "the scope read, or read:PREFIX for all keys that were signed together with \
                       this transaction";
         pass.require_that(may_see_group(&member, &pass, found.proof.as_ref()), needed)?;
     }
 
-    if !query.proof {
-        found.proof = None;
+    // The proof of a rejection is what its caller has asked for, and verifying it gives the result.
+    if query.proof {
+        return Ok(Json(member.with_chance(found)).into_response());
     }
-    Ok(Json(member.with_chance(found)))
+    Ok(respond_with_result(&member, found.submitted))
 }
 
 /// Returns whether the caller has submitted or may read every transaction in `proof`.
@@ -235,9 +229,6 @@ async fn value(
         return Err(Problem::proof_withheld(OTHER_APPLICATION));
     }
 
-    if !query.certified {
-        member.catch_up().await?;
-    }
     let attestations = current::wait(member, caller, pass, read).await?;
     let proving = Proving::of(query.certified, query.views);
     let value = member.host.value(key.clone(), proving);

@@ -2,7 +2,8 @@
 //!
 //! The same router is used during and after the member's startup. It is built from a table of
 //! routes, which a test compares with `openapi.json` to keep the two consistent. A row of the table
-//! cannot be written without the [`Need`] that is checked before its handler runs.
+//! cannot be written without the [`Need`] that is checked before its handler runs, or without
+//! saying what it [`Reads`] of the ledger's state.
 
 use std::sync::Arc;
 
@@ -20,91 +21,99 @@ use super::access::Need::{
     Write,
 };
 use super::access::{Pass, Peer, Rejection};
+use super::freshness::Reads::{self, Newest, NoState, OnlyNewest, Past};
 use super::slots::{Authenticated, Caller};
 use super::state::{AppState, Member, Phase};
 use super::{
-    directory, dry_run, events, forgettable, overlay, page, proofs, reads, status, submit,
+    directory, dry_run, events, forgettable, freshness, overlay, page, proofs, reads, status,
+    submit,
 };
 use crate::Problem;
 
-/// A path, the handler for one of its methods, and what a caller needs to reach that handler.
+/// A path, the handler for one of its methods, what a caller needs to reach that handler, and what
+/// the handler reads.
 pub(super) struct Route {
     pub(super) path: &'static str,
     need: Need,
+    pub(super) reads: Reads,
     handler: fn() -> MethodRouter<Arc<AppState>>,
 }
 
 #[rustfmt::skip]
 pub(super) const ROUTES: &[Route] = &[
-    route("/v1/transactions", Write, || post(submit::submit)),
-    route("/v1/dry-run", Write, || post(dry_run::dry_run)),
-    route("/v1/dry-runs", Write, || post(dry_run::dry_runs)),
-    route("/v1/status", Credential, || get(status::status)),
-    route("/v1/health", Monitor, || get(status::health)),
-    route("/v1/blocks/{height}", Credential, || get(reads::block)),
-    route("/v1/transactions/{client}/{sequence}", SomeKeysOrWrite, || get(reads::transaction)),
-    route("/v1/kv", SomeKeys, || get(reads::value_of_query)),
-    route("/v1/kv/{key}", SomeKeys, || get(reads::value_of_path)),
-    route("/v1/proofs", SomeKeys, || get(proofs::keys)),
-    route("/v1/queries", Read, || get(proofs::queries)),
-    route("/v1/record", SomeKeys, || records("record")),
-    route("/v1/list", SomeKeys, || records("list")),
-    route("/v1/history", SomeKeys, || records("history")),
-    route("/v1/histories", SomeKeys, || records("histories")),
-    route("/v1/diff", SomeKeys, || records("diff")),
-    route("/v1/spaces", SomeKeysOrWrite, || records("spaces")),
-    route("/v1/rules", SomeKeys, || records("rules")),
-    route("/v1/provenance", SomeKeys, || records("provenance")),
-    route("/v1/confidential", SomeKeys, || records("confidential")),
-    route("/v1/reading-keys", SomeKeys, || records("reading-keys")),
-    route("/v1/signatures", SomeKeys, || records("signatures")),
-    route("/v1/agreement", SomeKeys, || records("agreement")),
-    route("/v1/agreement-terms", SomeKeys, || records("agreement-terms")),
-    route("/v1/agreements", SomeKeys, || records("agreements")),
-    route("/v1/closings", Read, || records("closings")),
-    route("/v1/closing-requests", Read, || records("closing-requests")),
-    route("/v1/erasures", Read, || records("erasures")),
-    route("/v1/book", Read, || records("book")),
-    route("/v1/forgettable", SomeKeys, || get(forgettable::get)),
-    route("/v1/forgettable", Write, || put(forgettable::put)),
-    route("/v1/events", SomeKeys, || get(events::events)),
-    route("/v1/receipts", SomeKeys, || get(proofs::receipts)),
+    route("/v1/transactions", Write, NoState, || post(submit::submit)),
+    route("/v1/dry-run", Write, Newest, || post(dry_run::dry_run)),
+    route("/v1/dry-runs", Write, Newest, || post(dry_run::dry_runs)),
+    route("/v1/status", Credential, NoState, || get(status::status)),
+    route("/v1/health", Monitor, NoState, || get(status::health)),
+    route("/v1/blocks/{height}", Credential, Past, || get(reads::block)),
+    route("/v1/transactions/{client}/{sequence}", SomeKeysOrWrite, Past, || get(reads::transaction)),
+    route("/v1/kv", SomeKeys, Newest, || get(reads::value_of_query)),
+    route("/v1/kv/{key}", SomeKeys, Newest, || get(reads::value_of_path)),
+    route("/v1/proofs", SomeKeys, Newest, || get(proofs::keys)),
+    route("/v1/queries", Read, Newest, || get(proofs::queries)),
+    route("/v1/record", SomeKeys, Newest, || records("record")),
+    route("/v1/list", SomeKeys, Newest, || records("list")),
+    route("/v1/history", SomeKeys, Newest, || records("history")),
+    route("/v1/histories", SomeKeys, Newest, || records("histories")),
+    route("/v1/diff", SomeKeys, Newest, || records("diff")),
+    route("/v1/spaces", SomeKeysOrWrite, Newest, || records("spaces")),
+    route("/v1/rules", SomeKeys, Newest, || records("rules")),
+    route("/v1/provenance", SomeKeys, Newest, || records("provenance")),
+    route("/v1/confidential", SomeKeys, Newest, || records("confidential")),
+    route("/v1/reading-keys", SomeKeys, Newest, || records("reading-keys")),
+    route("/v1/signatures", SomeKeys, Newest, || records("signatures")),
+    route("/v1/agreement", SomeKeys, Newest, || records("agreement")),
+    route("/v1/agreement-terms", SomeKeys, Newest, || records("agreement-terms")),
+    route("/v1/agreements", SomeKeys, Newest, || records("agreements")),
+    route("/v1/closings", Read, Newest, || records("closings")),
+    route("/v1/closing-requests", Read, Newest, || records("closing-requests")),
+    route("/v1/erasures", Read, Newest, || records("erasures")),
+    route("/v1/book", Read, Newest, || records("book")),
+    // An old state could still have a value that has been erased.
+    route("/v1/forgettable", SomeKeys, OnlyNewest, || get(forgettable::get)),
+    route("/v1/forgettable", Write, NoState, || put(forgettable::put)),
+    route("/v1/events", SomeKeys, NoState, || get(events::events)),
+    route("/v1/receipts", SomeKeys, Past, || get(proofs::receipts)),
     // Ballots and the evidence of faults can contain operations.
-    route("/v1/membership", Read, || get(reads::membership)),
-    route("/v1/ballots", Read, || get(reads::ballots)),
-    route("/v1/faults", Read, || get(reads::faults)),
-    route("/v1/signers", Credential, || get(reads::signers)),
-    route("/v1/former-keys/{client}", Credential, || get(reads::former_keys)),
-    route("/v1/identity", Nothing, || get(directory::identity)),
-    route("/v1/access", Credential, || get(directory::list)),
-    route("/v1/access", Submit, || post(directory::grant)),
-    route("/v1/upgrade", Credential, || get(reads::upgrade)),
-    route("/v1/usage", Monitor, || get(reads::usage)),
-    route("/v1/replication", Monitor, || get(reads::replication)),
-    route("/v1/jobs", Credential, || post(super::jobs::report)),
-    route("/v1/overlay", Monitor, || get(overlay::status)),
-    route("/v1/overlay/events", Read, || get(overlay::events)),
-    route("/v1/overlay/events", Submit, || post(overlay::send)),
-    route("/v1/views", Credential, || get(reads::views)),
-    route("/v1/checkpoints", Monitor, || get(reads::checkpoints)),
-    route("/v1/checkpoints/{height}", Monitor, || get(reads::checkpoint)),
-    route("/v1/genesis", Credential, || get(page::genesis)),
-    route("/", Nothing, || get(page::index)),
-    route("/page/{file}", Nothing, || get(page::file)),
-    route("/v1/openapi.json", Credential, || get(page::openapi)),
-    route("/livez", Nothing, || get(status::live)),
-    route("/readyz", MonitorForDetails, || get(status::ready)),
-    route("/metrics", Monitor, || get(status::metrics)),
+    route("/v1/membership", Read, Newest, || get(reads::membership)),
+    route("/v1/ballots", Read, Newest, || get(reads::ballots)),
+    route("/v1/faults", Read, NoState, || get(reads::faults)),
+    route("/v1/signers", Credential, Newest, || get(reads::signers)),
+    route("/v1/former-keys/{client}", Credential, Newest, || get(reads::former_keys)),
+    route("/v1/identity", Nothing, NoState, || get(directory::identity)),
+    route("/v1/access", Credential, NoState, || get(directory::list)),
+    // A member that lags could accept a serial number that its peers have already replaced.
+    route("/v1/access", Submit, OnlyNewest, || post(directory::grant)),
+    route("/v1/upgrade", Credential, Newest, || get(reads::upgrade)),
+    route("/v1/usage", Monitor, Newest, || get(reads::usage)),
+    route("/v1/replication", Monitor, NoState, || get(reads::replication)),
+    route("/v1/jobs", Credential, NoState, || post(super::jobs::report)),
+    route("/v1/overlay", Monitor, NoState, || get(overlay::status)),
+    route("/v1/overlay/events", Read, NoState, || get(overlay::events)),
+    route("/v1/overlay/events", Submit, NoState, || post(overlay::send)),
+    route("/v1/views", Credential, NoState, || get(reads::views)),
+    route("/v1/checkpoints", Monitor, NoState, || get(reads::checkpoints)),
+    route("/v1/checkpoints/{height}", Monitor, NoState, || get(reads::checkpoint)),
+    route("/v1/genesis", Credential, NoState, || get(page::genesis)),
+    route("/", Nothing, NoState, || get(page::index)),
+    route("/page/{file}", Nothing, NoState, || get(page::file)),
+    route("/v1/openapi.json", Credential, NoState, || get(page::openapi)),
+    route("/livez", Nothing, NoState, || get(status::live)),
+    route("/readyz", MonitorForDetails, NoState, || get(status::ready)),
+    route("/metrics", Monitor, NoState, || get(status::metrics)),
 ];
 
 const fn route(
     path: &'static str,
     need: Need,
+    reads: Reads,
     handler: fn() -> MethodRouter<Arc<AppState>>,
 ) -> Route {
     Route {
         path,
         need,
+        reads,
         handler,
     }
 }
@@ -210,7 +219,11 @@ pub(super) fn router(state: Arc<AppState>) -> Router {
     for route in ROUTES {
         // A key may contain slashes, so it matches the whole rest of the path.
         let path = route.path.replace("{key}", "{*key}");
-        let handler = (route.handler)().route_layer(permit(route.path, route.need));
+        // The last layer runs first, so a caller without the right credential causes no round.
+        let require = from_fn_with_state((Arc::clone(&state), route.reads), freshness::require);
+        let handler = (route.handler)()
+            .route_layer(require)
+            .route_layer(permit(route.path, route.need));
         router = router.route(&path, handler);
     }
 

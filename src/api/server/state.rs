@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use consortium_application::{Application, Reader, Service};
 use consortium_blocks::WithChance;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::access::Gate;
 use super::allowed_hosts::AllowedHosts;
@@ -22,12 +22,6 @@ use super::read_timeout::IDLE;
 use super::response_budget::ResponseBudget;
 use super::slots::Slots;
 use crate::{Problem, Scopes};
-
-/// How long a read waits for the member to catch up. This avoids errors from a member that is only
-/// slightly behind, for example just after it has started.
-const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
-/// How often a waiting read checks whether the member has caught up.
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
 
 /// Limits on the connections and the time that clients can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +135,7 @@ pub(super) struct AppState {
     pub(super) limits: Limits,
     /// One slot for each event stream.
     pub(super) readers: Arc<Slots>,
-    /// One slot for each read with `current=true` that may be waiting.
+    /// One slot for each read with a nonce that may be waiting.
     pub(super) current_reads: Arc<Slots>,
     pub(super) budget: ResponseBudget,
     /// One permit for each transaction of a bundle that has been passed to the member.
@@ -255,16 +249,8 @@ impl Member {
         Ok(Json(self.with_chance(self.state.read(answer).await?)))
     }
 
-    /// Waits briefly for the member to catch up with the others. If it does not, fails with 503 so
-    /// that the client asks another member instead of reading stale state.
-    pub(super) async fn catch_up(&self) -> Result<(), Problem> {
-        let since = Instant::now();
-        while let Some(why) = self.host.behind() {
-            if since.elapsed() >= CATCH_UP_WAIT {
-                return Err(Problem::behind(&why));
-            }
-            sleep(CATCH_UP_PAUSE).await;
-        }
-        Ok(())
+    /// Waits until a quorum has confirmed that the member has every write that is durable now.
+    pub(super) async fn confirm(&self) -> Result<(), Problem> {
+        self.state.read(self.host.confirm()).await
     }
 }

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::Request;
 use axum::http::header::{CONTENT_TYPE, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use consortium_blocks::{SignedGroup, json};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -21,6 +21,7 @@ use super::bundle;
 use super::errors::respond;
 use super::extract::{Ask, Media, read_body};
 use super::host::Answer;
+use super::rejected::respond_with_result;
 use super::signed_body::{self, GROUP_FRAME_BYTES};
 use super::state::{AppState, Limits, Member};
 use crate::{Answers, Operation, Problem, ProblemCode, Settled, Submitted, Wait};
@@ -113,21 +114,22 @@ pub(super) async fn submit(
                 .map_err(|why| Problem::malformed(format!("not an operation: {why}")))?;
             check_id(&operation)?;
 
+            // The status depends on the result, which is unknown while the write is only ordered.
+            let stage = query.wait.max(Wait::Executed);
             let answer = if let Some((name, key)) = pass.signer()? {
                 let group = host.sign_as(name, key, &operation)?;
                 let group = group.ok_or_else(|| Problem::unregistered_signer(name))?;
                 admit(&member, &pass, std::slice::from_ref(&group))?;
-                host.submit_as(key, group, operation.id, query.wait)
+                host.submit_as(key, group, operation.id, stage)
             } else {
                 let what = "received an operation to sign with the member's client key";
                 state.switch.gate.log_write(&pass, what);
-                host.submit_operation(operation, query.wait)
+                host.submit_operation(operation, stage)
             };
 
             let answers = wait(state, limit, answer).await?;
             pass.remember(&answers.transactions);
-            let submitted = one(answers)?;
-            Ok(Json(member.with_chance(submitted)).into_response())
+            Ok(respond_with_result(&member, one(answers)?))
         }
     }
 }
@@ -229,8 +231,9 @@ async fn wait<T>(state: &AppState, limit: Duration, answer: Answer<'_, T>) -> Re
     }
 }
 
-/// Builds the response to a list of submitted transactions. The status is 200 unless every
-/// transaction was rejected, in which case it is the status of the first rejection.
+/// Builds the response to a list of submitted transactions. The status is 200 unless the member
+/// has refused every transaction, in which case it is the status of the first refusal. The list
+/// can mix successes and rejections by the ledger, and its signer checks each result's proof.
 fn list(member: &Member, answers: &Answers) -> Response {
     let is_done = |settled: &Settled| matches!(settled, Settled::Done(_));
     let transactions = answers.transactions.as_slice();

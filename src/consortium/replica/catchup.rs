@@ -11,7 +11,7 @@ use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, Verified};
 use consortium_fsm as fsm;
-use consortium_machine::{Time, To};
+use consortium_machine::{Outbox, Time, To};
 
 use super::{Consortium, Out};
 use crate::blocks::chain::named;
@@ -31,6 +31,13 @@ impl Consortium {
     pub(super) fn catch_up(&mut self, now: Time, input: Input, out: &mut Out) {
         let wanted = self.catchup.handle(input, &self.surroundings());
         self.on_catchup_outputs(now, wanted, out);
+    }
+
+    /// Asks `peer` for new blocks now, instead of waiting for the next poll.
+    pub fn request_blocks(&self, peer: MemberId, out: &mut Outbox<Self>) {
+        if !self.is_paused() {
+            out.send(To::One(peer), Message::Request(self.chain.reach().next()));
+        }
     }
 
     fn surroundings(&self) -> Surroundings {

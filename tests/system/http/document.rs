@@ -25,13 +25,13 @@ const ADDRESS: &str = "https://door/openapi.json";
 const BEYOND: [&str; 20] = [
     "already_executed",
     "already_rejected",
-    "behind",
     "bootstrapping",
     "busy",
     "closing",
     "failed",
     "forbidden",
     "id_in_use",
+    "not_current",
     "not_listed",
     "not_ready",
     "undeclared",
@@ -244,6 +244,20 @@ fn a_member_answers_as_its_document_says() {
     let transaction = "/v1/transactions/{client}/{sequence}";
     let found = door.get(transaction, &[client, sequence], "?proof=true");
     assert_eq!(found["sequence_text"], sequence);
+
+    // A rejected write is an error when it is sent, when it is repeated and when it is looked up.
+    let deletion = json!({"delete": {"key": "a/never"}});
+    let rejected = door.operation("rejected", &deletion);
+    let number = rejected["sequence_text"].as_str().expect("text");
+    for told in [
+        &rejected,
+        &door.operation("rejected", &deletion),
+        &door.get(transaction, &[client, number], ""),
+    ] {
+        assert_eq!(told["status"], 422, "{told}");
+        assert_eq!(told["result"]["code_name"], "absent");
+    }
+
     assert_eq!(
         door.get("/v1/kv/{key}", &["a/b"], "?certified=true")["value"],
         "1"

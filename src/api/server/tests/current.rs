@@ -27,13 +27,14 @@ async fn a_read_has_attestations_only_if_it_has_a_nonce() {
         let relayed = format!("{current}&nonce={}&relay=true", hex::encode(nonce().0));
         assert_eq!(json(server.get(&relayed).await).await, expected, "{path}");
 
-        let read = |nonce: Option<Digest>| CurrentRead {
-            nonce,
-            is_relayed: nonce.is_some(),
+        let read = CurrentRead {
+            nonce: nonce(),
+            is_relayed: true,
             may_wait: true,
         };
-        let asked = std::mem::take(&mut server.host.asked().current);
-        assert_eq!(asked, [read(None), read(Some(nonce()))], "{path}");
+        let asked = std::mem::take(&mut *server.host.asked());
+        assert_eq!(asked.current, [read], "{path}");
+        assert_eq!(asked.confirmations, 2, "{path}");
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::super::routes::ROUTES;
 use super::*;
 
-async fn document(server: &Running) -> Json {
+pub(super) async fn document(server: &Running) -> Json {
     json(server.get("/v1/openapi.json").await).await.1
 }
 
@@ -79,17 +79,9 @@ async fn described_parameters_are_taken() {
             continue;
         };
         let path = filled(route.path);
-        let queries = || parameters.iter().filter(|p| p["in"] == "query");
-        let given = |parameter: &Json| {
-            let name = parameter["name"].as_str().expect("a name");
-            let value = parameter["schema"].get("default").cloned();
-            let value = value.or(parameter.get("example").cloned());
-            let value = value.unwrap_or(json!(0)).to_string();
-            format!("&{name}={}", value.trim_matches('"'))
-        };
-        let required = queries().filter(|parameter| parameter["required"] == true);
-        let required: String = required.map(given).collect();
-        for parameter in queries().filter(|parameter| parameter["required"] != true) {
+        let queries = parameters.iter().filter(|p| p["in"] == "query");
+        let required = required_parameters(&document["paths"][route.path]["get"]);
+        for parameter in queries.filter(|parameter| parameter["required"] != true) {
             let mut query = format!("{path}?{}{required}", &given(parameter)[1..]);
             if parameter["name"] == "nonce" {
                 query += "&current=true";
@@ -99,7 +91,22 @@ async fn described_parameters_are_taken() {
     }
 }
 
-fn filled(path: &str) -> String {
+/// Returns `&NAME=VALUE`, with the default or the example of `parameter`.
+fn given(parameter: &Json) -> String {
+    let name = parameter["name"].as_str().expect("a name");
+    let value = parameter["schema"].get("default").cloned();
+    let value = value.or(parameter.get("example").cloned());
+    let value = value.unwrap_or(json!(0)).to_string();
+    format!("&{name}={}", value.trim_matches('"'))
+}
+
+pub(super) fn required_parameters(operation: &Json) -> String {
+    let all = operation["parameters"].as_array().into_iter().flatten();
+    let required = all.filter(|p| p["in"] == "query" && p["required"] == true);
+    required.map(given).collect()
+}
+
+pub(super) fn filled(path: &str) -> String {
     path.replace("{client}", &secret().public().to_string())
         .replace("{sequence}", "1")
         .replace("{height}", "7")

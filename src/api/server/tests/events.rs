@@ -117,6 +117,24 @@ async fn a_stream_that_the_host_ends_says_why_and_gives_no_new_id() {
 }
 
 #[tokio::test]
+async fn a_rejected_transaction_has_a_type_of_its_own() {
+    for (code, start, cloud_type) in [
+        (0, "id: 0\ndata: ", "consortium.transaction.executed"),
+        (
+            2,
+            "id: 0\nevent: rejected\ndata: ",
+            "consortium.transaction.rejected",
+        ),
+    ] {
+        let server = Running::start(Script { code, ..script(1) }, Limits::default()).await;
+        let response = server.get("/v1/events?format=cloudevents").await;
+        let text = read(response, |text| text.ends_with("}\n\n")).await;
+        assert!(text.contains(start), "{text}");
+        assert!(text.contains(cloud_type), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn a_gap_is_never_passed_on() {
     let script = Script {
         gap: Some(5),

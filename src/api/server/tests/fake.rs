@@ -56,6 +56,7 @@ pub(super) struct Asked {
     pub(super) pages: Vec<(Height, Page)>,
     pub(super) keys: Vec<(Bytes, bool)>,
     pub(super) current: Vec<CurrentRead>,
+    pub(super) confirmations: usize,
     pub(super) events: Vec<u64>,
     pub(super) views: Vec<(ViewId, u32)>,
     pub(super) statuses: Vec<u16>,
@@ -80,8 +81,10 @@ pub(super) struct Script {
     /// Bytes of each event's operation.
     pub(super) event_bytes: usize,
     pub(super) checks: Vec<ReadyCheck>,
-    /// Why it is behind the others.
-    pub(super) behind: Option<String>,
+    /// Whether a quorum confirms its state.
+    pub(super) has_quorum: bool,
+    /// The result code of every transaction that executes.
+    pub(super) code: u16,
     /// Whether a current read that is allowed to wait never finishes.
     pub(super) lacks_certificate: bool,
 }
@@ -98,7 +101,8 @@ impl Default for Script {
             events_end: None,
             event_bytes: 8,
             checks: vec![check("log", true), check("links", true)],
-            behind: None,
+            has_quorum: true,
+            code: 0,
             lacks_certificate: false,
         }
     }
@@ -150,8 +154,16 @@ impl Fake {
                 sequence,
                 error: refusal.clone().into(),
             }),
-            None => Settled::Done(Box::new(submitted(client, sequence, wait))),
+            None => Settled::Done(Box::new(self.execute(client, sequence, wait))),
         }
+    }
+
+    fn execute(&self, client: PublicKey, sequence: u64, wait: Wait) -> Submitted {
+        let mut submitted = submitted(client, sequence, wait);
+        if let Some(result) = &mut submitted.result {
+            result.code = self.script.code;
+        }
+        submitted
     }
 }
 
@@ -444,7 +456,7 @@ impl Host for Fake {
         proving: Proving,
     ) -> Answer<'_, Transaction> {
         self.answer(Transaction {
-            submitted: submitted(client, seq, Wait::Durable),
+            submitted: self.execute(client, seq, Wait::Durable),
             proof: (proving != Proving::Nothing).then(|| golden("transaction")),
         })
     }
@@ -470,7 +482,8 @@ impl Host for Fake {
         self.asked().events.push(from);
         let script = self.script.clone();
         let choose = move |sequence| {
-            let event = event(sequence, script.event_bytes);
+            let mut event = event(sequence, script.event_bytes);
+            event.result.code = script.code;
             Ok(if filter.takes(&[], &event.client, None) {
                 Chosen::Event(Box::new(event.described(0, &[])))
             } else {
@@ -519,8 +532,13 @@ impl Host for Fake {
         }
     }
 
-    fn behind(&self) -> Option<String> {
-        self.script.behind.clone()
+    fn confirm(&self) -> Answer<'_, ()> {
+        self.asked().confirmations += 1;
+        let reason = "as the test says".into();
+        let confirmed = self.script.has_quorum.then_some(());
+        Box::pin(std::future::ready(
+            confirmed.ok_or(Refusal::NotCurrent { reason }),
+        ))
     }
 
     fn membership(&self, history: bool) -> Answer<'_, Membership> {
@@ -639,7 +657,8 @@ impl Host for Fake {
     }
 
     fn upgrade(&self) -> Answer<'_, UpgradeStatus> {
-        lacking()
+        let rules = consortium_blocks::LedgerRules::default();
+        self.answer(UpgradeStatus::new(MemberId::default(), rules, rules))
     }
 
     fn usage(&self) -> Usage {
@@ -671,7 +690,7 @@ impl Host for Fake {
     }
 
     fn dry_runs(&self, _: Vec<DryRunRequest>) -> Answer<'_, Vec<Result<DryRun, Refusal>>> {
-        lacking()
+        self.answer(Vec::new())
     }
 
     fn plain_text_problem(&self, _: &DryRunRequest) -> Option<Problem> {
@@ -683,7 +702,11 @@ impl Host for Fake {
     }
 
     fn event_proof(&self, _: Vec<u64>) -> Answer<'_, EventProof> {
-        lacking()
+        let Proof::State(proof) = golden("state") else {
+            panic!("it is a proof of the state")
+        };
+        let headers = vec![proof.header];
+        self.answer(EventProof::new(headers, proof.certificate, [], vec![], []))
     }
 
     fn ballots(&self, history: bool) -> Answer<'_, Ballots> {

@@ -5,6 +5,7 @@ mod current;
 mod document;
 mod events;
 mod fake;
+mod freshness;
 mod sockets;
 mod startup;
 
@@ -371,34 +372,33 @@ async fn a_group_is_refused_as_a_whole_only_when_nothing_of_it_is_done() {
 }
 
 #[tokio::test]
-async fn who_is_behind_calls_nothing_absent() {
-    let transaction = format!("/v1/transactions/{}/7", secret().public());
-    for behind in [None, Some("3 blocks behind the others".to_owned())] {
-        let script = Script {
-            refusal: Some(Refusal::NotFound { what: "it".into() }),
-            behind: behind.clone(),
-            ..Script::default()
-        };
-        let server = Running::start(script, Limits::default()).await;
-        let (status, code) = match &behind {
-            None => (404, "not_found"),
-            Some(_) => (503, "behind"),
-        };
-        for path in [&transaction, "/v1/kv/a"] {
-            let told = problem(server.get(path).await, status, code).await;
-            assert!(
-                behind.iter().all(|why| told.message.contains(why)),
-                "{told:?}"
-            );
-        }
-        // A proof says as of when it holds.
-        problem(
-            server.get("/v1/kv/a?certified=true").await,
-            404,
-            "not_found",
-        )
-        .await;
+async fn a_rejected_write_has_an_error_status_and_its_result() {
+    let script = Script {
+        code: 2,
+        ..Script::default()
+    };
+    let server = Running::start(script, Limits::default()).await;
+    let write = async |path| server.post(path, JSON, r#"{"operation":1}"#).await;
+    let lookup = format!("/v1/transactions/{}/1", secret().public());
+
+    for response in [
+        write("/v1/transactions").await,
+        write("/v1/transactions?wait=ordered").await,
+        server.get(&lookup).await,
+    ] {
+        let (status, body) = json(response).await;
+        assert_eq!((status, &body["code"]), (422, &json!("rejected")));
+        let submitted: Submitted = serde_json::from_value(body).expect("a transaction");
+        assert_eq!(submitted.result.map(|result| result.code), Some(2));
     }
+
+    // A client that signs and verifies takes its results and proofs from status 200.
+    let signed = codec::encode(&group(&[1], 10));
+    let signed = server.post("/v1/transactions", OCTETS, signed).await;
+    assert_eq!(signed.status(), 200);
+    let proved = server.get(&format!("{lookup}?proof=true")).await;
+    assert_eq!(proved.status(), 200);
+    assert_eq!(server.host.asked().confirmations, 0);
 }
 
 #[tokio::test]

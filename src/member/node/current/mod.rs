@@ -4,7 +4,8 @@
 //! `consortium_host::current_reads` decides what may be attested. A client's read waits and signs
 //! in its HTTP task, and `relay` adds the peers' attestations. The peers' own requests wait in
 //! `requests`, and the thread `attest` signs for them. Neither runs on the replica's thread, which
-//! only publishes a [`Position`].
+//! only publishes a [`Position`]. For all other reads, the thread `attest` collects and counts the
+//! attestations itself, in `rounds`.
 //!
 //! A member that replaces its identity key restarts, so one key signs for the life of the process.
 //!
@@ -17,6 +18,7 @@
 pub(crate) mod frame;
 mod relay;
 mod requests;
+mod rounds;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -39,6 +41,7 @@ use self::relay::{Inboxes, Relay};
 use self::requests::Requests;
 use self::tally::Outlook;
 use crate::status::SharedStatus;
+use crate::status::confirmation::Confirmation;
 use crate::status::position::Position;
 use crate::threads::identity::MemberIdentity;
 use crate::threads::messages::ToReplica;
@@ -59,11 +62,24 @@ pub(crate) struct Outcomes {
     pub(crate) incomplete: AtomicU64,
 }
 
+impl Outcomes {
+    fn count(&self, is_complete: bool) {
+        let counter = if is_complete {
+            &self.complete
+        } else {
+            &self.incomplete
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 /// The counters for the metrics.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) direct: Outcomes,
     pub(crate) relayed: Outcomes,
+    /// The member's own rounds, each of which serves any number of reads.
+    pub(crate) shared: Outcomes,
     /// The attestations that this member has signed for clients and peers.
     pub(crate) attestations: AtomicU64,
 }
@@ -76,6 +92,9 @@ pub(crate) struct CurrentReads {
     inboxes: Inboxes,
     requests: Mutex<Requests>,
     requested: Notify,
+    /// The time after which a round must begin to serve every read that has asked for one.
+    round_wanted_since: Mutex<Option<Instant>>,
+    round_requested: Notify,
     /// When the driver must next be asked for links to the committee.
     links_due: Mutex<Instant>,
     pub(crate) counts: Counts,
@@ -90,6 +109,8 @@ impl CurrentReads {
             inboxes: Inboxes::default(),
             requests: Mutex::default(),
             requested: Notify::new(),
+            round_wanted_since: Mutex::default(),
+            round_requested: Notify::new(),
             links_due: Mutex::new(Instant::now()),
             counts: Counts::default(),
         })
@@ -105,7 +126,13 @@ impl CurrentReads {
     ) -> Vec<String> {
         let deadline = Instant::now() + if read.may_wait { WAIT } else { Duration::ZERO };
         let mut positions = self.status.position();
-        let mut relay = self.open_relay(read, net, to_replica);
+
+        // The others ignore the requests of a removed member.
+        let asks_peers = read.is_relayed && read.may_wait && self.status.removal().is_none();
+        let mut relay = match net {
+            Some(net) if asks_peers => Some(self.open_relay(read.nonce, net, to_replica)),
+            Some(_) | None => None,
+        };
 
         let mut attesting = Attesting::default();
         let mut own = Decision::Wait;
@@ -135,22 +162,13 @@ impl CurrentReads {
         };
 
         let own = provable(own, &position);
-        let (outcomes, is_complete) = if read.is_relayed {
-            (&self.counts.relayed, outlook == Some(Outlook::Quorum))
+        if read.is_relayed {
+            self.counts.relayed.count(outlook == Some(Outlook::Quorum));
         } else {
-            (&self.counts.direct, own.is_some())
-        };
-        let counter = if is_complete {
-            &outcomes.complete
-        } else {
-            &outcomes.incomplete
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
-
-        let mut attestations = Vec::new();
-        if let (Some(nonce), Some(own)) = (read.nonce, own) {
-            attestations.push(self.attest(nonce, own));
+            self.counts.direct.count(own.is_some());
         }
+
+        let mut attestations = Vec::from_iter(own.map(|own| self.attest(read.nonce, own)));
         if let Some(relay) = relay {
             attestations.extend(relay.finish(&position));
         }
@@ -159,15 +177,10 @@ impl CurrentReads {
 
     fn open_relay(
         &self,
-        read: CurrentRead,
-        net: Option<Arc<Net>>,
+        nonce: Digest,
+        net: Arc<Net>,
         to_replica: &WakingSender<ToReplica>,
-    ) -> Option<Relay<'_>> {
-        // The others ignore the requests of a removed member.
-        if !read.is_relayed || !read.may_wait || self.status.removal().is_some() {
-            return None;
-        }
-
+    ) -> Relay<'_> {
         let view = self.status.view();
         if view.seat_of(&self.me).is_none() {
             let now = Instant::now();
@@ -177,7 +190,7 @@ impl CurrentReads {
             }
         }
 
-        Some(Relay::open(&self.inboxes, net?, view, self.me, read.nonce?))
+        Relay::open(&self.inboxes, net, view, self.me, nonce)
     }
 
     fn attest(&self, nonce: Digest, attested: Attested) -> String {
@@ -204,8 +217,8 @@ impl CurrentReads {
         true
     }
 
-    /// Responds to the peers' requests until the member stops.
-    pub(crate) fn run(&self, net: &Net) {
+    /// Responds to the peers' requests and runs our own rounds, until the member stops.
+    pub(crate) fn run(&self, net: &Arc<Net>, to_replica: &WakingSender<ToReplica>) {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = match builder.enable_time().build() {
             Ok(runtime) => runtime,
@@ -217,8 +230,13 @@ impl CurrentReads {
             tokio::select! {
                 _ended = ending.wait_for(|ends| *ends) => {}
                 () = self.respond(net) => {}
+                () = self.run_rounds(net, to_replica) => {}
             }
         });
+
+        let reason = "it is shutting down".into();
+        self.status
+            .set_confirmation(Confirmation::Failed { reason });
     }
 
     async fn respond(&self, net: &Net) {

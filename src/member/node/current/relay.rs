@@ -146,6 +146,11 @@ impl<'a> Relay<'a> {
         let _took = self.net.broadcast(&peers, Lane::Votes, request);
     }
 
+    /// Returns a peer that has attested a height above our `position`.
+    pub(super) fn peer_ahead(&self, position: &Position) -> Option<MemberId> {
+        self.tally.peer_above(position.certified)
+    }
+
     /// Completes when a response has arrived or a link has changed.
     pub(super) async fn changed(&mut self) {
         tokio::select! {

@@ -148,6 +148,20 @@ impl Tally {
         }
     }
 
+    /// Returns the peer with the lowest attested height above `certified`. A faulty peer cannot
+    /// make itself the choice by attesting a height that does not exist.
+    pub(super) fn peer_above(&self, certified: Height) -> Option<MemberId> {
+        let mut above = Vec::new();
+        for (peer, progress) in &self.peers {
+            if let Progress::Attested(attested, _) = progress
+                && attested.height > certified
+            {
+                above.push((attested.height, *peer));
+            }
+        }
+        above.into_iter().min().map(|(_, peer)| peer)
+    }
+
     /// Returns the peers' attestations that a client can count with a proof at `certified`.
     pub(super) fn into_attestations(self, view: &View, certified: Height) -> Vec<String> {
         let mut attestations = Vec::new();

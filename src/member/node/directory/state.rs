@@ -174,7 +174,7 @@ impl State {
         self.lacks_url = own.is_some() && url.is_none();
 
         let takes_part = url.is_some() || self.book.address(&key).is_some();
-        let is_current = takes_part && self.is_current(status, me);
+        let is_current = takes_part && self.is_current(status);
         let url = if is_current { url } else { None };
         if self.is_attached && is_member && is_current {
             self.book.publish(url.clone(), &self.identity, height);
@@ -209,13 +209,13 @@ impl State {
 
     /// Returns false while the member executes old blocks after its start. It would otherwise admit
     /// keys that have since been revoked, and publish an address that it had long ago.
-    fn is_current(&mut self, status: &SharedStatus, me: MemberId) -> bool {
+    fn is_current(&mut self, status: &SharedStatus) -> bool {
         if self.has_caught_up {
             return true;
         }
 
         let is_live = status.condition().0 == Condition::Live;
-        let is_level = status.behind(me).is_none();
+        let is_level = status.behind().is_none();
         self.has_caught_up = is_live && is_level;
         is_level
     }

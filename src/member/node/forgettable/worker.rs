@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_application::records::wanted::{Prefixes, StandIns};
-use consortium_committee::MemberId;
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::Files;
 use consortium_net::{Lane, Net, PeerId};
@@ -58,7 +57,6 @@ pub(crate) struct Worker {
     pub(crate) holdings: Arc<Holdings>,
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
-    pub(crate) me: MemberId,
     /// The values inherited from a predecessor ledger, which `restore` left next to the genesis
     /// file.
     pub(crate) carried: Option<Files>,
@@ -324,7 +322,7 @@ impl Running {
         self.met.extend(&peers);
         self.peers = peers;
 
-        if self.worker.shared_status.behind(self.worker.me).is_some() {
+        if self.worker.shared_status.behind().is_some() {
             return;
         }
 

@@ -16,13 +16,15 @@ pub(super) fn register(counts: &Counts, registry: &mut Registry) {
         ("direct", "incomplete", &counts.direct.incomplete),
         ("relayed", "complete", &counts.relayed.complete),
         ("relayed", "incomplete", &counts.relayed.incomplete),
+        ("shared", "complete", &counts.shared.complete),
+        ("shared", "incomplete", &counts.shared.incomplete),
     ] {
         let labels = vec![("kind", kind.to_owned()), ("outcome", outcome.to_owned())];
         let counter = reads.get_or_create(&labels);
         counter.inc_by(count.load(Ordering::Relaxed));
     }
     let help = "current reads, which are complete if this member could attest, or if a relayed \
-                read collected a quorum";
+                read or a shared round collected a quorum";
     registry.register("current_reads", help, reads);
 
     let attestations = Counter::<u64>::default();

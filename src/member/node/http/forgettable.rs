@@ -21,6 +21,10 @@ impl ForgettableHost for Handle {
         let salted = Salted { key, salt, value };
         self.read(move |parts| {
             let holdings = holdings(parts)?;
+            // A halted member would never learn that the value must be erased.
+            if let Some(reason) = parts.shared_status.halted() {
+                return Err(Refusal::NotCurrent { reason });
+            }
             if is_unsealed(&*holdings.state(), &salted.key, &salted.salt, &salted.value) {
                 let reason = "a confidential space accepts only envelopes, with a salt of zeros";
                 return Err(Refusal::Invalid {

@@ -22,7 +22,7 @@ use tokio::task::JoinError;
 use super::answers::{has_repeats, proved, transaction};
 use super::block_readers::{BlockReaders, DRY_RUNS, EVENTS, PAGES, TRANSACTIONS};
 use super::group_proof::Origin;
-use super::readiness::{behind, refuse_if_removed, status};
+use super::readiness::{refuse_if_removed, status};
 use super::signed_operations::{sign, sign_as};
 use super::values::{certified_value, present_value, state_proofs};
 use super::{
@@ -354,16 +354,18 @@ impl api::Host for Handle {
         metrics::scrape(self)
     }
 
-    fn behind(&self) -> Option<String> {
-        // A member that has stopped voting after a fork or a divergence must not serve reads,
-        // because its state may be wrong.
-        let halted = self.parts.shared_status.halted();
-        halted.or_else(|| behind(&self.parts))
+    fn confirm(&self) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let confirmed = self.parts.current_reads.confirm().await;
+            confirmed.map_err(|reason| Refusal::NotCurrent { reason })
+        })
     }
 
     fn ready(&self) -> Answer<'_, Vec<api::ReadyCheck>> {
-        let checks = super::problems::ready_checks(&self.parts);
-        Box::pin(async move { Ok(checks) })
+        Box::pin(async move {
+            self.parts.current_reads.probe().await;
+            Ok(super::problems::ready_checks(&self.parts))
+        })
     }
 }
 

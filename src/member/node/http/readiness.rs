@@ -58,11 +58,6 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
     }
 }
 
-/// Returns the reason why reads from this member may be stale, or `None` if it is up to date.
-pub(crate) fn behind(parts: &Parts) -> Option<String> {
-    parts.shared_status.behind(parts.who.me)
-}
-
 /// Rejects a request that a removed member cannot serve, so that the client asks another member.
 pub(crate) fn refuse_if_removed(parts: &Parts) -> Result<(), api::Refusal> {
     let Some(removal) = parts.shared_status.removal() else {

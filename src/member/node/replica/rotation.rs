@@ -91,7 +91,7 @@ impl Rotator {
             seat: view.seats().iter().position(|seat| seat.member == self.me),
             seats: view.seats().len(),
             reachable: overview.losses.reachable,
-            is_current: !has_stopped && status.behind(self.me).is_none(),
+            is_current: !has_stopped && status.behind().is_none(),
         })
     }
 

@@ -163,7 +163,6 @@ impl Workers<'_> {
             holdings: Arc::clone(holdings),
             net: Arc::clone(&self.senders.net),
             shared_status: Arc::clone(&shared.status),
-            me: shared.who.me,
             carried: shared.who.genesis.successor_of.map(|_| Files(carried)),
             strays: forgettable::Strays::of(
                 &shared.dir.join(&shared.config.data),
@@ -182,8 +181,9 @@ impl Workers<'_> {
     pub(super) fn attest(&mut self) -> Result<(), NodeError> {
         let current_reads = Arc::clone(&self.shared.current_reads);
         let net = Arc::clone(&self.senders.net);
+        let to_replica = self.senders.to_replica.clone();
         self.threads
-            .start("attest", move || current_reads.run(&net))
+            .start("attest", move || current_reads.run(&net, &to_replica))
     }
 
     /// Without a `keeper`, no thread starts and the queue is closed.

@@ -155,6 +155,7 @@ mod tests {
             certified: Height(100),
             due: Height(90),
             mentioned: mentioned.map(|it| (ID, Height(it))).into_iter().collect(),
+            ..KnownHeights::default()
         };
         let mut member = MemberHealth::new(ID, "bob".into());
         judge(&mut member, &presence, sanctions, &heights);

@@ -5,9 +5,9 @@
 //! operator, and signals shutdown to all threads.
 
 pub(crate) mod commit_latency;
+pub(crate) mod confirmation;
 pub(crate) mod findings;
 pub(crate) mod heights;
-pub(crate) mod lag;
 pub(crate) mod latest;
 pub(crate) mod members;
 pub(crate) mod position;
@@ -39,9 +39,9 @@ use consortium_replica::ledger::Remembered;
 use consortium_replica::{Change, Fault, Ledger, Overview, Untimely};
 use tokio::sync::watch;
 
+use self::confirmation::Confirmation;
 use self::findings::Findings;
 use self::heights::Heights;
-use self::lag::{Lag, OwnPosition};
 use self::position::Position;
 use self::report::Report;
 use self::symptoms::Symptoms;
@@ -115,8 +115,7 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct SharedStatus {
     state: Mutex<State>,
-    /// Tracks how far this member is behind the others.
-    pub(crate) lag: Lag,
+    confirmation: watch::Sender<Confirmation>,
     /// Tracks the heights that show how far each member is behind.
     pub(crate) heights: Heights,
     pub(crate) findings: Findings,
@@ -182,7 +181,9 @@ impl SharedStatus {
                 ids: BTreeMap::new(),
                 group_cost: None,
             }),
-            lag: Lag::new(Instant::now()),
+            confirmation: watch::Sender::new(Confirmation::Failed {
+                reason: "it has just started".into(),
+            }),
             findings: Findings::default(),
             heights: Heights::default(),
             executed,
@@ -210,9 +211,10 @@ impl SharedStatus {
         symptoms.update(now, overview);
 
         if overview.losses.is_dead(&view.sizes()) {
-            let is_uninformed =
-                overview.losses.is_vacant && !self.lag.has_heard_a_correct_member(now, view);
-            let is_overtaken = self.lag.is_overtaken(now, view, overview.height);
+            let known = self.heights.read(now);
+            let is_uninformed = overview.losses.is_vacant
+                && !known.has_heard_a_correct_member(view, overview.height);
+            let is_overtaken = known.certified > overview.height || known.has_committee_left(view);
             health.set_may_be_over(is_uninformed || is_overtaken);
         }
 
@@ -248,26 +250,68 @@ impl SharedStatus {
         state.health.judge(&state.overview, &state.view)
     }
 
-    /// Returns the reason why reads from this member may be stale, or `None` if it is up to date.
-    pub(crate) fn behind(&self, me: MemberId) -> Option<String> {
+    /// Publishes the result of a round in which a quorum was asked to confirm our state.
+    pub(crate) fn set_confirmation(&self, confirmation: Confirmation) {
+        self.confirmation.send_replace(confirmation);
+    }
+
+    /// Returns a channel for watching the results of the rounds.
+    pub(crate) fn confirmation(&self) -> watch::Receiver<Confirmation> {
+        self.confirmation.subscribe()
+    }
+
+    /// Returns why this member has yet to catch up, for its health report and its background work.
+    /// A read must not rely on this, because the last round may be old.
+    pub(crate) fn behind(&self) -> Option<String> {
+        self.behind_if(self.condition().0)
+    }
+
+    /// Like [`SharedStatus::behind`], for a view in the given `condition`. Nobody can confirm a
+    /// member that has halted or whose view is not live, so it is then behind only if it knows of
+    /// later blocks.
+    pub(crate) fn behind_if(&self, condition: Condition) -> Option<String> {
         if let Some(removal) = self.removal() {
             return Some(format!("it was {removal}"));
         }
 
-        let view = self.view();
-        let position = OwnPosition {
-            me,
-            view: &view,
-            applied: self.tip().header.height,
-            is_live: self.condition().0 == Condition::Live,
+        let Confirmation::Failed { reason } = self.confirmation.borrow().clone() else {
+            return None;
         };
-        self.lag.behind(Instant::now(), &position)
+        match self.overtaken() {
+            None if condition == Condition::Live && self.halted().is_none() => Some(reason),
+            overtaken => overtaken,
+        }
     }
 
-    /// Returns whether this member knows that it lacks blocks.
-    pub(crate) fn is_overtaken(&self) -> bool {
+    /// Returns whether this member is not confirmed, and knows of blocks that it has not applied.
+    pub(crate) fn lacks_blocks(&self) -> bool {
+        let has_failed = matches!(*self.confirmation.borrow(), Confirmation::Failed { .. });
+        has_failed && self.overtaken().is_some()
+    }
+
+    /// Describes what this member knows of blocks that it has not applied. On a busy ledger, even a
+    /// healthy member often knows of some.
+    pub(crate) fn overtaken(&self) -> Option<String> {
+        let known = self.heights.read(Instant::now());
+        let view = self.view();
+        if known.have_peers_left(&view) {
+            let id = view.id();
+            return Some(format!(
+                "the other members have moved on to a view after view {id}"
+            ));
+        }
+
         let applied = self.tip().header.height;
-        self.lag.is_overtaken(Instant::now(), &self.view(), applied)
+        let top = known.certified;
+        let distance = top.0.saturating_sub(applied.0);
+        (distance > 0)
+            .then(|| format!("{distance} blocks behind the others, at height {applied} of {top}"))
+    }
+
+    /// Returns whether there is a reason to ask a quorum again, although no read needs that.
+    pub(crate) fn seems_left_behind(&self) -> bool {
+        let known = self.heights.read(Instant::now());
+        known.due > self.tip().header.height || known.have_peers_left(&self.view())
     }
 
     /// Returns how long transactions have been waiting, and when a fault was last observed.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use consortium_api::statements::{Attestation, Unverified};
-use consortium_api::{CurrentRead, Host};
+use consortium_api::{CurrentRead, Host, Refusal};
 use consortium_blocks::{Founder, Parameters, ViewRules, codec};
 use consortium_committee::{Ballot, Height, MemberId, ViewId, Vote};
 use consortium_crypto::Digest;
@@ -31,7 +31,7 @@ const NONCE: Digest = Digest([9; 32]);
 /// Reads at `node`, and returns the verified attestations, which its state must cover.
 async fn attestations(node: &Node, is_relayed: bool) -> Vec<Attestation> {
     let mut read = CurrentRead::default();
-    read.nonce = Some(NONCE);
+    read.nonce = NONCE;
     read.is_relayed = is_relayed;
     read.may_wait = true;
 
@@ -101,6 +101,7 @@ async fn a_lone_member_attests_its_last_write_in_every_view_and_after_a_restart(
         ..Parameters::default()
     });
     assert_eq!(own_attestation(&node).await.height, Height(0));
+    until_confirmed(&node).await;
 
     let mut written = Height(0);
     for sequence in 1.. {
@@ -153,6 +154,69 @@ async fn a_relayed_read_at_any_member_covers_the_last_acknowledged_write() {
         assert!(node.handle().parts.dropped.read().is_empty());
         stop(node);
     }
+}
+
+async fn until_confirmed(node: &Node) {
+    until_async("a confirmation", async || {
+        node.handle().confirm().await.ok()
+    })
+    .await;
+}
+
+async fn is_ready(node: &Node) -> bool {
+    let checks = node.handle().ready().await.expect("the checks");
+    checks.iter().all(|check| check.ok)
+}
+
+fn rounds(node: &Node) -> u64 {
+    let handle = node.handle();
+    let rounds = &handle.parts.current_reads.counts.shared;
+    rounds.complete.load(Ordering::Relaxed)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_member_is_confirmed_only_with_a_quorum_and_shares_its_rounds() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let (sockets, mut watching) = prepare_as(folder.path(), 4, 1, Parameters::default());
+    let mut nodes = start_all(folder.path(), sockets);
+    nodes.push(start_in(&observer_dir(folder.path(), 0), watching.pop()).expect("it starts"));
+
+    for (sequence, reader) in (1..).zip(&nodes) {
+        // The first of these finds a ledger without blocks.
+        until_confirmed(reader).await;
+        let written = write(&nodes[0], sequence).await;
+        until_confirmed(reader).await;
+        assert!(certified(reader) >= written);
+    }
+
+    // Reads that arrive together need the round that is under way and one more, and a few more if
+    // this thread is interrupted between them.
+    let handle = nodes[0].handle();
+    let before = rounds(&nodes[0]);
+    futures_util::future::join_all((0..200).map(|_| handle.confirm())).await;
+    assert!(rounds(&nodes[0]) - before < 100);
+
+    let started = std::time::Instant::now();
+    let before = rounds(&nodes[0]);
+    for _ in 0..200 {
+        is_ready(&nodes[0]).await;
+    }
+    assert!(rounds(&nodes[0]) - before <= started.elapsed().as_secs() + 2);
+
+    // The round that has just succeeded does not count for a later read.
+    until_confirmed(&nodes[0]).await;
+    nodes.drain(2..4).for_each(stop);
+    for node in &nodes {
+        let confirmed = node.handle().confirm().await;
+        assert!(matches!(confirmed, Err(Refusal::NotCurrent { .. })));
+        assert!(!is_ready(node).await);
+    }
+
+    nodes.push(start(folder.path(), 2, None).expect("it starts again"));
+    for node in &nodes {
+        until_async("readiness", async || is_ready(node).await.then_some(())).await;
+    }
+    nodes.into_iter().for_each(stop);
 }
 
 /// Plays a committee member of an earlier release that votes for every proposal, but signs no

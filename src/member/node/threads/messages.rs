@@ -98,6 +98,8 @@ pub(crate) enum ToReplica {
     EarlierKeys(PublicKey, oneshot::Sender<Vec<EarlierKey>>),
     /// A relayed read needs links to the committee.
     LinkCommittee,
+    /// A read waits for blocks that this peer has attested.
+    RequestBlocks(MemberId),
     /// A notice for the overlay.
     Notice(Notice),
     /// A user event that the operator wants to broadcast.

@@ -57,7 +57,7 @@ pub(super) struct Service {
     pub(super) quorum: usize,
     /// The number of committee members that this member reaches, including itself.
     pub(super) connected: usize,
-    /// Why reads from this member may be stale.
+    /// Why no quorum has confirmed its state, unless the condition of the view explains that.
     pub(super) behind: Option<String>,
     pub(super) removal: Option<String>,
     pub(super) halted: Option<String>,
@@ -89,10 +89,8 @@ impl Service {
         let me = parts.who.me;
         let now = Instant::now();
 
-        // A member does not count as behind in a stalled view. With the opposite order, a view that
-        // stalls between these two reads would make a member look both current and connected.
-        let behind = status.behind(me);
         let (condition, reason) = status.condition();
+        let behind = status.behind_if(condition);
 
         let (overview, outputs_held) = status.overview();
         let (height, register) = status.register();
@@ -173,7 +171,7 @@ impl Upkeep {
 
         Self {
             resources: Resources::of(parts),
-            lacks_blocks: parts.shared_status.is_overtaken(),
+            lacks_blocks: parts.shared_status.lacks_blocks(),
             reports,
         }
     }

@@ -84,14 +84,13 @@ impl Driver {
 
         let replica = &self.replica;
         let net = &self.ports.net;
-        let me = self.replica.me();
 
         // A removed member keeps all links, because any peer may tell it of its removal or
         // readmission.
         sparse.plan = if self.shared_status.removal().is_some() {
             Plan::default()
         } else {
-            let is_behind = self.shared_status.behind(me).is_some();
+            let is_behind = self.shared_status.behind().is_some();
             let is_usable = |peer: &MemberId| net.is_up(&peer.0) && net.shares_overlay(&peer.0);
             let situation = Situation::of(replica, &self.others, is_behind, &is_usable);
             sparse.links.plan(now, &situation)

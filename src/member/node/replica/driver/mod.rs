@@ -147,11 +147,9 @@ impl Driver {
 
     /// Runs one turn.
     fn turn(&mut self, sources: &Sources, runner: Runner) -> Result<Drained, LogError> {
-        let height = self.replica.ledger().height();
-        let lag = &self.shared_status.lag;
-        lag.beat(Instant::now(), height);
         if self.presence.borrow_and_update().has_changed() {
-            lag.on_presence(self.ports.net.presence());
+            let presence = self.ports.net.presence();
+            self.shared_status.heights.on_presence(presence);
         }
 
         self.tend_overlay();
@@ -329,6 +327,10 @@ impl Driver {
                 self.take_outputs(now);
             }
             ToReplica::LinkCommittee => self.link_committee(),
+            ToReplica::RequestBlocks(peer) => {
+                self.replica.request_blocks(peer, &mut self.outbox);
+                self.take_outputs(self.clock.now());
+            }
             ToReplica::Prune(before) => self.ports.log.prune(before),
             #[cfg(test)]
             ToReplica::StallLog(until) => self.ports.log.stall(until),
@@ -395,9 +397,7 @@ impl Driver {
             self.outbox.emit(Event::TooFar);
         }
 
-        let instant = Instant::now();
-        self.shared_status.lag.on_input(instant, &input);
-        self.shared_status.heights.on_input(instant, &input);
+        self.shared_status.heights.on_input(Instant::now(), &input);
         if !self.is_foreign(now, &input) {
             self.replica.handle(now, input, &mut self.outbox);
         }
