@@ -119,7 +119,11 @@ fn who_is_behind_is_not_ready_and_gives_no_old_answer() {
         ("/v1/membership", 503, "not_current"),
         ("/v1/blocks/1000000", 503, "not_current"),
         ("/readyz", 503, "not_ready"),
-        ("/v1/kv/last?stale=true", 203, r#"{"stale":{"key":"last","value":"three""#),
+        (
+            "/v1/kv/last?stale=true",
+            203,
+            r#"{"stale":{"key":"last","value":"three""#,
+        ),
         ("/v1/blocks/1", 200, "height"),
         ("/v1/status", 200, "height"),
         ("/v1/health", 200, "findings"),

@@ -3,7 +3,7 @@
 //! Only our own programs write the other statements, so those have one exact form. A token may have
 //! further header parameters and claims, which are ignored unless they ask for a restriction. A
 //! signer who adds `scope` expects a weaker token, and must not get one with all of the key's
-//! rights. The exception is a token with our own `typ`, whose further claims are ignored.
+//! rights.
 //!
 //! Invariants:
 //! - No other kind of statement passes for a token, because each names its own `typ`. Tested by
@@ -77,9 +77,7 @@ impl<'a> Unverified<'a, KeyToken> {
         let issuer = parsed(claims.get("iss"))
             .ok_or_else(|| malformed("the claim `iss` must be the signer's public key in hex"))?;
         check_recipient(&claims, chain, member)?;
-        if header.get("typ").and_then(Value::as_str) != Some(KeyToken::TYPE) {
-            check_restrictions(&claims)?;
-        }
+        check_restrictions(&claims)?;
         let exp = check_times(&claims, now)?;
 
         Ok(Self {
@@ -281,12 +279,12 @@ mod tests {
     }
 
     #[test]
-    fn a_token_in_the_form_of_release_0_4_may_have_any_further_claim() {
+    fn a_restriction_is_refused_even_with_our_own_type() {
         let header = BASE64.encode(r#"{"alg": "EdDSA", "typ": "consortium-token+jwt"}"#);
         for name in RESTRICTIONS {
             let token = token_with(name, &json!("read"));
             let (_, rest) = token.split_once('.').unwrap();
-            assert!(parse(&format!("{header}.{rest}")).is_ok(), "{name}");
+            assert!(parse(&format!("{header}.{rest}")).is_err(), "{name}");
         }
     }
 
