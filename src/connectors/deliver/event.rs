@@ -26,6 +26,8 @@ pub(crate) struct Event {
     /// The time of the block, in microseconds since the Unix epoch.
     pub(crate) time_us: u64,
     pub(crate) is_reload: bool,
+    /// Whether the event stands for a record with fields for our company that did not open.
+    pub(crate) lacks_fields: bool,
     /// The name and the text of each attribute.
     pub(crate) attributes: Vec<(String, String)>,
     /// The whole CloudEvent on one line.
@@ -64,6 +66,7 @@ impl Event {
             message_id: format!("msg_{}", short_hash(name.as_bytes())),
             time_us: time::read(text("time")).unwrap_or_default(),
             is_reload: false,
+            lacks_fields: false,
             attributes,
             data: json.slice(data_start..data_end),
             json,

@@ -27,6 +27,10 @@ pub(crate) struct Progress {
     pub(crate) event_time_us: Option<u64>,
     pub(crate) blocked_since: Option<Instant>,
     pub(crate) problem: Option<String>,
+    /// Why the source waits for the operator.
+    pub(crate) source_problem: Option<&'static str>,
+    /// The warning about records that were delivered as unreadable.
+    pub(crate) unreadable: Option<String>,
     /// The number of the source's failures in a row, and the time of the last one.
     pub(crate) read_failures: Option<(u32, Instant)>,
 }
@@ -56,7 +60,9 @@ impl Progress {
         if self.problem.is_none() && self.recent_read_failures() > READ_FAILURES_TOLERATED {
             return Some("the ledger cannot be read, and the job's log output says why".into());
         }
-        self.problem.clone()
+
+        let problem = self.problem.as_deref().or(self.source_problem);
+        problem.or(self.unreadable.as_deref()).map(str::to_owned)
     }
 }
 

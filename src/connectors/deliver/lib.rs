@@ -23,6 +23,7 @@ mod event;
 mod headers;
 mod json_values;
 mod lag;
+mod reader;
 mod rows;
 mod sender;
 mod source;

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::event::Event;
 use crate::lag::Progress;
 use crate::source::Step;
+use crate::store::Unreadable;
 use crate::{Command, Plan, Report, Store, StoreError, Webhook};
 
 /// A batch for a command ends at this many events or bytes, or this long after its first event.
@@ -99,6 +100,7 @@ impl<'a> Sender<'a> {
             loop {
                 // A receiver cannot be asked without an event, so its last acceptance stands.
                 self.confirm();
+                self.review_unreadable()?;
 
                 let gap = self.gather(&mut steps).await;
                 let has_reload = self.ends_with_reload();
@@ -159,6 +161,12 @@ impl<'a> Sender<'a> {
             if count == 1 || self.offer(count).await.is_err() {
                 count = 1;
                 self.send_first().await?;
+            }
+
+            for (event, _) in self.queue.range(..count) {
+                if event.lacks_fields {
+                    self.store.add_unreadable(&event.id);
+                }
             }
 
             let last = self.queue.drain(..count).next_back();
@@ -247,6 +255,19 @@ impl<'a> Sender<'a> {
             sleep(rest.min(SKIP_POLL)).await;
         }
         Ok(true)
+    }
+
+    /// Warns of the records that were delivered as unreadable, until the operator ends that.
+    fn review_unreadable(&mut self) -> Result<(), StoreError> {
+        let warning = self.store.unreadable()?.map(|Unreadable { first_id, count }| {
+            format!(
+                "the receiver lacks records whose private fields did not open ({count} since event \
+                 {first_id}), which the job's log output names. Once it has them, run deliver with \
+                 --skip {first_id} to end this warning"
+            )
+        });
+        self.progress.borrow_mut().unreadable = warning;
+        Ok(())
     }
 
     fn advance(&mut self, position: Position) {

@@ -53,12 +53,22 @@ impl<'a> Outlet<'a> {
     pub(crate) async fn send(&mut self, step: Step) {
         self.trouble = None;
         self.progress.borrow_mut().read_failures = None;
+        self.progress.borrow_mut().source_problem = None;
         let sent = self.steps.send(step).await;
         sent.expect("the source should end together with the sender");
     }
 
     pub(crate) fn note(&self, text: &str) {
         self.report.note(text);
+    }
+
+    /// Reports `problem` until the next step, and pauses before the next attempt.
+    pub(crate) async fn wait_for_operator(&self, problem: &'static str) {
+        let earlier = self.progress.borrow_mut().source_problem.replace(problem);
+        if earlier.is_none() {
+            self.report.note(problem);
+        }
+        sleep(RETRY).await;
     }
 
     /// Logs `error` unless it repeats the last one, and pauses before the next attempt.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! lock             held by the running process
-//! position.json    the ledger, the position, and the event or gap that blocks the delivery
+//! position.json    the ledger, the position, what blocks the delivery, and what was unreadable
 //! skip             the ids that the operator has asked to skip, one on each line
 //! skipped.jsonl    the events that were skipped
 //! ```
@@ -58,6 +58,14 @@ struct Saved {
     chain: Digest,
     position: String,
     blocked: Option<String>,
+    unreadable: Option<Unreadable>,
+}
+
+/// The events that lacked private fields, and that the operator has not acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unreadable {
+    pub(crate) first_id: String,
+    pub(crate) count: u64,
 }
 
 /// The locked directory of a running delivery.
@@ -67,6 +75,7 @@ pub struct Store {
     chain: Digest,
     position: Option<Position>,
     blocked: Option<String>,
+    unreadable: Option<Unreadable>,
     /// The contents of the file.
     saved: Option<Saved>,
     _lock: File,
@@ -113,10 +122,15 @@ fn append_line(path: &Path, line: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// [`StoreError::NotBlocked`] unless `id` blocks the delivery.
+/// [`StoreError::NotBlocked`] unless `id` blocks the delivery, or is the one in its warning about
+/// unreadable records.
 pub fn skip(dir: &Path, id: &str) -> Result<(), StoreError> {
-    let blocked = read_saved(dir)?.and_then(|saved| saved.blocked);
-    if blocked.as_deref() != Some(id) {
+    let (blocked, unreadable) = match read_saved(dir)? {
+        Some(saved) => (saved.blocked, saved.unreadable),
+        None => (None, None),
+    };
+    let ends_warning = unreadable.is_some_and(|unreadable| unreadable.first_id == id);
+    if blocked.as_deref() != Some(id) && !ends_warning {
         return Err(StoreError::NotBlocked { blocked });
     }
 
@@ -154,6 +168,7 @@ impl Store {
             chain,
             position: position.transpose().map_err(|_| StoreError::Damaged)?,
             blocked: None,
+            unreadable: saved.as_ref().and_then(|saved| saved.unreadable.clone()),
             saved,
             _lock: lock,
         })
@@ -174,6 +189,7 @@ impl Store {
             chain: self.chain,
             position: position.to_string(),
             blocked: self.blocked.clone(),
+            unreadable: self.unreadable.clone(),
         });
         if current == self.saved {
             return Ok(());
@@ -203,6 +219,35 @@ impl Store {
         let line = format!("{id}\n");
         let mut lines = ids.split_inclusive(|byte| *byte == b'\n');
         Ok(lines.any(|listed| listed == line.as_bytes()))
+    }
+
+    /// Counts the event `id`, which has lacked private fields. It is saved with the position.
+    pub(crate) fn add_unreadable(&mut self, id: &str) {
+        let unreadable = self.unreadable.get_or_insert_with(|| Unreadable {
+            first_id: id.into(),
+            count: 0,
+        });
+        unreadable.count += 1;
+    }
+
+    /// Returns the events that have lacked fields, after forgetting them if the operator has asked
+    /// for that. They are saved first, so that `skip` accepts the id in a warning.
+    pub(crate) fn unreadable(&mut self) -> Result<Option<Unreadable>, StoreError> {
+        let Some(unreadable) = &self.unreadable else {
+            return Ok(None);
+        };
+
+        if self.is_skipped(&unreadable.first_id)? {
+            self.unreadable = None;
+        }
+        if self
+            .saved
+            .as_ref()
+            .is_none_or(|saved| saved.unreadable != self.unreadable)
+        {
+            self.save()?;
+        }
+        Ok(self.unreadable.clone())
     }
 
     /// Keeps a skipped event, and returns the file that has it.

@@ -69,14 +69,19 @@ fn is_in_strict_order(events: &[Value]) -> bool {
     orders.is_sorted_by(|one, next| one.is_some() && one < next)
 }
 
-/// Waits until `status --check` names an id with which the delivery `name` can skip, and skips it.
-fn skip_as_advised(place: &Place, name: &str, cause: &str) -> String {
-    let warning = place.until(cause, || {
+/// Waits until `status --check` warns of the delivery `name` because of `cause`.
+fn warning(place: &Place, name: &str, cause: &str) -> String {
+    place.until(cause, || {
         let output = place.run(&["status", "--check", "--dir", BOB, "-o", "json"]);
         let check: Value = serde_json::from_slice(&output.stdout).ok()?;
         let mut all = check["problems"].as_array()?.iter().map(Value::to_string);
         all.find(|it| it.contains(&format!("deliver {name} ")) && it.contains(cause))
-    });
+    })
+}
+
+/// Waits until `status --check` names an id with which the delivery `name` can skip, and skips it.
+fn skip_as_advised(place: &Place, name: &str, cause: &str) -> String {
+    let warning = warning(place, name, cause);
     let (_, rest) = warning.split_once("--skip ").expect("advice");
     let id = rest
         .split([' ', ','])

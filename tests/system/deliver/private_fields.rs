@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{await_line, deliver, lines};
+use super::{await_line, deliver, lines, skip_as_advised, warning};
 use crate::import::Ledger;
 use crate::import::private_fields::invoices;
 use crate::support::err;
@@ -16,7 +16,7 @@ fn changes(ledger: &Ledger, options: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_record_is_delivered_whole_with_its_hidden_fields_and_its_breach() {
+fn a_record_is_delivered_whole_or_without_any_value() {
     let ledger = &invoices();
     let place = &ledger.place;
     let added = ledger.json("client add erp --as bob");
@@ -58,7 +58,7 @@ fn a_record_is_delivered_whole_with_its_hidden_fields_and_its_breach() {
 
     let puts = events.iter().map(|event| &event["data"]);
     let puts = Vec::from_iter(puts.filter(|data| data["kind"] == "put"));
-    let [foreign, own, waived] = puts[..] else {
+    let [foreign, own] = puts[..] else {
         panic!("{puts:?}");
     };
     assert!(puts.iter().all(|data| data["is_last"] == true));
@@ -73,6 +73,11 @@ fn a_record_is_delivered_whole_with_its_hidden_fields_and_its_breach() {
         json!([{"name": "contact", "reason": "withheld"}])
     );
     assert_eq!(own["breach"], Value::Null);
+
+    let is_unreadable = |event: &Value| event["type"] == "consortium.key.unreadable";
+    let waived = &await_line(place, "bob.jsonl", is_unreadable)["data"];
+    assert_eq!(waived["value"], Value::Null);
+    assert_eq!(waived["breach"]["signers"], json!(["alice"]));
     let message = waived["breach"]["message"].as_str().expect("a breach");
     assert!(
         message.contains("only a small invoice is waived"),
@@ -91,8 +96,11 @@ fn a_record_is_delivered_whole_with_its_hidden_fields_and_its_breach() {
         "{printed}"
     );
 
-    // A key that is granted the past must read its prefix again.
+    // A key that does not read for its company waits, and then must read its prefix again.
+    warning(place, "erp", "client readers --add");
     ledger.done("client readers --add erp --as bob");
+    let late = await_line(place, "erp.jsonl", |event| event["subject"] == "invoices/2");
+    assert_eq!(late["data"]["value"], visible);
     let reload = await_line(place, "erp.jsonl", |event| {
         event["data"]["cause"] == "grant"
     });
@@ -115,4 +123,40 @@ fn a_record_is_delivered_whole_with_its_hidden_fields_and_its_breach() {
     let old_key = format!("--key=revoked-{old_key}");
     let said = err(&place.run(&["tail", "--changes", "--dir=ledger", &old_key]));
     assert!(said.contains("only its new key can continue"), "{said}");
+
+    a_closed_field_causes_a_warning_and_stops_no_other_record(ledger, &record("bob"));
+}
+
+fn a_closed_field_causes_a_warning_and_stops_no_other_record(ledger: &Ledger, record: &Value) {
+    let place = &ledger.place;
+    ledger.done(&format!("submit put invoices/old/1 {record} --as bob"));
+    let set = ledger.json("submit set invoices/old/1 status=paid --as bob");
+    ledger.done(&format!("submit put invoices/4 {record} --as bob"));
+
+    // The fields are closed only after their records have been dropped.
+    for _ in 0..3 {
+        for name in ["alice", "bob"] {
+            let line = format!("space close invoices/old/ --archive=books-{name} --as={name}");
+            let dir = format!("--dir=ledger/{name}");
+            place.done(&Vec::from_iter(line.split(' ').chain([&dir[..]])));
+        }
+    }
+
+    let from = format!("--from={}", set["sequence"]);
+    let options = ["--as=bob", &from, "--", "tee", "-a", "late.jsonl"];
+    let _late = deliver(place, "late", &options);
+    let next = await_line(place, "late.jsonl", |event| {
+        event["subject"] == "invoices/4"
+    });
+    assert_eq!(next["type"], "consortium.key.put");
+    let closed = &lines(place, "late.jsonl")[0];
+    assert_eq!(closed["type"], "consortium.key.unreadable");
+    assert_eq!(closed["data"]["value"], Value::Null);
+
+    assert_eq!(closed["id"], skip_as_advised(place, "late", "did not open"));
+    place.until("the end of the warning", || {
+        let output = place.run(&["status", "--check", "--dir=ledger/bob"]);
+        let printed = String::from_utf8_lossy(&output.stdout);
+        (!printed.contains("did not open")).then_some(())
+    });
 }
