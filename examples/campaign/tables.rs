@@ -184,13 +184,18 @@ fn streamed(rig: &mut Rig, rows: u64) -> Value {
         way.turn(rig, true);
         wait(&rig.bob, "bob", &format!("NOT EXISTS (SELECT FROM {copy})"));
         let arrived = "ADD arrived timestamptz DEFAULT clock_timestamp()";
-        rig.bob.sql("bob", &format!("ALTER TABLE {copy} {arrived}"));
+        let stored = match way {
+            Way::Subscription => copy,
+            Way::Ledger => r#"alice."ours/rows""#,
+        };
+        rig.bob
+            .sql("bob", &format!("ALTER TABLE {stored} {arrived}"));
         wait(&rig.bob, "bob", &way.write(rig, (1, LONE_ROWS), 1, 0.05));
         let delay = rig.bob.sql(
             "bob",
             &format!(
                 "SELECT 1000 * extract(epoch FROM percentile_disc(0.5) WITHIN GROUP \
-             (ORDER BY arrived - sent)) FROM {copy}; ALTER TABLE {copy} DROP arrived"
+             (ORDER BY arrived - sent)) FROM {stored}; ALTER TABLE {stored} DROP arrived"
             ),
         );
         facts["lone row, p50 ms"][name] = json!(delay.parse::<f64>().expect("a number"));

@@ -12,6 +12,7 @@ import java.sql.SQLException;
 import org.postgresql.PGConnection;
 
 public class Purchase {
+    static final String NOT_CURRENT = "55000";
     static final String PRICE = "{\"cents_each\": 300}";
     static final String ORDER = "{\"buyer\": \"buyer\", \"seller\": \"maker\", \"item\": \"gears\"}";
     static final String PAY = """
@@ -90,13 +91,22 @@ public class Purchase {
 
         /** Repeats a query whenever `apply` has changed something, until it returns a row. */
         String await(String sql, Object... parameters) throws SQLException {
-            String value;
-            while ((value = query(sql, parameters)) == null) {
-                if (connection.unwrap(PGConnection.class).getNotifications(60_000).length == 0) {
-                    throw new SQLException(name + " has waited a minute for: " + sql);
+            for (int attempt = 0; attempt < 600; attempt++) {
+                try {
+                    String value = query(sql, parameters);
+                    if (value != null) {
+                        return value;
+                    }
+                } catch (SQLException error) {
+                    if (!NOT_CURRENT.equals(error.getSQLState())) {
+                        throw error;
+                    }
                 }
+
+                // A table can become current without a notification.
+                connection.unwrap(PGConnection.class).getNotifications(200);
             }
-            return value;
+            throw new SQLException(name + " has waited in vain for: " + sql);
         }
 
         /** Runs a statement, and returns its first value as text, or null if it has no row. */

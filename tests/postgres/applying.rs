@@ -23,11 +23,11 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
     assert_says(&rig.log("apply"), r#""progress":"fill""#);
     for change in [
         "DELETE FROM alice.t",
-        "TRUNCATE alice.t",
+        "TRUNCATE alice.\"t/rows\"",
         "INSERT INTO alice.t VALUES (0)",
     ] {
         let refused = rig.bob.try_sql("bob", change).expect_err("it is a copy");
-        assert_says(&refused, "alice.t is read-only");
+        assert_says(&refused, "alice.t/rows is read-only");
     }
     let past_the_guard = "SET consortium.applies = on;";
     rig.bob.sql(
@@ -59,7 +59,7 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
     rig.alice.sql("alice", "INSERT INTO t VALUES (3000)");
     rig.pauses("alice", "Key (id)=(3000) already exists");
     // A copy that is dropped is loaded again, without a restart.
-    rig.local("DROP TABLE alice.t");
+    rig.local("DROP TABLE alice.\"t/rows\" CASCADE");
     rig.equal("t");
 }
 

@@ -174,7 +174,7 @@ fn cancelled_queries_and_silent_connections_pass_and_a_slow_statement_is_left_al
         "bob",
         "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
             AS $$ BEGIN PERFORM pg_sleep(6); RETURN NULL; END $$;
-        CREATE TRIGGER slow AFTER INSERT ON alice.t FOR EACH ROW WHEN (new.id = 2)
+        CREATE TRIGGER slow AFTER INSERT ON alice.\"t/rows\" FOR EACH ROW WHEN (new.id = 2)
             EXECUTE FUNCTION slow()",
     );
     rig.alter("INSERT INTO t VALUES (2)");

@@ -138,13 +138,14 @@ fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
     let all_current = "(SELECT count(*) FROM consortium.tables WHERE state = 'current') = 3";
     rig.arrives(all_current);
     // An operator's own column must not look like a migration, even if its type is a domain.
-    rig.local("CREATE DOMAIN remark AS text; ALTER TABLE alice.gate ADD note remark");
+    rig.local("CREATE DOMAIN remark AS text; ALTER TABLE alice.\"gate/rows\" ADD note remark");
 
     for (migration, has_arrived) in [
-        // This drops the child table in which a copy without a key has its rows.
+        // This drops the column by which a copy without a key finds its rows.
         (
             "ALTER TABLE late ADD PRIMARY KEY (id)",
-            r#"to_regclass('alice."late/rows"') IS NULL"#,
+            r#"NOT EXISTS (SELECT FROM pg_attribute
+                WHERE attrelid = 'alice."late/rows"'::regclass AND attname = 'consortium/key')"#,
         ),
         // This rewrites the copy, which then looks empty in an older snapshot.
         (
@@ -160,12 +161,12 @@ fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
             "(SELECT min(a) = 3 AND min(c) = 1 FROM alice.late, alice.early)",
         ),
     ] {
-        let mut gate = Session::open_at(&rig.bob, "bob", "BEGIN; LOCK alice.gate");
+        let mut gate = Session::open_at(&rig.bob, "bob", "BEGIN; LOCK alice.\"gate/rows\"");
         let mut command = rig.check_command();
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let check = command.spawn().expect("the check starts");
         rig.arrives(
-            "EXISTS (SELECT FROM pg_locks WHERE relation = 'alice.gate'::regclass
+            "EXISTS (SELECT FROM pg_locks WHERE relation = 'alice.\"gate/rows\"'::regclass
                 AND mode = 'AccessShareLock' AND NOT granted)",
         );
         rig.alter(migration);
@@ -200,7 +201,7 @@ fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named()
         ALTER VIEW outer_view OWNER TO reporter; GRANT SELECT ON inner_view TO reporter;
         GRANT SELECT ON outer_view TO guest WITH GRANT OPTION;
         COMMENT ON VIEW outer_view IS 'a view'; COMMENT ON COLUMN outer_view.a IS 'a column';
-        CREATE INDEX ON alice.t (a);
+        CREATE INDEX ON alice.\"t/rows\" (a);
         ALTER DEFAULT PRIVILEGES FOR ROLE copier GRANT SELECT ON TABLES TO PUBLIC",
     );
     let properties = "SELECT relname, attname, relowner, reloptions, attacl,

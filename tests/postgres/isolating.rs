@@ -218,7 +218,7 @@ fn small_operations_of_a_member_cannot_fill_the_disk_or_prevent_a_check() {
     let table = put("schema/u", keyless);
     rig.writes("carol", &[row("7"), table, piece, put("table/u/1", &head)]);
     rig.copy_is("carol.u", "(long)");
-    rig.local("DROP TABLE carol.u CASCADE");
+    rig.local("DROP TABLE carol.\"u/rows\" CASCADE");
     rig.writes("carol", &[put("table/u/2", &head)]);
     rig.pauses("carol", "its pieces belong to another row");
 
@@ -256,12 +256,12 @@ fn a_lock_or_a_constraint_on_one_copy_does_not_stall_the_others() {
     reader.wait().expect("psql ends");
     rig.copy_is("(SELECT b FROM carol.t)", "");
 
-    rig.local("ALTER TABLE carol.t ADD CONSTRAINT own UNIQUE (b) INITIALLY DEFERRED");
+    rig.local("ALTER TABLE carol.\"t/rows\" ADD CONSTRAINT own UNIQUE (b) INITIALLY DEFERRED");
     let row = |id: &str| put(&format!("table/t/{id}"), json!({"id": id, "b": "same"}));
     rig.writes("carol", &[row("1"), row("2")]);
     rig.pauses("carol", "constraint \"own\"");
     alice_continues(&mut rig, 2);
-    rig.local("ALTER TABLE carol.t DROP CONSTRAINT own");
+    rig.local("ALTER TABLE carol.\"t/rows\" DROP CONSTRAINT own");
     rig.copy_is("carol.t", "(1,same)(2,same)");
 }
 

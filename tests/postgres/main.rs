@@ -10,7 +10,7 @@ use consortium_testing::{members, tiered};
 use postgres::{LOGICAL, Server};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
-use tables::{MEMBERS, Rig};
+use tables::{ALL_ROWS, MEMBERS, Rig};
 
 mod applying;
 mod audiences;
@@ -58,7 +58,7 @@ fn program() -> &'static Path {
 const SMALL: &str = "shared_buffers = 16MB\nmax_connections = 40\njit = off";
 
 fn server(database: &str) -> Option<Server> {
-    Server::new(&format!("{LOGICAL}\n{SMALL}"), &[database])
+    Server::new(&format!("{LOGICAL}\n{SMALL}\n{ALL_ROWS}"), &[database])
 }
 
 /// Starts the servers of alice and bob, but no ledger.

@@ -59,7 +59,7 @@ fn a_dead_job_is_reported_until_its_own_company_retires_it() {
     rig.local(
         "CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql
             AS 'BEGIN PERFORM pg_sleep(3600); END';
-        CREATE TRIGGER hang AFTER INSERT ON alice.t FOR EACH ROW EXECUTE FUNCTION hang()",
+        CREATE TRIGGER hang AFTER INSERT ON alice.\"t/rows\" FOR EACH ROW EXECUTE FUNCTION hang()",
     );
     rig.alter("INSERT INTO t VALUES (3)");
     rig.arrives(

@@ -162,7 +162,7 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
         CREATE FUNCTION public.note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
             INSERT INTO public.used VALUES (split_part(current_query(), ' ', 1)); RETURN null;
         END $$;
-        CREATE TRIGGER note AFTER INSERT ON alice.keyed
+        CREATE TRIGGER note AFTER INSERT ON alice.\"keyed/rows\"
             FOR EACH ROW WHEN (new.id % 100 = 0) EXECUTE FUNCTION public.note()",
     );
     for (first, price) in [(100, "n"), (200, "CASE n WHEN 250 THEN 'NaN' ELSE 0.5 END")] {
@@ -172,15 +172,15 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
     }
     rig.copy_is("public.used", "(COPY)(INSERT)");
     // COPY would ignore a rule.
-    rig.local("CREATE RULE note AS ON INSERT TO alice.keyed DO ALSO NOTHING");
+    rig.local("CREATE RULE note AS ON INSERT TO alice.\"keyed/rows\" DO ALSO NOTHING");
     rig.alice.sql("alice", &rows("keyed", 300, "n"));
     rig.equal("keyed");
     rig.copy_is("public.used", "(COPY)(INSERT)(INSERT)");
     // A COPY that cannot start pauses only its member, like any other failed statement.
-    rig.local("ALTER TABLE alice.keyless RENAME note TO other");
+    rig.local("ALTER TABLE alice.\"keyless/rows\" RENAME note TO other");
     rig.alice.sql("alice", &rows("keyless", 300, "n"));
     rig.pauses("alice", "note");
-    rig.local("ALTER TABLE alice.keyless RENAME other TO note");
+    rig.local("ALTER TABLE alice.\"keyless/rows\" RENAME other TO note");
     rig.equal("keyless");
     assert_eq!(rig.check().1, Some(0));
 }

@@ -12,8 +12,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::json;
+
+use super::destination::{put, schema};
 use super::postgres::run;
-use super::{Rig, assert_says, servers};
+use super::{Rig, assert_says, destination_of, servers};
 
 impl Rig {
     /// Moves a ledger whose only member is `member` to the newest format.
@@ -48,9 +51,6 @@ fn an_audience_of_the_second_release_continues_only_with_the_same_rows() {
     let [url, api, genesis] = &rig.apply_without_member("bob");
     let apply = ["apply", url, api, genesis, "--key=buyer"];
     let check = [&apply[..], &["--check"]].concat();
-    rig.until("a check before the upgrade", |rig| {
-        run(&mut rig.command(&check)).is_ok()
-    });
     rig.start("apply", &[&apply[..], &["--history"]].concat());
     let heard = "(SELECT name, heard_at IS NOT NULL FROM consortium.tables)";
     rig.copy_is(heard, "(deal,f)(item,f)");
@@ -78,6 +78,43 @@ fn an_audience_of_the_second_release_continues_only_with_the_same_rows() {
 }
 
 #[test]
+fn a_copy_without_a_key_that_had_its_rows_in_a_child_table_continues() {
+    let Some(mut rig) = destination_of(&["alice"]) else {
+        return;
+    };
+    let mut keyless = schema(&[("line", "text")]);
+    keyless["format"] = json!(2);
+    keyless["key"] = json!("");
+    keyless["key_columns"] = json!([]);
+    let line = |number: u32| put(&format!("table/log/{number}"), json!({"line": "x"}));
+    rig.create_space("alice");
+    rig.writes("alice", &[put("schema/log", keyless), line(1)]);
+    rig.apply(&[]);
+    rig.copy_is("alice.log", "(x)");
+
+    // These statements restore the form in which release 0.6.0 has stored the copy.
+    rig.kill("apply");
+    rig.local(
+        r#"DROP VIEW alice.log; CREATE TABLE alice.log (line text);
+        ALTER TABLE alice."log/rows" INHERIT alice.log;
+        CREATE TRIGGER consortium_copy BEFORE INSERT ON alice.log
+            EXECUTE FUNCTION consortium.refuse();
+        CREATE VIEW lines AS TABLE alice.log;
+        CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM alice.log"#,
+    );
+    rig.apply(&[]);
+    assert_says(&rig.stopped("apply"), "drop the objects that use");
+
+    rig.local("DROP MATERIALIZED VIEW counted");
+    rig.apply(&[]);
+    rig.writes("alice", &[line(2)]);
+    rig.copy_is("lines", "(x)(x)");
+    rig.kill("apply");
+    rig.local("UPDATE consortium.position SET confirmed_at = NULL");
+    rig.query_fails("TABLE lines", "not_current: alice.log is behind");
+}
+
+#[test]
 fn copies_and_positions_of_the_first_release_continue() {
     let Some(mut rig) = restore("tests/compatibility/shared-tables.tar.gz") else {
         return;
@@ -92,8 +129,8 @@ fn copies_and_positions_of_the_first_release_continue() {
 
     let [url, api, genesis] = &rig.apply_without_member("bob");
     let check = ["apply", url, api, genesis, "--check"];
-    rig.until("a check before the upgrade", |rig| {
-        run(&mut rig.command(&check)).is_ok()
+    rig.until("a check that asks for the upgrade", |rig| {
+        run(&mut rig.command(&check)).is_err_and(|why| why.contains("run apply without --check"))
     });
     rig.start("apply", &["apply", url, api, genesis, "--history"]);
     rig.copy_is(
@@ -101,6 +138,7 @@ fn copies_and_positions_of_the_first_release_continue() {
         r#"("countersunk screw",0.125)(bolt,0.120)(nut,0.050)"#,
     );
     rig.equal("item");
+    rig.query_fails("TABLE prices", "not_current: alice.item is silent");
     rig.copy_is(
         "(SELECT column_name, key, value FROM consortium.dropped_values)",
         "(note,1,steel)(note,2,brass)",

@@ -27,6 +27,9 @@ pub(crate) struct Rig {
     folder: tempfile::TempDir,
 }
 
+/// The settings with which a test sees the rows of a copy in every state.
+pub(crate) const ALL_ROWS: &str = "consortium.allow_old = on\nconsortium.allow_partial = on";
+
 impl Rig {
     /// Starts all of `MEMBERS`. Returns `None` if PostgreSQL is not installed.
     pub(crate) fn new(program: &Path, init: &[&str]) -> Option<Self> {
@@ -38,7 +41,7 @@ impl Rig {
     /// Starts only the two servers. Returns `None` if PostgreSQL is not installed.
     pub(crate) fn without_ledger(program: &Path) -> Option<Self> {
         let alice = Server::new(LOGICAL, &["alice"])?;
-        let bob = Server::new(LOGICAL, &["bob"])?;
+        let bob = Server::new(&format!("{LOGICAL}\n{ALL_ROWS}"), &["bob"])?;
         Some(Self::with_servers(program, alice, bob))
     }
 

@@ -99,7 +99,9 @@ class Figures:
                 self.server.sql(AWAIT.format(first=first, second=second), database)
                 return
             except Violation as error:
-                if "not yet" not in str(error):
+                if "not_current" in str(error):
+                    time.sleep(0.1)
+                elif "not yet" not in str(error):
                     raise
         raise Violation(f"{first} and {second} never hold in {database}")
 

@@ -3,6 +3,7 @@
 //! Most tests have the single member bob, whose named clients play the other parties.
 
 mod computed;
+mod current;
 mod declarations;
 mod drivers;
 mod exactly_once;

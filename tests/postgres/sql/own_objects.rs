@@ -43,13 +43,13 @@ fn an_object_that_fails_pauses_only_its_table_and_no_stranger_captures_a_stateme
         CREATE FUNCTION helper(jsonb) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1::text';
         CREATE FUNCTION plain(jsonb) RETURNS text LANGUAGE sql IMMUTABLE
             AS 'SELECT public.helper($1)';
-        CREATE INDEX ON ledger.t (plain(value));
+        CREATE INDEX ON ledger.\"t/rows\" (plain(value));
         CREATE OR REPLACE FUNCTION plain(jsonb) RETURNS text LANGUAGE sql IMMUTABLE
             AS 'SELECT helper($1)';
         CREATE TABLE seen (key text);
         CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql
             AS 'BEGIN INSERT INTO seen VALUES (NEW.key); RETURN NULL; END';
-        CREATE TRIGGER see AFTER INSERT ON ledger.t FOR EACH ROW EXECUTE FUNCTION see()",
+        CREATE TRIGGER see AFTER INSERT ON ledger.\"t/rows\" FOR EACH ROW EXECUTE FUNCTION see()",
     );
     rig.cli("submit put t/1 1");
     rig.shows("TABLE seen", "t/1");
@@ -77,7 +77,7 @@ fn an_object_that_fails_pauses_only_its_table_and_no_stranger_captures_a_stateme
     rig.shows(&keys("ledger.t"), "t/1,t/2");
     rig.shows(&keys("ledger.history"), "t/1,t/2,u/1");
 
-    rig.local("CREATE TABLE notes (key text CONSTRAINT noted REFERENCES ledger.u)");
+    rig.local("CREATE TABLE notes (key text CONSTRAINT noted REFERENCES ledger.\"u/rows\")");
     rig.local("INSERT INTO notes VALUES ('u/1')");
     rig.cli("submit del u/1");
     let problem = "SELECT state, problem ~ 'noted' FROM ledger.spaces WHERE name = 'u'";
@@ -87,7 +87,7 @@ fn an_object_that_fails_pauses_only_its_table_and_no_stranger_captures_a_stateme
     rig.shows(STATES, "current,current");
 
     for (event, operation, want) in [("INSERT", "put u/2 2", "u/2"), ("DELETE", "del u/2", "")] {
-        rig.skip_rows(event, "ledger.u");
+        rig.skip_rows(event, "ledger.\"u/rows\"");
         rig.cli(&format!("submit {operation}"));
         let problem = "SELECT state, problem ~ 'trigger skip' FROM ledger.spaces WHERE name = 'u'";
         rig.shows(problem, "paused|t");
@@ -111,7 +111,7 @@ fn rows_exchange_their_values_under_a_unique_index_in_events_and_in_a_reload() {
     rig.assign(&[("t/a", 1), ("t/b", 2), ("t/z", 3)]);
     rig.apply(&["--spaces=t/"]);
     rig.shows(STATES, "current");
-    rig.local("CREATE UNIQUE INDEX ON ledger.t ((value -> 'slot'))");
+    rig.local("CREATE UNIQUE INDEX ON ledger.\"t/rows\" ((value -> 'slot'))");
     let slots = "SELECT string_agg(coalesce(value ->> 'slot', '-'), '' ORDER BY key)
         FROM ledger.t WHERE key !~ '^t/m'";
 
@@ -127,7 +127,7 @@ fn rows_exchange_their_values_under_a_unique_index_in_events_and_in_a_reload() {
     rig.shows(slots, "321");
 
     rig.kill("apply");
-    rig.local("ALTER TABLE ledger.t ADD CONSTRAINT needed CHECK (value IS NOT NULL)");
+    rig.local("ALTER TABLE ledger.\"t/rows\" ADD CONSTRAINT needed CHECK (value IS NOT NULL)");
     rig.assign(&[("t/a", 1), ("t/z", 3)]);
     rig.apply(&["--spaces=t/", "--again"]);
     rig.shows(slots, "123");
@@ -136,7 +136,7 @@ fn rows_exchange_their_values_under_a_unique_index_in_events_and_in_a_reload() {
     rig.assign(&[("t/c", 1)]);
     rig.shows(STATES, "incomplete");
     rig.warns("t/c is left out");
-    rig.local("ALTER TABLE ledger.t DROP CONSTRAINT needed");
+    rig.local("ALTER TABLE ledger.\"t/rows\" DROP CONSTRAINT needed");
     rig.shows(slots, "12-3");
     rig.shows(STATES, "current");
 }
@@ -164,14 +164,14 @@ fn rows_of_a_shared_table_exchange_their_values_under_an_index_with_a_function()
         CREATE FUNCTION helper(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower($1)';
         CREATE FUNCTION plain(text) RETURNS text LANGUAGE sql IMMUTABLE
             AS 'SELECT public.helper($1)';
-        CREATE UNIQUE INDEX ON bob.t (plain(slot));
+        CREATE UNIQUE INDEX ON bob.\"t/rows\" (plain(slot));
         CREATE OR REPLACE FUNCTION plain(text) RETURNS text LANGUAGE sql IMMUTABLE
             AS 'SELECT helper($1)'",
     );
     rig.writes("bob", &[row("a", "2"), row("b", "1")]);
     rig.copy_is("bob.t", "(a,2)(b,1)");
 
-    rig.skip_rows("INSERT", "bob.t");
+    rig.skip_rows("INSERT", "bob.\"t/rows\"");
     rig.writes("bob", &[row("c", "3")]);
     rig.pauses("bob", "the trigger skip");
     rig.local("DROP FUNCTION skip CASCADE");

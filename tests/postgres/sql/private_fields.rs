@@ -116,10 +116,10 @@ fn a_table_has_the_private_fields_that_its_key_may_read_and_gains_those_of_a_gra
     rig.alice(r#"submit set invoices/3 {"status":"waived"}"#);
     for table in ["invoices", "history"] {
         let marked = format!(
-            "SELECT key, value ->> 'status', breach ~ 'only a small invoice is waived'
+            "SELECT key, raw, breach ~ 'only a small invoice is waived'
             FROM ledger.{table} WHERE breach IS NOT NULL"
         );
-        rig.shows(&marked, "invoices/3|waived|t");
+        rig.shows(&marked, "invoices/3||t");
     }
     rig.passes_check_with(&["--key=erp"]);
 
@@ -142,6 +142,82 @@ fn a_table_has_the_private_fields_that_its_key_may_read_and_gains_those_of_a_gra
 }
 
 #[test]
+fn a_record_in_breach_has_no_value_until_its_correction() {
+    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+        return;
+    };
+    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
+    let options = ["--outbox", "--history"];
+    rig.apply(&options);
+    rig.shows("SELECT state FROM ledger.spaces", "current");
+
+    // Alice cannot read this total, so her client cannot notice that she breaks a rule.
+    let own = r#"{"seller":"bob","buyer":"bob","status":"due","total":73}"#;
+    rig.cli(&format!("submit put invoices/1 {own}"));
+    rig.alice(r#"submit set invoices/1 {"status":"waived"}"#);
+    let sound = invoice("bob", r#","total":5"#);
+    rig.alice(&format!("submit put invoices/2 {sound}"));
+
+    let has_no_values = |rig: &mut Rig| {
+        let in_breach = |table: &str| {
+            format!(
+                "SELECT key, num_nonnulls(value, raw), problem, breach ~ 'waived.*written by alice'
+                FROM ledger.{table} WHERE breach IS NOT NULL"
+            )
+        };
+        for table in ["invoices", "history"] {
+            rig.shows(&in_breach(table), "invoices/1|0|the record is in breach|t");
+        }
+        rig.shows("SELECT count(*), count(status) FROM ledger.invoices", "2|1");
+        rig.shows("SELECT state FROM ledger.spaces", "current");
+
+        let sum = "SELECT sum(total) FROM ledger.invoices";
+        rig.query_fails(sum, "incomplete");
+        assert_eq!(rig.strictly(&format!("{sum} WHERE seller = 'alice'")), "5");
+        rig.passes_check();
+    };
+    has_no_values(&mut rig);
+
+    // These statements restore the form in which release 0.6.0 has stored the same rows.
+    rig.kill("apply");
+    rig.local(&format!(
+        r#"DROP VIEW ledger.invoices, ledger.spaces; SET consortium.applies = on;
+        ALTER TABLE ledger."invoices/rows" RENAME TO invoices;
+        UPDATE ledger.invoices SET value = '{own}', raw = '{own}' WHERE breach IS NOT NULL;
+        UPDATE ledger.history SET value = '{own}', raw = '{own}' WHERE breach IS NOT NULL;
+        CREATE ROLE clerk; GRANT USAGE ON SCHEMA ledger TO clerk;
+        GRANT SELECT (key) ON ledger.invoices TO clerk;
+        CREATE VIEW owed AS SELECT sum(total) FROM ledger.invoices"#
+    ));
+    rig.apply(&options);
+    has_no_values(&mut rig);
+    rig.query_fails("TABLE owed", "incomplete");
+    let keys = "SET ROLE clerk; SELECT count(key) FROM ledger.invoices";
+    assert_eq!(rig.strictly(keys), "2");
+    rig.query_fails("SET ROLE clerk; TABLE ledger.invoices", "permission denied");
+
+    // The outbox cannot build on the record, but can correct it.
+    rig.local(&format!(
+        r#"SELECT ledger.set('a', 'invoices/1', '{{"status": "paid"}}');
+        SELECT ledger.cas('b', 'invoices/1', '{}'::jsonb, '{own}'::jsonb);
+        SELECT ledger.put('c', 'invoices/1', '{own}')"#,
+        own.replace("due", "waived")
+    ));
+    let want = "a|rejected|invalid_record\nb|rejected|invalid_record\nc|executed|";
+    assert_eq!(rig.settled(), want, "{}", rig.local("TABLE ledger.outbox"));
+    assert_eq!(rig.strictly("TABLE owed"), "78");
+
+    // A number that is for other companies is missing too, unlike one that a record does not have.
+    rig.alice(&format!("submit put invoices/3 {}", invoice("bob", "")));
+    rig.local("SELECT consortium.catch_up()");
+    assert_eq!(rig.strictly("TABLE owed"), "78");
+    let foreign = invoice("alice", r#","total":9"#);
+    rig.alice(&format!("submit put invoices/4 {foreign}"));
+    rig.local("SELECT consortium.catch_up()");
+    rig.query_fails("TABLE owed", "incomplete");
+}
+
+#[test]
 #[ignore = "long: further cases of private fields"]
 fn an_error_of_the_application_shows_no_private_value_outside_its_database() {
     let Some(mut rig) = destination_of(&["alice", "bob"]) else {
@@ -153,7 +229,8 @@ fn an_error_of_the_application_shows_no_private_value_outside_its_database() {
     rig.local(
         "CREATE FUNCTION book() RETURNS trigger LANGUAGE plpgsql
             AS $$BEGIN RAISE 'booked at %', OLD.total USING ERRCODE = '23514'; END$$;
-        CREATE TRIGGER book BEFORE UPDATE ON ledger.invoices FOR EACH ROW EXECUTE FUNCTION book()",
+        CREATE TRIGGER book BEFORE UPDATE ON ledger.\"invoices/rows\"
+            FOR EACH ROW EXECUTE FUNCTION book()",
     );
 
     let value = invoice("bob", r#","total":7770001"#);
@@ -294,7 +371,7 @@ fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
     rig.shows(rows, "5|Ada|{}|\n5|Ada|{}|");
 
     // A row that a constraint rejects has its fields only in `raw`.
-    rig.local("ALTER TABLE ledger.invoices ADD CHECK (total <> 6)");
+    rig.local("ALTER TABLE ledger.\"invoices/rows\" ADD CHECK (total <> 6)");
     let refused = invoice("bob", r#","total":6,"contact":"Grace""#);
     rig.alice(&format!("submit put invoices/old/2 {refused}"));
     let rejected = "SELECT value, fields -> 'total', fields ->> 'contact'

@@ -79,7 +79,7 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
     let write = rig.bob.try_sql("bob", "DELETE FROM ledger.t");
     assert_says(&write.expect_err("the table is read-only"), "read-only");
 
-    rig.local("CREATE INDEX ON ledger.t (((value ->> 'n')::int))");
+    rig.local("CREATE INDEX ON ledger.\"t/rows\" (((value ->> 'n')::int))");
     rig.put_all(&hostile);
     rig.put_all(&[(b"t/bad", br#"{"n":"x"}"#), (b"t/good", br#"{"n":1}"#)]);
     let rows =
@@ -141,14 +141,14 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
     rig.warns("that space was removed");
     rig.apply(&["--spaces=t/,fresh=t/", "--history"]);
     rig.shows(&keys("fresh"), "t/b/1");
-    rig.passes_check();
 
     // Only the new table lacks the closed records, but a check can compare them in neither.
     let lacking = "SELECT name, state FROM ledger.spaces WHERE problem ~ 't/a/.*closed_books'";
-    rig.shows(lacking, "fresh|current");
+    rig.shows(lacking, "fresh|incomplete");
     rig.wait_for_log("apply", "ledger.fresh lacks records");
-    let (report, _) = rig.check();
-    assert_eq!(report.to_string().matches("partly compared").count(), 2);
+    let (report, code) = rig.check();
+    assert_eq!(code, Some(1), "{report}");
+    assert_eq!(report.to_string().matches("closed prefix").count(), 2);
 }
 
 #[test]

@@ -69,7 +69,7 @@ impl Rig {
         let ask = format!(
             "SELECT string_agg(attname || ' ' || atttypid::regtype, ', ' ORDER BY attnum)
             FROM pg_attribute
-            WHERE attrelid = 'ledger.{table}'::regclass AND attnum > 9 AND NOT attisdropped"
+            WHERE attrelid = 'ledger.{table}'::regclass AND attnum > 9"
         );
         self.shows(&ask, want);
     }
@@ -91,8 +91,8 @@ fn columns_follow_the_rulebook_without_breaking_the_objects_that_read_them() {
 
     rig.local(
         "CREATE VIEW lots AS SELECT key, lot, note FROM ledger.packs;
-        CREATE INDEX ON ledger.packs (lot);
-        ALTER TABLE ledger.packs ADD weight json",
+        CREATE INDEX ON ledger.\"packs/rows\" (lot);
+        ALTER TABLE ledger.\"packs/rows\" ADD weight json",
     );
     let prepare = "PREPARE holders AS SELECT holder FROM ledger.packs; EXECUTE holders;
         BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
@@ -133,9 +133,10 @@ fn columns_follow_the_rulebook_without_breaking_the_objects_that_read_them() {
     let dump = run(rig.bob.tool("pg_dump").args(["--clean", "bob"]));
     rig.local(&dump.expect("a dump"));
     rig.local(
-        "SET consortium.applies = on; ALTER TABLE ledger.packs DISABLE TRIGGER consortium_columns;
+        "SET consortium.applies = on;
+        ALTER TABLE ledger.\"packs/rows\" DISABLE TRIGGER consortium_columns;
         UPDATE ledger.packs SET holder = 'eve' WHERE key = 'packs/1';
-        DROP VIEW lots; ALTER TABLE ledger.packs DROP note",
+        ALTER TABLE ledger.\"packs/rows\" DROP note CASCADE",
     );
     let (report, code) = rig.check();
     let want = json!({"packs/1": "changed"});
@@ -287,7 +288,7 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
     // A later release may write a rulebook that this one cannot parse.
     rig.declare_unchecked(2, "future = true");
     rig.warns("apply cannot read the ledger's rulebook");
-    rig.local("DROP TABLE ledger.b");
+    rig.local("DROP TABLE ledger.\"b/rows\" CASCADE");
     rig.apply(&["--rulebook", "--outbox", "--history", "--forgettable"]);
     rig.local("SELECT ledger.delete(2, 'a/2')");
     rig.shows("SELECT sum(n) FROM ledger.a", "1");

@@ -86,7 +86,11 @@ class Tables(Feature):
         for service in (*trade.supplier.matching(SHARE), trade.customer.services[APPLY]):
             service.require_alive()
         table = f"{trade.supplier.name}_for_{trade.name}.{trade.name}"
-        found = self.copies.sql(f"SELECT * FROM {table} ORDER BY id", trade.name)
+        query = f"SELECT * FROM {table} ORDER BY id"
+        if trade is not self.trade:
+            # The copy of a trade that has ended keeps its last rows, but is not current.
+            query = f"SET consortium.allow_old = on; SET consortium.allow_partial = on; {query}"
+        found = self.copies.sql(query, trade.name)
         require(found == expected, f"{table} has {found.split()} instead of {expected.split()}")
 
     def release(self, company: Company) -> None:

@@ -12,16 +12,11 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::super::connect::{qualified, quoted};
-use super::copy::{SERIAL, TableCopy, child_name, exact_cast, output_text, with_suffix};
+use super::copy::{SERIAL, TableCopy, exact_cast, output_text, rows_table, with_suffix};
 use super::fault::{ASK_OWNER, Trouble};
 use super::table::column_of;
 use super::{skipped, views};
 
-/// A query that says whether the relation `$1` has the trigger that `apply` puts on its copies. It
-/// returns no row if the relation does not exist.
-const IS_COPY: &str = "
-    SELECT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'consortium_copy')
-    FROM pg_class c WHERE oid = to_regclass($1)";
 const COLUMN_NUMBERS: &str = "SELECT attname::text, attnum FROM pg_attribute \
     WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped";
 const PRIMARY_KEY: &str =
@@ -45,15 +40,27 @@ pub(super) struct Migration<'a> {
     pub(super) saves_dropped_values: bool,
 }
 
-pub(super) async fn find(client: &Client, namespace: &str, table: &str) -> Result<Found, Error> {
-    let name = qualified(namespace, table);
-    let row = client
-        .query_typed_opt(IS_COPY, &[(&name, Type::TEXT)])
-        .await;
-    Ok(match row?.map(|row| row.get(0)) {
-        None => Found::Nothing,
-        Some(true) => Found::Copy,
-        Some(false) => Found::Other,
+/// Returns whether `table` exists, and has the trigger that `apply` puts on its copies.
+pub(super) async fn is_copy(client: &Client, table: &str) -> Result<bool, Error> {
+    let ask = "SELECT FROM pg_trigger
+        WHERE tgrelid = to_regclass($1) AND tgname = 'consortium_copy'";
+    Ok(client.execute_typed(ask, &[(&table, Type::TEXT)]).await? > 0)
+}
+
+pub(super) async fn find(client: &Client, namespace: &str, name: &str) -> Result<Found, Error> {
+    let table = qualified(namespace, &rows_table(name));
+    if is_copy(client, &table).await? {
+        return Ok(Found::Copy);
+    }
+
+    let view = qualified(namespace, name);
+    let ask = "SELECT WHERE coalesce(to_regclass($1), to_regclass($2)) IS NOT NULL";
+    let names = [(&table as _, Type::TEXT), (&view as _, Type::TEXT)];
+    let is_taken = client.execute_typed(ask, &names).await? > 0;
+    Ok(if is_taken {
+        Found::Other
+    } else {
+        Found::Nothing
     })
 }
 
@@ -65,20 +72,32 @@ pub(super) async fn is_referenced(client: &Client, table: &str) -> Result<bool, 
 }
 
 pub(super) async fn create(copy: TableCopy<'_>) -> Result<(), Trouble> {
+    require_ordinary_names(copy.schema)?;
+
     let columns: Vec<String> = copy.schema.columns.iter().map(definition).collect();
-    let name = copy.name();
+    let table = copy.storage();
     let columns = columns.join(", ");
-    let protect = protect(&name);
-    let add_key = add_key(copy)?;
-    let create = format!("CREATE TABLE {name} ({columns}); {protect}; {add_key}");
-    Ok(copy.client.batch_execute(&create).await?)
+    let add_key = add_key(copy);
+    let create = format!(
+        "CREATE TABLE {table} ({columns}); {add_key};
+        CREATE TRIGGER consortium_copy BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table}
+            EXECUTE FUNCTION consortium.refuse()"
+    );
+    copy.client.batch_execute(&create).await?;
+    Ok(copy.front().complete().await?)
 }
 
 /// Drops a copy unless another object depends on it, and returns whether it did.
 pub(super) async fn drop_copy(client: &Client, namespace: &str, name: &str) -> Result<bool, Error> {
-    let child = child_name(namespace, name);
-    let parent = qualified(namespace, name);
-    drop_if_unused(client, &format!("DROP TABLE IF EXISTS {child}, {parent}")).await
+    let named = qualified(namespace, name);
+    let table = qualified(namespace, &rows_table(name));
+    // A table that the operator has renamed has no front.
+    let statements = if is_copy(client, &named).await? {
+        format!("DROP TABLE IF EXISTS {table}, {named}")
+    } else {
+        format!("DROP VIEW IF EXISTS {named}; DROP TABLE IF EXISTS {table}")
+    };
+    drop_if_unused(client, &statements).await
 }
 
 async fn drop_if_unused(client: &Client, statement: &str) -> Result<bool, Error> {
@@ -137,8 +156,16 @@ impl<'a> Migration<'a> {
     /// Alters the copy, after deleting its rows if `empties` is true, which it must be if the
     /// key changes. Returns notes for the operator.
     pub(super) async fn run(&self, empties: bool) -> Result<Vec<String>, Trouble> {
+        require_ordinary_names(self.new.schema)?;
+
         let client = self.new.client;
-        let table = self.new.name();
+        let table = self.new.storage();
+        let front = self.new.front();
+        if self.old.schema.columns != self.new.schema.columns || self.changes_key() {
+            front.lock().await?;
+        }
+        front.complete().await?;
+
         let rows = client
             .query_typed(COLUMN_NUMBERS, &[(&table, Type::TEXT)])
             .await?;
@@ -183,19 +210,28 @@ impl<'a> Migration<'a> {
         self.alter(add.collect()).await?;
         self.retype(&retyped, !empties).await?;
         if changes_key {
-            client.batch_execute(&add_key(self.new)?).await?;
+            client.batch_execute(&add_key(self.new)).await?;
         }
 
         views::restore(client, &views).await?;
+        front.complete().await?;
+        self.drop_retired(&retired).await
+    }
+
+    /// Drops those columns that nothing uses. `retired` has their former and their present names.
+    /// Returns notes for the operator.
+    async fn drop_retired(&self, retired: &BTreeMap<&str, String>) -> Result<Vec<String>, Trouble> {
+        // Each attempt recreates all views, so we first try to drop the columns together.
+        let all = Vec::from_iter(retired.values().map(String::as_str));
+        let are_gone = all.len() > 1 && self.drop_columns(&all).await?;
 
         let mut notes = Vec::new();
         for (column, name) in retired {
-            let statement = format!("ALTER TABLE {table} DROP {}", quoted(&name));
             let mut note = format!("the column {column} was dropped");
             if self.saves_dropped_values {
                 note += ". Its values are in consortium.dropped_values";
             }
-            if !drop_if_unused(client, &statement).await? {
+            if !are_gone && !self.drop_columns(&[name]).await? {
                 note += &format!(
                     ". It stays in the copy as {name:?} because a view or another object uses it, \
                      but it is no longer updated"
@@ -205,6 +241,30 @@ impl<'a> Migration<'a> {
             notes.push(note);
         }
         Ok(notes)
+    }
+
+    /// Drops `columns` unless an object of the operator prevents that, and returns whether it did.
+    /// A view cannot lose a column, so the front and the views on it are created again.
+    async fn drop_columns(&self, columns: &[&str]) -> Result<bool, Trouble> {
+        let client = self.new.client;
+        let attempt = async {
+            let views = views::drop_for_removal(self.new.front(), columns).await?;
+            let actions = columns.iter().map(|name| format!("DROP {}", quoted(name)));
+            self.alter(actions.collect()).await?;
+            views::restore(client, &views).await
+        };
+
+        client.batch_execute("SAVEPOINT dropping").await?;
+        let is_dropped = match attempt.await {
+            Ok(()) => true,
+            Err(Trouble::Fault(_)) => false,
+            Err(halt @ Trouble::Halt(_)) => return Err(halt),
+        };
+        if !is_dropped {
+            client.batch_execute("ROLLBACK TO dropping").await?;
+        }
+        client.batch_execute("RELEASE dropping").await?;
+        Ok(is_dropped)
     }
 
     /// Saves the values of a dropped column from the copy, and then the newer ones in the backlog.
@@ -243,13 +303,15 @@ impl<'a> Migration<'a> {
 
     /// Renames columns through temporary names, because they may exchange their names.
     async fn rename(&self, names: &BTreeMap<&str, String>) -> Result<(), Error> {
-        let table = self.new.name();
         let mut first = String::new();
         let mut second = String::new();
-        for (index, (old, new)) in names.iter().enumerate() {
-            let between = quoted(&format!("consortium/{index}"));
-            first += &format!("ALTER TABLE {table} RENAME {} TO {between};", quoted(old));
-            second += &format!("ALTER TABLE {table} RENAME {between} TO {};", quoted(new));
+        for relation in [self.new.storage(), self.new.front().view()] {
+            for (index, (old, new)) in names.iter().enumerate() {
+                let rename = format!("ALTER TABLE {relation} RENAME");
+                let between = quoted(&format!("consortium/{index}"));
+                first += &format!("{rename} {} TO {between};", quoted(old));
+                second += &format!("{rename} {between} TO {};", quoted(new));
+            }
         }
 
         self.new.client.batch_execute(&(first + &second)).await
@@ -258,10 +320,9 @@ impl<'a> Migration<'a> {
     /// Removes the old key. `names` has the current names of the columns that were renamed.
     async fn drop_key(&self, names: &BTreeMap<&str, String>) -> Result<(), Error> {
         let client = self.old.client;
-        let table = self.old.name();
+        let table = self.old.storage();
         if self.old.is_keyless() {
-            let child = self.old.storage();
-            return client.batch_execute(&format!("DROP TABLE {child}")).await;
+            return self.alter(vec![format!("DROP {}", quoted(SERIAL))]).await;
         }
 
         let keys = client
@@ -287,12 +348,7 @@ impl<'a> Migration<'a> {
             let name = quoted(&new.name);
             let mut action = format!("ALTER {name} TYPE {}", new.kind);
             if !only_raises_limit(&old.kind, &new.kind) {
-                // The parent of a copy without a key has no column that identifies the row.
-                let key = if self.new.is_keyless() {
-                    "'without a key'".into()
-                } else {
-                    self.new.key_text()
-                };
+                let key = self.new.key_text();
                 action += &format!(" USING {}", exact_cast(&output_text(&new.name), new, &key));
                 if has_rows && !self.new.schema.key.contains(&new.name) {
                     cleared.push(format!("{name} = NULL"));
@@ -324,7 +380,7 @@ impl<'a> Migration<'a> {
         if actions.is_empty() {
             return Ok(());
         }
-        let alter = format!("ALTER TABLE {} {}", self.new.name(), actions.join(", "));
+        let alter = format!("ALTER TABLE {} {}", self.new.storage(), actions.join(", "));
         self.new.client.batch_execute(&alter).await
     }
 }
@@ -347,39 +403,24 @@ fn only_raises_limit(old: &str, new: &str) -> bool {
     keeps_text(old, new) && family(old).is_some() && family(old) == family(new)
 }
 
-fn add_key(copy: TableCopy<'_>) -> Result<String, Trouble> {
-    let table = copy.name();
-    if !copy.is_keyless() {
-        let key: Vec<String> = copy.schema.key.iter().map(|name| quoted(name)).collect();
-        return Ok(format!(
-            "ALTER TABLE {table} ADD PRIMARY KEY ({})",
-            key.join(", ")
-        ));
-    }
-
-    if copy
-        .schema
-        .columns
-        .iter()
-        .any(|column| column.name == SERIAL)
-    {
+/// Fails if a column has the name that a front leaves out.
+fn require_ordinary_names(schema: &Schema) -> Result<(), Trouble> {
+    if schema.columns.iter().any(|column| column.name == SERIAL) {
         let what = format!("the column name {SERIAL} is reserved");
         return Err(Trouble::fault(what, ASK_OWNER));
     }
-
-    let child = copy.storage();
-    let serial = quoted(SERIAL);
-    Ok(format!(
-        "CREATE TABLE {child} ({serial} text COLLATE \"C\" PRIMARY KEY) INHERITS ({table}); {}",
-        protect(&child)
-    ))
+    Ok(())
 }
 
-fn protect(table: &str) -> String {
-    format!(
-        "CREATE TRIGGER consortium_copy BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table} \
-         EXECUTE FUNCTION consortium.refuse()"
-    )
+fn add_key(copy: TableCopy<'_>) -> String {
+    let table = copy.storage();
+    if !copy.is_keyless() {
+        let key: Vec<String> = copy.schema.key.iter().map(|name| quoted(name)).collect();
+        return format!("ALTER TABLE {table} ADD PRIMARY KEY ({})", key.join(", "));
+    }
+
+    let serial = quoted(SERIAL);
+    format!("ALTER TABLE {table} ADD {serial} text COLLATE \"C\" PRIMARY KEY")
 }
 
 fn definition(column: &Column) -> String {

@@ -45,7 +45,7 @@ const ANNOUNCE_AGAIN: Duration = Duration::from_secs(5);
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Subscription {
-    is_stale: bool,
+    pub(super) is_stale: bool,
     /// Why the last reload failed.
     pub(super) pause: Option<Fault>,
     /// Whether the last reload failed, and the audience's member has left the ledger.

@@ -25,7 +25,7 @@ use super::snapshot::{self, Lock, Snapshot};
 use super::state::{self, SourceState, Stored};
 use super::table::Condition;
 use super::watch::{audience_positions, positions};
-use super::{Plan, audience, recent, sql, strays};
+use super::{Plan, audience, migrate, recent, sql, strays};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -326,14 +326,6 @@ impl Checker<'_> {
             checked.differs(&other, MISSING);
         }
         self.rows_done += checked.rows;
-
-        if copy.is_keyless() && checked.lock(self.snapshot, &copy.name()).await? {
-            let ask = format!("SELECT EXISTS (SELECT FROM ONLY {})", copy.name());
-            let row = self.snapshot.client.query_typed_one(&ask, &[]).await?;
-            if row.get(0) {
-                checked.differs("(rows without a key)", NOT_ON_LEDGER);
-            }
-        }
         Ok(())
     }
 }
@@ -352,6 +344,7 @@ struct Aligned {
 async fn aligned(plan: &mut Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     let start = Instant::now();
     while state::is_set_up(client).await? {
+        migrate::require_done(client).await?;
         client.batch_execute(snapshot::BEGIN).await?;
         if let Some(stored) = state::load(client).await? {
             if stored.chain != plan.ledger.rules.chain().to_string() {

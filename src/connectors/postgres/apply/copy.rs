@@ -1,20 +1,16 @@
 //! The local copy of one shared table, and the SQL expressions that refer to it.
 //!
-//! A table without a key still has a key on the ledger, which is needed to delete a row. The copy
-//! must not have an additional column, so its rows are stored in a child table that inherits from
-//! the copy and adds that column. Queries on the copy include the child's rows.
-//!
-//! The expressions use `num_nulls` instead of `IS NULL`. PostgreSQL 15 fails with "unrecognized
-//! node type" if the conversion in `ALTER TABLE` applies `IS NULL` to a `CASE` and the table has a
-//! child.
+//! A table without a key still has a key on the ledger, which is needed to delete a row. Its copy
+//! has an additional column for that, which the front leaves out.
 
 use consortium_tables::{Column, NAME_BYTES_MAX, Schema};
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Client;
 
-use super::super::connect::{qualified, quoted};
+use super::super::connect::quoted;
+use super::front::Front;
 
-/// The column that contains the ledger's key in the child table of a copy without a key.
+/// The column that contains the ledger's key in a copy without a key.
 pub(super) const SERIAL: &str = "consortium/key";
 /// PostgreSQL quotes an invalid value in full, and would log it at every attempt. Longer values are
 /// therefore tested before they are cast.
@@ -31,10 +27,14 @@ pub(super) struct TableCopy<'a> {
     pub(super) schema: &'a Schema,
 }
 
-impl TableCopy<'_> {
-    /// Returns the quoted name of the copy.
-    pub(super) fn name(&self) -> String {
-        qualified(self.namespace, self.table)
+impl<'a> TableCopy<'a> {
+    pub(super) fn front(&self) -> Front<'a> {
+        Front {
+            client: self.client,
+            owner: Some(self.owner),
+            namespace: self.namespace,
+            name: self.table,
+        }
     }
 
     pub(super) fn is_keyless(&self) -> bool {
@@ -43,11 +43,7 @@ impl TableCopy<'_> {
 
     /// Returns the quoted name of the table that stores the rows.
     pub(super) fn storage(&self) -> String {
-        if self.is_keyless() {
-            child_name(self.namespace, self.table)
-        } else {
-            self.name()
-        }
+        self.front().table()
     }
 
     /// Returns an expression for the ledger key of a row of [`Self::storage`].
@@ -65,15 +61,16 @@ impl TableCopy<'_> {
     }
 }
 
-/// Returns the quoted name of the child table of a copy without a key. It cannot be the name of a
-/// shared table, because it contains `/`.
-pub(super) fn child_name(namespace: &str, table: &str) -> String {
-    let mut name = format!("{table}/rows");
-    if name.len() > NAME_BYTES_MAX {
-        let digest = blake3::hash(table.as_bytes()).to_hex();
-        name = with_suffix(table, &format!("/{}", &digest[..16]));
+/// Returns the name of the table that has the rows of the copy `name`. It cannot be the name of a
+/// copy, because it contains `/`.
+pub(super) fn rows_table(name: &str) -> String {
+    let table = format!("{name}/rows");
+    if table.len() <= NAME_BYTES_MAX {
+        return table;
     }
-    qualified(namespace, &name)
+
+    let digest = blake3::hash(name.as_bytes()).to_hex();
+    with_suffix(name, &format!("/{}", &digest[..16]))
 }
 
 /// Appends `suffix` to `name`, and shortens `name` so that the result is a valid identifier.

@@ -17,7 +17,8 @@ pub(super) const FILL_AGAIN: &str = "add --again to reload the copies from the c
 /// The advice for invalid data.
 pub(super) const ASK_OWNER: &str = "the member that shares the table must correct or delete this";
 const REMOVE_OBSTACLE: &str = "drop or change the object that is named";
-const DROP_COPY: &str = "drop the copy, so that it is loaded again from the ledger";
+const DROP_COPY: &str =
+    "drop the table that has the rows with CASCADE, so that it is loaded again from the ledger";
 /// The advice if a function of the application uses a name that is not found. See `search_path`.
 const FIX_FUNCTION: &str = "correct the function that is named, or give it a search path with \
     ALTER FUNCTION NAME SET search_path, because apply does not search a schema in which other \

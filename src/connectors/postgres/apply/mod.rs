@@ -7,7 +7,8 @@
 //! them from a certified state, and `check` verifies them. `audience` decrypts the tables that are
 //! shared for our key only, and presents each audience to the rest as if it were another member.
 //! `sql` maintains the tables of spaces and the outbox from the same events, and `migrate` brings
-//! the stored objects and state up to date.
+//! the stored objects and state up to date. Applications read each copy through its `front`, which
+//! refuses a query unless `confirmations` has shown that the copy is current.
 
 mod abandoned;
 mod alter;
@@ -16,10 +17,12 @@ mod backlog;
 mod buffer;
 mod canonical;
 mod check;
+mod confirmations;
 mod copy;
 mod fault;
 mod fields;
 mod fill;
+mod front;
 mod history;
 mod inspection;
 mod migrate;
@@ -54,6 +57,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, timeout};
 
 pub use self::check::{Checked, check};
+use self::confirmations::Confirmations;
 use self::sql::Signals;
 pub use self::sql::{SqlOptions, table_for};
 pub use self::table::Condition;
@@ -67,10 +71,9 @@ use super::{Address, Halt, Report};
 /// arrives for this long, or after `GATHER_MOST` at the latest.
 const PAUSE: Duration = Duration::from_millis(1);
 const GATHER_MOST: Duration = Duration::from_millis(200);
-/// How often `apply` saves its position in the event stream while no shared table changes.
+/// How often `apply` saves its position while neither a table changes nor a confirmation arrives.
+/// That also shows that it can still write.
 const IDLE_EVERY: Duration = Duration::from_secs(5);
-/// How often it saves an unchanged position, which shows that it can still write.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
 
 /// The options of `apply`.
 pub struct Plan<'a> {
@@ -126,13 +129,15 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<!, Halt> {
     }
 
     let signals = Signals::default();
-    let (mut writer, is_fill_due) = Writer::open(plan, applied, &signals).await?;
+    let confirmations = Confirmations::default();
+    let (mut writer, is_fill_due) = Writer::open(plan, applied, &signals, &confirmations).await?;
     let has_sql = writer.sql.is_some();
     plan.report.opened();
     sql::expect_tasks(plan, writer.sql.as_ref());
 
     tokio::select! {
         result = keep_up(plan, &mut writer, is_fill_due) => result,
+        never = confirmations.collect(plan) => match never {},
         never = sql::work(plan, &signals), if has_sql => match never {},
     }
 }
@@ -185,26 +190,23 @@ async fn follow(events: &mut Tail, writer: &mut Writer<'_>) -> Result<Result<!, 
     let mut first = None;
     let mut read_ahead = None;
     loop {
-        let until_save = match first {
-            Some(_) => PAUSE,
-            None if writer.is_saved() => HEARTBEAT_EVERY,
-            None => IDLE_EVERY,
-        };
+        let until_save = if first.is_some() { PAUSE } else { IDLE_EVERY };
         let patience = writer.until_retry().unwrap_or(until_save).min(until_save);
         let next_step = async {
             match read_ahead.take() {
-                Some(step) => Ok(step),
-                None => timeout(patience, events.step()).await,
+                Some(step) => Some(step),
+                None => timeout(patience, events.step()).await.ok(),
             }
         };
         let step = tokio::select! {
             biased;
             step = next_step => step,
+            () = writer.confirmations.arrival() => None,
             watched = writer.watch_position() => match watched? {},
         };
 
         let is_due = match step {
-            Ok(Ok(step)) => {
+            Some(Ok(step)) => {
                 if let Chosen::Event(event) = &step
                     && writer.take(event).await?
                 {
@@ -214,8 +216,8 @@ async fn follow(events: &mut Tail, writer: &mut Writer<'_>) -> Result<Result<!, 
                 let waited = first.map(|first| first.elapsed() > GATHER_MOST);
                 waited.unwrap_or(writer.saved_at.elapsed() > IDLE_EVERY) || writer.is_urgent()
             }
-            Ok(Err(error)) => return writer.commit().await.map(|()| Err(error)),
-            Err(_silence) => true,
+            Some(Err(error)) => return writer.commit().await.map(|()| Err(error)),
+            None => true,
         };
 
         if is_due {

@@ -297,7 +297,10 @@ impl<'a> Owner<'a> {
         } else if found == Found::Copy {
             // Its columns may belong to any later definition, so it cannot be migrated.
             let what = "a copy of that name exists, but is newer than the restored state of apply";
-            return Err(Trouble::fault(what, "drop it, and apply creates it again"));
+            return Err(Trouble::fault(
+                what,
+                "drop the table that has its rows with CASCADE, and apply creates it again",
+            ));
         } else {
             let what = "a relation of that name exists and was not created by apply";
             return Err(Trouble::fault(what, "rename or drop it"));

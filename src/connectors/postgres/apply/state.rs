@@ -115,6 +115,14 @@ impl SourceState {
         unreadable.or(self.fault.as_ref())
     }
 
+    /// Returns whether the tables lack a complete transaction that the position has passed.
+    fn is_behind(&self) -> bool {
+        let subscription = self.subscription.as_ref();
+        self.is_deferred
+            || self.waiting.as_ref().is_some_and(|waiting| waiting.is_fill)
+            || subscription.is_some_and(|subscription| subscription.is_stale)
+    }
+
     /// Returns whether this is an audience that cannot be read, and whose member has left.
     pub(super) fn is_abandoned(&self) -> bool {
         self.subscription
@@ -176,13 +184,15 @@ impl SourceState {
     /// Saves everything that has changed.
     pub(super) async fn save(&mut self, client: &Client, owner: &str) -> Result<(), Halt> {
         let save = "INSERT INTO consortium.sources
-            VALUES ($1, $2, $3, $4, $5, to_timestamp($6)) ON CONFLICT (owner)
-            DO UPDATE SET (state, schema_name, height, paused, heard_at)
-                = ($2, $3, $4, $5, to_timestamp($6))";
+                (owner, state, schema_name, height, paused, heard_at, is_behind)
+            VALUES ($1, $2, $3, $4, $5, to_timestamp($6), $7) ON CONFLICT (owner)
+            DO UPDATE SET (state, schema_name, height, paused, heard_at, is_behind)
+                = ($2, $3, $4, $5, to_timestamp($6), $7)";
         let heard_at = self.heard_at_us.map(|time_us| time_us as f64 / 1e6);
         let state = serde_json::to_string(self).expect("a source must serialise to JSON");
         let height = self.height.cast_signed();
         let paused = self.pause().map(Fault::to_string);
+        let is_behind = self.is_behind();
         let values = [
             (&owner as _, Type::TEXT),
             (&state as _, Type::TEXT),
@@ -190,6 +200,7 @@ impl SourceState {
             (&height as _, Type::INT8),
             (&paused as _, Type::TEXT),
             (&heard_at as _, Type::FLOAT8),
+            (&is_behind as _, Type::BOOL),
         ];
         client.execute_typed(save, &values).await?;
 
@@ -277,23 +288,18 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
         Halt::stop(format!("the state of apply cannot be read: {why}"), next)
     };
 
-    // `--check` writes nothing, so it also reads a database that has not been upgraded.
-    let is_upgraded = has_table(client, "copies").await?;
-    let namespace = if is_upgraded { "schema_name" } else { "NULL" };
-    let ask = format!("SELECT owner, state, {namespace}::text FROM consortium.sources");
+    let ask = "SELECT owner, state, schema_name FROM consortium.sources";
     let mut sources = BTreeMap::<String, SourceState>::new();
-    for row in client.query_typed(&ask, &[]).await? {
+    for row in client.query_typed(ask, &[]).await? {
         let source = migrate::source(row.get(0), row.get(1), row.get(2));
         sources.insert(row.get(0), source.map_err(unreadable)?);
     }
 
-    if is_upgraded {
-        let ask = "SELECT owner, name, definitions FROM consortium.copies";
-        for row in client.query_typed(ask, &[]).await? {
-            let table = serde_json::from_str(row.get(2)).map_err(unreadable)?;
-            let source = sources.entry(row.get(0)).or_default();
-            source.tables.insert(row.get(1), table);
-        }
+    let ask = "SELECT owner, name, definitions FROM consortium.copies";
+    for row in client.query_typed(ask, &[]).await? {
+        let table = serde_json::from_str(row.get(2)).map_err(unreadable)?;
+        let source = sources.entry(row.get(0)).or_default();
+        source.tables.insert(row.get(1), table);
     }
 
     Ok(Some(Stored {
@@ -305,16 +311,20 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
     }))
 }
 
-/// Saves the options, and `next` as the position in the event stream.
+/// Saves the options, and `next` as the position in the event stream. `confirmed_s` is the time of
+/// a new confirmation, relative to the start of the transaction.
 pub(super) async fn save_position(
     client: &Client,
     plan: &Plan<'_>,
     next: u64,
+    confirmed_s: Option<f64>,
 ) -> Result<Version, Halt> {
     let save = format!(
-        "INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4, {TIME} $5)
+        "INSERT INTO consortium.position AS old
+        VALUES (true, $1, $2, $3, $4, {TIME} $5, now() + interval '1 s' * $6)
         ON CONFLICT (is_one) DO UPDATE SET (chain, next, has_history, excepted, restored_at)
-            = ($1, $2, $3, $4, excluded.restored_at)
+                = ($1, $2, $3, $4, excluded.restored_at),
+            confirmed_at = coalesce(excluded.confirmed_at, old.confirmed_at)
         RETURNING xmin::text"
     );
     let restored_us = Restore::of(plan).map(|restore| restore.time_us.cast_signed());
@@ -327,6 +337,7 @@ pub(super) async fn save_position(
         (&plan.has_history as _, Type::BOOL),
         (&excepted as _, Type::TEXT_ARRAY),
         (&restored_us as _, Type::INT8),
+        (&confirmed_s as _, Type::FLOAT8),
     ];
     let saved = client.query_typed_one(&save, &values).await?;
     Ok(Version(saved.get(0)))

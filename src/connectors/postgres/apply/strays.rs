@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
+use super::copy::rows_table;
 use super::state::SourceState;
 
 /// Lists the copies in the schema `$1`. They are recognized by the protective trigger that `apply`
-/// puts on each of them. A name with `/` belongs to the child table of a copy without a key.
+/// puts on each of them.
 const COPIES: &str = "
     SELECT relname::text FROM pg_trigger
     JOIN pg_class c ON c.oid = tgrelid JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE tgname = 'consortium_copy' AND nspname = $1 AND relname NOT LIKE '%/%'";
+    WHERE tgname = 'consortium_copy' AND nspname = $1";
 
 /// The names of tables, by owner.
 pub(super) type Tables = BTreeMap<String, BTreeSet<String>>;
@@ -27,5 +28,13 @@ pub(super) async fn copies(
 ) -> Result<BTreeSet<String>, Error> {
     let namespace = [(&source.namespace as _, Type::TEXT)];
     let rows = client.query_typed(COPIES, &namespace).await?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+
+    // A long name has been shortened, and a table that the operator has renamed has no suffix.
+    let known = source.tables.keys().map(|name| (rows_table(name), name));
+    let known = BTreeMap::from_iter(known);
+    let name_of = |table: &str| match known.get(table) {
+        Some(name) => name.to_string(),
+        None => table.strip_suffix("/rows").unwrap_or(table).to_owned(),
+    };
+    Ok(rows.iter().map(|row| name_of(row.get(0))).collect())
 }

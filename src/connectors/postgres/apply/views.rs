@@ -3,12 +3,16 @@
 //!
 //! PostgreSQL refuses to change the type of a column that a view reads. Both steps happen in the
 //! migration's transaction, so a view is never missing, and it is unchanged if the migration fails.
+//! The copy's front is one of these views, and reads every column, so all views on it are affected.
 //! Materialized views are left alone, because recreating one would replace its stored rows.
+
+use std::collections::BTreeMap;
 
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::fault::Trouble;
+use super::front::Front;
 
 /// Returns the statements that revoke all privileges on the view `$1`. A new view receives the
 /// creator's default privileges, which the old view may not have had.
@@ -25,6 +29,12 @@ pub(super) struct View {
     grant: String,
 }
 
+/// A view that is created again with another query.
+struct Replacement {
+    view: String,
+    query: String,
+}
+
 /// Drops the views that depend on `columns` of `table`, and those that depend on its primary key if
 /// `includes_key` is true. Returns them in the order in which they must be created.
 pub(super) async fn drop_dependent(
@@ -36,14 +46,50 @@ pub(super) async fn drop_dependent(
     if columns.is_empty() && !includes_key {
         return Ok(Vec::new());
     }
+    drop_views(client, table, columns, includes_key, None).await
+}
 
+/// Like [`drop_dependent`] for `columns` that are about to be dropped from the table of `front`,
+/// which will be created without them.
+pub(super) async fn drop_for_removal(
+    front: Front<'_>,
+    columns: &[&str],
+) -> Result<Vec<View>, Trouble> {
+    let mut kept = front.shape().await?.columns;
+    kept.retain(|column| !columns.contains(&&column[..]));
+
+    let replacement = Replacement {
+        view: front.view(),
+        query: front.query(&kept, &BTreeMap::new()),
+    };
+    drop_views(
+        front.client,
+        &front.table(),
+        columns,
+        false,
+        Some(&replacement),
+    )
+    .await
+}
+
+async fn drop_views(
+    client: &Client,
+    table: &str,
+    columns: &[&str],
+    includes_key: bool,
+    replacement: Option<&Replacement>,
+) -> Result<Vec<View>, Trouble> {
     // With this lock, nobody can create another view on the table in the meantime.
     client.batch_execute(&format!("LOCK {table}")).await?;
 
+    let replaced = replacement.map(|replacement| &replacement.view);
+    let query = replacement.map(|replacement| &replacement.query);
     let values = [
         (&table as _, Type::TEXT),
         (&columns as _, Type::TEXT_ARRAY),
         (&includes_key as _, Type::BOOL),
+        (&replaced as _, Type::TEXT),
+        (&query as _, Type::TEXT),
     ];
     let rows = client.query_typed(include_str!("views.sql"), &values);
     let view = |row: &tokio_postgres::Row| View {
@@ -70,14 +116,23 @@ pub(super) async fn restore(client: &Client, views: &[View]) -> Result<(), Troub
     Ok(())
 }
 
+/// Replaces all privileges on the new `view` by those that `statements` grant.
+pub(super) async fn set_privileges(
+    client: &Client,
+    view: &str,
+    statements: &str,
+) -> Result<(), tokio_postgres::Error> {
+    let name = [(&view as _, Type::TEXT)];
+    let revoke: String = client.query_typed_one(REVOKE, &name).await?.get(0);
+    client
+        .batch_execute(&format!("{revoke}; {statements}"))
+        .await
+}
+
 impl View {
     async fn restore(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
         client.batch_execute(&self.create).await?;
-
-        let name = [(&self.name as _, Type::TEXT)];
-        let revoke: String = client.query_typed_one(REVOKE, &name).await?.get(0);
-        let statements = format!("{revoke}; {}", self.grant);
-        client.batch_execute(&statements).await
+        set_privileges(client, &self.name, &self.grant).await
     }
 
     fn in_the_way(&self, error: tokio_postgres::Error) -> Trouble {

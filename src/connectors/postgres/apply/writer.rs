@@ -21,7 +21,9 @@ use super::super::halt::plain;
 use super::super::{Applying, Halt};
 use super::audience::Search;
 use super::buffer::Buffer;
+use super::confirmations::Confirmations;
 use super::fault::{FILL_AGAIN, Trouble};
+use super::front::Front;
 use super::owner::{Owner, Transaction};
 use super::restored::{self, Version};
 use super::retry::Retry;
@@ -32,7 +34,7 @@ use super::state::{self, Received, SourceState, Stored, Waiting};
 use super::strays::{self, Tables};
 use super::table::{Condition, Definition, Table};
 use super::watch::Applied;
-use super::{GATHER_MOST, Plan, alter, backlog, namespace};
+use super::{GATHER_MOST, Plan, alter, backlog, migrate, namespace};
 
 /// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
 /// commit, its events are simply applied again.
@@ -49,6 +51,7 @@ const BEGIN: &str = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE";
 pub(super) struct Writer<'a> {
     pub(super) plan: &'a Plan<'a>,
     applied: &'a RefCell<Applied>,
+    pub(super) confirmations: &'a Confirmations,
     client: Session,
     search_path: SearchPath,
     /// The sequence number of the next event to apply.
@@ -57,12 +60,11 @@ pub(super) struct Writer<'a> {
     pub(super) sql: Option<Sql<'a>>,
     /// Whether `sql` has changes that have not been committed.
     has_sql_changed: bool,
-    /// The value of [`Writer::first_needed`] at the last database commit.
-    saved: Option<u64>,
     /// The stored position as we last read or wrote it.
     version: Version,
     pub(super) saved_at: Instant,
-    is_begun: bool,
+    /// A moment just after the start of the open database transaction, if there is one.
+    begun_at: Option<Instant>,
     pub(super) sources: BTreeMap<String, SourceState>,
     pub(super) search: Search,
     /// When the members were last asked whether the owner of a paused audience has left.
@@ -85,6 +87,7 @@ impl<'a> Writer<'a> {
         plan: &'a Plan<'a>,
         applied: &'a RefCell<Applied>,
         signals: &'a Signals,
+        confirmations: &'a Confirmations,
     ) -> Result<(Self, bool), Halt> {
         let client = session(&plan.address, Access::Write).await?;
         require_utf8(&client).await?;
@@ -106,20 +109,20 @@ impl<'a> Writer<'a> {
         let chain = plan.ledger.rules.chain().to_string();
         let here = stored.as_ref().filter(|stored| stored.chain == chain);
         let next = here.map_or(0, |stored| stored.next);
-        let (saved, sources) = stored.map(|stored| (stored.next, stored.sources)).unzip();
+        let sources = stored.map(|stored| stored.sources);
 
         let mut writer = Self {
             plan,
             applied,
+            confirmations,
             client,
             search_path,
             next,
             sql: None,
             has_sql_changed: false,
-            saved,
             version,
             saved_at: Instant::now(),
-            is_begun: false,
+            begun_at: None,
             sources: sources.unwrap_or_default(),
             search: Search::default(),
             departures_checked_at: None,
@@ -147,9 +150,24 @@ impl<'a> Writer<'a> {
 
             let copies = strays::copies(client, source).await?;
             for (name, table) in &mut source.tables {
+                if table.applied.is_none() || table.is_absent {
+                    continue;
+                }
+
+                let mut is_intact = copies.contains(name);
+                if is_intact {
+                    let front = Front {
+                        client,
+                        owner: Some(owner),
+                        namespace: source.namespace.as_deref().unwrap_or_default(),
+                        name,
+                    };
+                    migrate::add_front(front, plan.report).await?;
+                    is_intact = front.shape().await?.is_complete;
+                }
+
                 let is_unwanted = plan.drops_removed && table.condition() == Condition::Ended;
-                let has_copy = table.applied.is_some() && !table.is_absent;
-                if has_copy && (is_unwanted || !copies.contains(name)) {
+                if is_unwanted || !is_intact {
                     table.is_held = true;
                     source.is_deferred = true;
                     source.unsaved.insert(name.clone());
@@ -175,16 +193,12 @@ impl<'a> Writer<'a> {
     /// Returns whether to commit before the next event is applied.
     pub(super) fn is_urgent(&self) -> bool {
         self.sql.as_ref().is_some_and(Sql::is_urgent)
+            || self.confirmations.is_reached(self.first_needed())
     }
 
     /// Fails once somebody else has replaced the stored position.
     pub(super) async fn watch_position(&self) -> Result<!, Halt> {
         self.version.watch(&self.client).await
-    }
-
-    /// Returns whether the current position has been committed.
-    pub(super) fn is_saved(&self) -> bool {
-        self.saved == Some(self.first_needed())
     }
 
     /// Returns the time until a commit should try to apply a member's backlog, or to reload an
@@ -515,21 +529,32 @@ impl<'a> Writer<'a> {
         if let Some(sql) = &mut self.sql {
             sql.write(&self.client).await?;
         }
-        self.version = state::save_position(&self.client, self.plan, self.next).await?;
+        let confirmed_s = self.take_confirmation();
+        self.version =
+            state::save_position(&self.client, self.plan, self.next, confirmed_s).await?;
         self.client.batch_execute("COMMIT").await?;
 
         if let Some(sql) = &mut self.sql {
             sql.on_commit();
         }
-        self.is_begun = false;
+        self.begun_at = None;
         self.has_sql_changed = false;
-        self.saved = Some(self.first_needed());
         self.saved_at = Instant::now();
         self.report();
 
         let confirmed = Reading::Confirmed(self.first_needed().into());
         self.plan.report.record(Task::Copy, confirmed);
         Ok(())
+    }
+
+    /// Returns the newly confirmed moment in seconds after the start of the database transaction,
+    /// so that the server needs only its own clock. A delay makes the result too early, never late.
+    fn take_confirmation(&self) -> Option<f64> {
+        let begun_at = self.begun_at.expect("a transaction must be open");
+        let asked_at = self.confirmations.take(self.first_needed())?;
+        let after = asked_at.saturating_duration_since(begun_at);
+        let before = begun_at.saturating_duration_since(asked_at);
+        Some(after.as_secs_f64() - before.as_secs_f64())
     }
 
     fn report(&mut self) {
@@ -554,9 +579,10 @@ impl<'a> Writer<'a> {
 
     /// Returns the client, after starting a database transaction if none is open.
     pub(super) async fn begun(&mut self) -> Result<&Client, Halt> {
-        if !mem::replace(&mut self.is_begun, true) {
+        if self.begun_at.is_none() {
             self.search_path.review(&self.client).await?;
             self.client.batch_execute(BEGIN).await?;
+            self.begun_at = Some(Instant::now());
             self.version.require(&self.client).await?;
         }
         Ok(&self.client)

@@ -31,7 +31,8 @@ pub(super) use self::link::Link;
 use super::halt::Halt;
 
 /// The statements that start every session. The keepalives let the server notice a client that has
-/// disappeared, and release its locks.
+/// disappeared, and release its locks. A trigger of the application may read a copy that is not
+/// current, which would otherwise keep `apply` from making it so.
 pub(super) const SETTINGS: &str = "\
     SET search_path = pg_catalog, pg_temp; SET datestyle = 'ISO, YMD'; SET timezone = 'UTC';
     SET intervalstyle = postgres; SET extra_float_digits = 3; SET bytea_output = hex;
@@ -40,6 +41,7 @@ pub(super) const SETTINGS: &str = "\
     SET default_transaction_isolation = 'read committed'; SET statement_timeout = 0;
     SET idle_in_transaction_session_timeout = 0; SET client_min_messages = error;
     SET lc_monetary = 'C'; SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 10;
+    SET consortium.allow_old = on; SET consortium.allow_partial = on;
     SELECT set_config(name, '0', false) FROM pg_settings
     WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
 

@@ -4,6 +4,8 @@
 //! restored dump of any age. Each step is recognised by an object that it creates, and not by a
 //! version number, because an operator can restore the schemas from different dumps.
 
+mod fronts;
+
 use std::collections::BTreeMap;
 
 use consortium_tables::{Change, Schema};
@@ -11,6 +13,7 @@ use serde::Deserialize;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
+pub(super) use self::fronts::{add_front, space_tables};
 use super::super::Halt;
 use super::state::{SourceState, has_table};
 use super::table::Definition;
@@ -77,6 +80,21 @@ async fn run(client: &Client, steps: &[(Mark, &str)]) -> Result<bool, Halt> {
     Ok(has_run)
 }
 
+/// The mark of the newest step for shared tables.
+const HAS_CURRENT: Mark =
+    Mark::Condition("pg_get_viewdef(to_regclass('consortium.tables')) LIKE '%is_confirmed%'");
+
+/// Fails if the objects are from an earlier release, which a check cannot change.
+pub(super) async fn require_done(client: &Client) -> Result<(), Halt> {
+    if HAS_CURRENT.exists(client).await? {
+        return Ok(());
+    }
+    Err(Halt::stop(
+        "an earlier release has written the copies in this database",
+        "run apply without --check first, which upgrades them",
+    ))
+}
+
 /// Completes the objects for shared tables.
 pub(super) async fn shared_tables(client: &Client) -> Result<(), Halt> {
     let steps = [
@@ -90,12 +108,14 @@ pub(super) async fn shared_tables(client: &Client) -> Result<(), Halt> {
             Mark::Function("consortium.restore_guards"),
             include_str!("../guards.sql"),
         ),
+        (HAS_CURRENT, include_str!("../current.sql")),
     ];
     run(client, &steps).await.map(drop)
 }
 
 /// Completes the objects for the tables of spaces.
 pub(super) async fn spaces(client: &Client) -> Result<(), Halt> {
+    let has_behind = "pg_get_viewdef(to_regclass('ledger.spaces')) LIKE '%is_confirmed%'";
     let steps = [
         (Mark::Table("history_gaps"), include_str!("history.sql")),
         (Mark::Table("history_counter"), include_str!("numbers.sql")),
@@ -107,46 +127,46 @@ pub(super) async fn spaces(client: &Client) -> Result<(), Halt> {
             Mark::Column("displaced", "breach"),
             "ALTER TABLE consortium.displaced ADD hidden_fields jsonb, ADD breach text",
         ),
+        (
+            Mark::Condition(has_behind),
+            include_str!("current-spaces.sql"),
+        ),
     ];
     run(client, &steps).await.map(drop)
 }
 
-const AGREEMENT_STEPS: [(Mark, &str); 2] = [
-    (
-        Mark::Column("agreements", "title"),
-        include_str!("titles.sql"),
-    ),
-    (
-        Mark::Table("agreement_changes"),
-        include_str!("agreement-changes.sql"),
-    ),
-];
-
 /// Completes the objects for agreements, and returns whether their rows must be reloaded.
 pub(super) async fn agreements(client: &Client) -> Result<bool, Halt> {
-    run(client, &AGREEMENT_STEPS).await
-}
+    let with_new_rows = [
+        (
+            Mark::Column("agreements", "title"),
+            include_str!("titles.sql"),
+        ),
+        (
+            Mark::Table("agreement_changes"),
+            include_str!("agreement-changes.sql"),
+        ),
+    ];
+    let needs_reload = run(client, &with_new_rows).await?;
 
-/// Returns whether the objects for agreements are complete, which a check cannot make them.
-pub(super) async fn has_agreements(client: &Client) -> Result<bool, Halt> {
-    for (mark, _) in AGREEMENT_STEPS {
-        if !mark.exists(client).await? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    let refuse = "(SELECT bool_and(pg_get_viewdef(name) LIKE '%require_current%')
+        FROM unnest('{ledger.agreements, ledger.agreement_changes}'::text[]) name)";
+    let script = include_str!("current-agreements.sql");
+    run(client, &[(Mark::Condition(refuse), script)]).await?;
+    Ok(needs_reload)
 }
 
 /// Completes the objects of the outbox.
 pub(super) async fn outbox(client: &Client) -> Result<(), Halt> {
-    let has_set = "to_regprocedure('ledger.set(text, text, jsonb, jsonb)') IS NOT NULL";
+    let has_functions = "to_regprocedure('ledger.set(text, text, jsonb, jsonb)') IS NOT NULL
+        AND pg_get_functiondef(to_regproc('consortium.check_withheld')) LIKE '%rows_table%'";
     let has_view = "pg_get_viewdef(to_regclass('ledger.outbox')) LIKE '%executed IS NOT NULL%'";
     let steps = [
         (
             Mark::Table("known_writers"),
             include_str!("outbox-prefixes.sql"),
         ),
-        (Mark::Condition(has_set), &OUTBOX_FUNCTIONS.concat()),
+        (Mark::Condition(has_functions), &OUTBOX_FUNCTIONS.concat()),
         (
             Mark::Table("requests_in_order"),
             include_str!("outbox-order.sql"),

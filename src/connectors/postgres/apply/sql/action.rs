@@ -149,6 +149,11 @@ async fn write_table(table: Table<'_>, actions: &[&Action]) -> Result<Option<Str
             Action::ClearHistory => {}
         }
     }
+
+    // A table whose columns wait for a change is incomplete until that change has reviewed them.
+    if table.space.columns_fault.is_none() {
+        table.review_numbers().await?;
+    }
     Ok(left_out)
 }
 

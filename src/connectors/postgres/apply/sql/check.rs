@@ -54,9 +54,6 @@ pub(in crate::apply) async fn check(
         let why_not = match space.condition {
             Condition::Excluded => continue,
             Condition::Loading => Some("is still loading"),
-            Condition::Incomplete if space.is_stale || space.from > saved.next => {
-                Some("is still loading")
-            }
             Condition::Paused => Some("is paused, and ledger.spaces says why"),
             Condition::Missing | Condition::Removed => Some("has no space on the ledger"),
             Condition::Current | Condition::Incomplete

@@ -14,8 +14,8 @@ use tokio_postgres::{Client, Row};
 
 use super::agreements::{self, Proposed};
 use super::state::Saved;
+use crate::apply::Checked;
 use crate::apply::check::{CHANGED, MISSING, NOT_ON_LEDGER};
-use crate::apply::{Checked, migrate};
 use crate::compare::State;
 use crate::{Halt, LedgerReader};
 
@@ -32,7 +32,7 @@ pub(super) async fn check(
     let Some(member) = &saved.member else {
         return Ok(None);
     };
-    if saved.are_agreements_stale || saved.is_removing || !migrate::has_agreements(client).await? {
+    if saved.are_agreements_stale || saved.is_removing {
         return Ok(None);
     }
 

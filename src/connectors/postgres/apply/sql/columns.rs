@@ -22,6 +22,7 @@ use super::names::candidates;
 use super::private::MARKS;
 use super::table::Table;
 use crate::apply::fault::Trouble;
+use crate::apply::front::Shape;
 use crate::apply::views;
 use crate::connect::quoted;
 
@@ -100,6 +101,10 @@ impl Form {
             }
         }
         Self::Lines { forms, required }
+    }
+
+    fn is_number(&self) -> bool {
+        matches!(self, Self::Integer | Self::Decimal { .. })
     }
 
     fn sql_type(&self) -> &'static str {
@@ -202,9 +207,11 @@ impl Table<'_> {
             None => present.clone(),
         };
         if wanted == self.space.columns && (has_trigger || wanted.is_empty()) {
+            self.review_numbers().await?;
             return Ok(wanted);
         }
 
+        self.front().lock().await?;
         let (kept, added) = wanted.split_at(present.len());
         self.change_types(&present, kept).await?;
         self.add_columns(added, fields.unwrap_or_default()).await?;
@@ -216,7 +223,82 @@ impl Table<'_> {
         let added = Vec::from_iter(added.iter().map(|column| &column.field));
         self.fill_columns(&wanted, is_only_extended.then_some(added))
             .await?;
+
+        let shape = self.front().shape().await?;
+        let checks = self.number_checks(&wanted, &shape).await?;
+        self.front().define(&shape, &checks).await?;
         Ok(wanted)
+    }
+
+    /// Makes the front check its numbers if a row can now lack one.
+    pub(super) async fn review_numbers(self) -> Result<(), Trouble> {
+        let columns = &self.space.columns;
+        if !columns.iter().any(|column| column.form.is_number()) {
+            return Ok(());
+        }
+
+        let shape = self.front().shape().await?;
+        if shape.checks_numbers {
+            return Ok(());
+        }
+        let checks = self.number_checks(columns, &shape).await?;
+        if !checks.is_empty() {
+            self.front().define(&shape, &checks).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Table::review_numbers`], but also makes the front show all columns.
+    pub(super) async fn review_front(self) -> Result<(), Trouble> {
+        let shape = self.front().shape().await?;
+        let checks = self.number_checks(&self.space.columns, &shape).await?;
+        if !shape.is_complete || !shape.checks_numbers && !checks.is_empty() {
+            self.front().define(&shape, &checks).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the expressions with which the front refuses to read a missing number as null. The
+    /// ledger checks the types in an ordinary space, so its table needs them only once a row has had
+    /// a problem.
+    async fn number_checks<'c>(
+        self,
+        columns: &'c [Column],
+        shape: &Shape,
+    ) -> Result<BTreeMap<&'c str, String>, Trouble> {
+        let mut checks = BTreeMap::new();
+        let space = self.space;
+        let is_number = |column: &&Column| column.form.is_number();
+        let numbers = Vec::from_iter(columns.iter().filter(is_number));
+        if numbers.is_empty() {
+            return Ok(checks);
+        }
+
+        let can_hide = space.has_private_fields || space.is_confidential || space.is_forgettable;
+        if !can_hide && !shape.checks_numbers && !self.has_problem().await? {
+            return Ok(checks);
+        }
+
+        let table = self.literal();
+        let hidden_fields = match &space.marks {
+            Some(marks) if shape.columns.contains(&marks.hidden_fields) => marks.hidden_fields(),
+            Some(_) | None => "NULL".into(),
+        };
+        for column in numbers {
+            let name = quoted(&column.name);
+            let field = escape_literal(&column.field);
+            let arguments = format!("{name}, {table}, {field}, value, {hidden_fields}");
+            let check = format!("coalesce({name}, consortium.require_value({arguments}))");
+            checks.insert(&column.name[..], check);
+        }
+        Ok(checks)
+    }
+
+    async fn has_problem(self) -> Result<bool, Trouble> {
+        // The order makes the server use the index of these rows, whatever its statistics say.
+        let table = self.qualified();
+        let ask = format!("SELECT FROM {table} WHERE problem IS NOT NULL ORDER BY height LIMIT 1");
+        Ok(self.client.execute_typed(&ask, &[]).await? > 0)
     }
 
     /// Converts the columns whose types differ between `old` and `new`, from the rows' values.

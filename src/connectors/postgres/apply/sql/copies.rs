@@ -88,6 +88,8 @@ impl<'a> Copies<'a> {
             state::set_up(client).await?;
         }
         migrate::spaces(client).await?;
+        copies.saved.note_whole_tables();
+        migrate::space_tables(plan, client, &mut copies.saved).await?;
 
         let restore = Restore::of(plan);
         // A new history begins with the oldest event, unless the ledger has inherited entries.
@@ -112,6 +114,7 @@ impl<'a> Copies<'a> {
         reviewed.map_err(Trouble::into_halt)?;
         let saved = &mut copies.saved;
         copies.declarations.add_tables(client, saved).await?;
+        copies.review_fronts(client).await?;
         copies.written_until_us = copies.saved.time_us;
         copies.saved.has_forgettable = plan.sql.has_forgettable;
         copies.saved.save(client).await?;
@@ -215,6 +218,22 @@ impl<'a> Copies<'a> {
         Ok(())
     }
 
+    /// Restores the fronts that the application has dropped, and adds its new columns to them.
+    async fn review_fronts(&mut self, client: &Client) -> Result<(), Halt> {
+        for (name, space) in &mut self.saved.tables {
+            let table = Table {
+                client,
+                name,
+                space,
+            };
+            // The reload tries again, and reports the fault.
+            if table.isolate(table.review_front()).await?.is_err() {
+                space.mark_stale();
+            }
+        }
+        Ok(())
+    }
+
     /// Continues with the first event after the state of `now`.
     pub(super) fn skip_to(&mut self, now: &Page) {
         self.declarations.mark_stale();
@@ -232,6 +251,8 @@ impl<'a> Copies<'a> {
         if event.sequence < self.saved.next {
             return Ok(false);
         }
+
+        self.saved.note_whole_tables();
 
         let ledger = &self.plan.ledger;
         let keyring = ledger.keyring.as_ref();
@@ -555,6 +576,6 @@ fn why_excluded(name: &str, space: &Space) -> String {
         format!("--spaces does not name it. Add {name}={prefix} to that option")
     };
     plain(&format!(
-        "ledger.{name} is no longer updated, because {why}, or drop the table if you do not need it"
+        "ledger.{name} is no longer updated, because {why}, or drop the table of its rows if you do not need it"
     ))
 }

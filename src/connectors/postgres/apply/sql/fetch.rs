@@ -24,7 +24,7 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::private::{Afterwards, Marks, Opened, Reference, Whole};
-use super::row::{Content, FORGOTTEN, RowMaker};
+use super::row::{Content, FORGOTTEN, IN_BREACH, RowMaker};
 use super::state::{self, Condition};
 use super::table::{Erased, Table, rejection};
 use super::{Signals, json};
@@ -222,13 +222,15 @@ async fn store_fields(
             marks.hidden_fields(),
             marks.breach()
         );
+        let raw = format!("CASE WHEN {breach} IS NULL THEN $1 END");
         let condition = format!(
             "{scope} AND stored_key = $5 AND reference = $6
-                AND ({columns}) IS DISTINCT FROM ($1, $2::jsonb, {breach})"
+                AND ({columns}) IS DISTINCT FROM ({raw}, $2::jsonb, {breach})"
         );
         let update = format!(
-            "UPDATE {target} SET ({columns}) = ($1, $2::jsonb, {breach}), problem = $4,
-                value = CASE WHEN $4 IS NULL THEN convert_from($1, 'UTF8')::jsonb END
+            "UPDATE {target} SET ({columns}) = ({raw}, $2::jsonb, {breach}),
+                problem = CASE WHEN {breach} IS NULL THEN $4 ELSE '{IN_BREACH}' END,
+                value = CASE WHEN $4 IS NULL THEN convert_from({raw}, 'UTF8')::jsonb END
             WHERE {condition}"
         );
 

@@ -3,6 +3,7 @@
 //! Heights start again after a restore, so a block is identified by its time and its height
 //! together. A deletion without `signers` was inferred by a reload that no longer found the key.
 
+use consortium_client::entries::Breach;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -135,8 +136,15 @@ impl Table<'_> {
         } else {
             "0".into()
         };
+        // A grant can also reveal that a version which had a value is in breach.
+        let breaches = if self.space.has_private_fields {
+            let prefix = Breach::NOT_CHECKED;
+            format!("count(*) FILTER (WHERE NOT starts_with(breach, '{prefix}'))")
+        } else {
+            "0".into()
+        };
         let counts = format!(
-            "count(*) AS versions, {unopened} AS unopened, {lost} AS lost,
+            "count(*) AS versions, {unopened} AS unopened, {lost} AS lost, {breaches} AS breaches,
             count(*) FILTER (WHERE raw IS NOT NULL OR reference IS NOT NULL) AS readable"
         );
         let lacking = format!(
@@ -145,6 +153,7 @@ impl Table<'_> {
                 FROM {ROWS} GROUP BY 1, 2, 3) u,
             LATERAL (SELECT {counts} FROM ledger.history h WHERE {is_same_block}) recorded
             WHERE recorded.versions < u.versions OR recorded.readable < u.readable
+                OR recorded.breaches < u.breaches
                 OR recorded.readable = u.readable AND recorded.unopened > u.unopened
                     AND recorded.lost >= u.lost
             ORDER BY 1"

@@ -35,6 +35,8 @@ pub(super) struct Listing<'a> {
     pub(super) time_us: u64,
     /// The prefixes that have been skipped so far.
     pub(super) closed: Vec<Bytes>,
+    /// For each of them, the time after which nothing has been written there.
+    pub(super) closed_at_us: Vec<u64>,
 }
 
 /// The entries of a page, and the page without them.
@@ -58,6 +60,7 @@ impl<'a> Listing<'a> {
             height: recent.height.0,
             time_us: recent.time_us,
             closed: Vec::new(),
+            closed_at_us: Vec::new(),
         };
 
         let mut range = Range::of(prefix.to_owned());
@@ -134,6 +137,7 @@ impl<'a> Listing<'a> {
         let closing = closing.ok_or(error)?;
 
         self.closed.push(closing.prefix.clone());
+        self.closed_at_us.push(closing.closed_by.time_us);
         Ok(closing)
     }
 

@@ -10,6 +10,7 @@
 //! still exist.
 //!
 //! Invariants:
+//! - A row in breach has no value. Tested by `a_record_in_breach_has_no_value_until_its_correction`.
 //! - A row without a reference has no erasable field.
 //!   Tested by `erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history`.
 //! - An erasure changes the reference, so a download that was under way cannot undo it.
@@ -48,9 +49,9 @@ const RAW_ROWS_MAX: usize = 1000;
 /// The names of a table's marks. They differ from [`MARKS`] if the application has added columns
 /// with those names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Marks {
+pub(in crate::apply) struct Marks {
     pub(super) hidden_fields: String,
-    pub(super) breach: String,
+    pub(in crate::apply) breach: String,
 }
 
 /// All that is needed to open one version of a record again. The column `reference` has its JSON,
@@ -104,7 +105,7 @@ impl Marks {
         quoted(&self.hidden_fields)
     }
 
-    pub(super) fn breach(&self) -> String {
+    pub(in crate::apply) fn breach(&self) -> String {
         quoted(&self.breach)
     }
 }
@@ -148,13 +149,22 @@ impl Reference {
             // A rule can make us read any key, which must not stop the copy.
             Err(error) => return Ok(Err(plain(&error.to_string()))),
         };
+        if let Some(breach) = entry.breach {
+            // The disputed fields only serve to recognise a version that was checked earlier.
+            return Ok(Ok(Whole {
+                breach: Some(describe(&breach)),
+                raw: breach.disputed.unwrap_or(record),
+                hidden: entry.hidden_fields,
+            }));
+        }
+
         let Content::Value(raw) = entry.content else {
             return Ok(Err(plain(&format!("the record is {}", entry.content))));
         };
         Ok(Ok(Whole {
             raw,
             hidden: entry.hidden_fields,
-            breach: entry.breach.map(|breach| plain(&breach.message)),
+            breach: None,
         }))
     }
 
@@ -197,6 +207,16 @@ impl Reference {
         fields.extend(erasable.filter(|(name, _)| self.fields.contains(name)));
         Some(object_of(fields))
     }
+}
+
+/// Returns the text for the column `breach`. The writer can differ from the row's `signers`, because
+/// a breach outlasts later writes.
+fn describe(breach: &Breach) -> String {
+    let message = plain(&breach.message);
+    if breach.signers.is_empty() {
+        return message;
+    }
+    format!("{message} (written by {})", breach.signers.join(", "))
 }
 
 /// Returns the JSON object with these names and JSON values.
@@ -350,6 +370,7 @@ impl Table<'_> {
             let present = self.column_names(target).await?;
             for (name, sql_type) in [(&marks.hidden_fields, "jsonb"), (&marks.breach, "text")] {
                 if !present.contains(name) {
+                    self.front().lock().await?;
                     let add = format!("ALTER TABLE {target} ADD {} {sql_type}", quoted(name));
                     self.client.batch_execute(&add).await?;
                 }

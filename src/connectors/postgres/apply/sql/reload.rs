@@ -76,6 +76,7 @@ impl Reload<'_> {
         }
 
         if was_empty && !space.is_followed() {
+            table.review_front().await?;
             space.from = recent.sequence;
             space.height = recent.height.0;
             space.is_stale = false;
@@ -94,10 +95,12 @@ impl Reload<'_> {
             written: Written::default(),
         };
         let left_out = merge.run(&mut listing).await?;
+        table.review_front().await?;
 
         // A table that has followed a prefix until its closing keeps those rows.
-        let unloaded = first_without_rows(table, &listing.closed).await?;
-        let closed_problem = unloaded.map(|prefix| not_served(prefix));
+        let mut closings = listing.closed.iter().zip(&listing.closed_at_us);
+        let missed = closings.find(|(_, time_us)| **time_us >= space.whole_until_us);
+        let closed_problem = missed.map(|(prefix, _)| not_served(prefix));
         if let Some(why) = &closed_problem {
             let warning = format!("ledger.{} lacks records, because {why}", plain(name));
             self.plan.report.warning(&warning);
@@ -165,35 +168,6 @@ impl Reload<'_> {
         }
         Ok(page)
     }
-}
-
-/// Returns the first of `prefixes` under which `table` has no row.
-async fn first_without_rows<'p>(
-    table: Table<'_>,
-    prefixes: &'p [Bytes],
-) -> Result<Option<&'p Bytes>, Trouble> {
-    if prefixes.is_empty() {
-        return Ok(None);
-    }
-
-    // Each subquery reads one entry of an index.
-    let target = table.qualified();
-    let ask = format!(
-        "SELECT c.place FROM unnest($1, $2) WITH ORDINALITY c(name, prefix, place)
-        WHERE (SELECT starts_with(t.key, c.name) FROM {target} t
-                WHERE t.key >= c.name ORDER BY t.key LIMIT 1) IS NOT TRUE
-            AND (SELECT position(c.prefix IN t.stored_key) = 1 FROM {target} t
-                WHERE t.stored_key >= c.prefix ORDER BY t.stored_key LIMIT 1) IS NOT TRUE
-        ORDER BY c.place LIMIT 1"
-    );
-    let names = Vec::from_iter(prefixes.iter().map(|prefix| key_text(prefix)));
-    let stored = Vec::from_iter(prefixes.iter().map(|prefix| &prefix[..]));
-    let values = [
-        (&names as _, Type::TEXT_ARRAY),
-        (&stored as _, Type::BYTEA_ARRAY),
-    ];
-    let found = table.client.query_typed_opt(&ask, &values).await?;
-    Ok(found.map(|row| &prefixes[row.get::<_, i64>(0) as usize - 1]))
 }
 
 /// Returns for how long the ledger retains a deleted key under `rules`, if that time is limited.

@@ -21,6 +21,7 @@ use crate::halt::plain;
 pub(super) const FORGOTTEN: &str = "the value was forgotten";
 pub(super) const LEFT_OUT: &str = "the value is forgettable, and apply runs without --forgettable";
 pub(super) const NO_READER: &str = "the value is confidential, and apply has no key";
+pub(in crate::apply) const IN_BREACH: &str = "the record is in breach";
 const AWAITED: &str = "the forgettable value has not been fetched yet";
 /// How many records with private fields are opened at once.
 const OPENINGS_MAX: usize = 32;
@@ -58,7 +59,7 @@ pub(super) struct Row {
     pub(super) reference: Option<String>,
     /// The private fields that `raw` lacks, as a JSON object with the reasons.
     pub(super) hidden_fields: Option<String>,
-    /// The private rule that the record breaks.
+    /// The private rule that the record breaks, and who wrote it. `raw` is then never stored.
     pub(super) breach: Option<String>,
     pub(super) signers: String,
     pub(super) height: u64,

@@ -29,6 +29,7 @@ use super::state::{self, Condition, Saved, Space};
 use super::table::Table;
 use crate::Halt;
 use crate::apply::Plan;
+use crate::apply::copy::rows_table;
 use crate::apply::fault::Trouble;
 use crate::compare::State;
 use crate::halt::plain;
@@ -365,14 +366,17 @@ fn is_table_of(declared: &consortium_rulebook::Space, name: &str, space: &Space)
 /// Returns the first name for a table that neither `apply` nor the application uses.
 async fn free_name(client: &Client, saved: &Saved, wanted: &str) -> Result<String, Halt> {
     // PostgreSQL renames an array type that is in the way, but no other type.
-    let ask = "SELECT FROM pg_class WHERE relnamespace = 'ledger'::regnamespace AND relname = $1
+    let ask = "SELECT FROM pg_class
+        WHERE relnamespace = 'ledger'::regnamespace AND relname IN ($1, $2)
         UNION ALL SELECT FROM pg_type
         WHERE typnamespace = 'ledger'::regnamespace AND typname = $1 AND typarray <> 0";
 
     for name in candidates(wanted) {
+        let table = rows_table(&name);
+        let names = [(&name as _, Type::TEXT), (&table as _, Type::TEXT)];
         if !state::RESERVED.contains(&&name[..])
             && !saved.tables.contains_key(&name)
-            && client.execute_typed(ask, &[(&name, Type::TEXT)]).await? == 0
+            && client.execute_typed(ask, &names).await? == 0
         {
             return Ok(name);
         }

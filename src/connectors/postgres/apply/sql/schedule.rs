@@ -56,6 +56,10 @@ impl Space {
             self.miss_from(time_us);
         }
 
+        if outcome.fault.is_some() || outcome.left_out.is_some() {
+            self.whole_until_us = self.whole_until_us.min(time_us);
+        }
+
         // Further events must not postpone an attempt that has been planned.
         if self.fault.is_some() {
             return;

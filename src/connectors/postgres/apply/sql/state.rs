@@ -29,7 +29,7 @@ pub(super) const RESERVED: [&str; 6] = [
 /// The position of the copies, the options with which they were made, and their tables.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Saved {
+pub(in crate::apply) struct Saved {
     pub(super) chain: String,
     /// The sequence number of the first event that has not been processed.
     pub(super) next: u64,
@@ -49,13 +49,13 @@ pub(super) struct Saved {
     pub(super) is_removing: bool,
     /// Why the tables lack some of what the rulebook declares.
     pub(super) rulebook_problem: Option<String>,
-    pub(super) tables: BTreeMap<String, Space>,
+    pub(in crate::apply) tables: BTreeMap<String, Space>,
 }
 
 /// The state of one space's table.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Space {
+pub(in crate::apply) struct Space {
     pub(super) prefix: String,
     pub(super) condition: Condition,
     /// Whether a reload is due. Until then, events do not change the table.
@@ -69,14 +69,15 @@ pub(super) struct Space {
     pub(super) is_hidden: bool,
     pub(super) is_forgettable: bool,
     /// Whether the space has ever had private fields, which its earlier versions then keep.
-    pub(super) has_private_fields: bool,
+    pub(in crate::apply) has_private_fields: bool,
     /// The columns that the table has been given for that reason.
-    pub(super) marks: Option<Marks>,
+    pub(in crate::apply) marks: Option<Marks>,
     /// Some of the closed prefixes that the last reload could not read.
     pub(super) closed: Vec<String>,
-    /// Names one of those prefixes if the table has no row under it. The members need not serve
-    /// their books, so this is no reason for a health warning.
+    /// Names one of those prefixes if it was closed after `whole_until_us`.
     pub(super) closed_problem: Option<String>,
+    /// The table has had all changes from before this time of the ledger.
+    pub(super) whole_until_us: u64,
     /// Why the table is paused. It is then also stale, so a successful reload ends the pause.
     pub(super) fault: Option<String>,
     /// A row that the table lacks because the application rejects it, with the reason.
@@ -129,7 +130,7 @@ pub(super) enum Condition {
     #[default]
     Loading,
     Current,
-    /// The table follows its space, but lacks a row or a change of its columns.
+    /// The table follows its space, but lacks rows or a change of its columns.
     Incomplete,
     /// An object of the application or a lock keeps the table from being written.
     Paused,
@@ -159,12 +160,16 @@ impl Space {
         )
     }
 
+    fn lacks_rows(&self) -> bool {
+        self.left_out.is_some() || self.closed_problem.is_some()
+    }
+
     pub(super) fn mark_stale(&mut self) {
         self.is_stale = self.condition != Condition::Excluded;
     }
 
     /// Notes that the table and its history may lack changes from the time `time_us` on.
-    pub(super) fn miss_from(&mut self, time_us: u64) {
+    pub(in crate::apply) fn miss_from(&mut self, time_us: u64) {
         self.mark_stale();
         self.miss_versions_from(time_us);
     }
@@ -241,12 +246,11 @@ pub(super) async fn load(client: &Client) -> Result<Option<Saved>, Halt> {
 
 /// Returns a sentence for each table that is paused or incomplete, or whose history is stuck.
 pub(super) async fn problems(client: &Client) -> Result<Vec<String>, Halt> {
-    let ask = "SELECT format('ledger.%s %s: %s', name, CASE state WHEN 'current'
+    let ask = "SELECT format('ledger.%s %s: %s', name, CASE WHEN state IN ('current', 'behind')
             THEN 'has an incomplete history' ELSE 'is ' || state END, problem)
         FROM ledger.spaces WHERE problem IS NOT NULL AND state <> 'excluded'
-            AND problem IS DISTINCT FROM (
-                SELECT coalesce(t ->> 'closed_problem', t ->> 'undeclared_problem')
-                FROM consortium.spaces s, LATERAL (SELECT s.state -> 'tables' -> name) f(t))
+            AND problem IS DISTINCT FROM (SELECT s.state -> 'tables' -> name ->> 'undeclared_problem'
+                FROM consortium.spaces s)
         ORDER BY name";
     let rows = client.query_typed(ask, &[]).await?;
     Ok(rows.iter().map(|row| plain(row.get(0))).collect())
@@ -254,9 +258,7 @@ pub(super) async fn problems(client: &Client) -> Result<Vec<String>, Halt> {
 
 /// Returns the problem of each table that `ledger.spaces` calls incomplete.
 pub(super) async fn incomplete_tables(client: &Client) -> Result<BTreeMap<String, String>, Halt> {
-    // A check does not migrate the database, so the view may lack the column `problem`.
-    let ask = "SELECT name, coalesce(to_jsonb(s.*) ->> 'problem', '') FROM ledger.spaces s
-        WHERE state = 'incomplete'";
+    let ask = "SELECT name, coalesce(problem, '') FROM ledger.spaces WHERE state = 'incomplete'";
     let rows = client.query_typed(ask, &[]).await?;
     Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
@@ -300,14 +302,24 @@ impl Saved {
         }
     }
 
+    /// Notes which tables have all changes up to the present position.
+    pub(super) fn note_whole_tables(&mut self) {
+        for space in self.tables.values_mut().filter(|space| space.is_followed()) {
+            if !space.is_stale && space.from <= self.next && !space.lacks_rows() {
+                space.whole_until_us = self.time_us;
+            }
+        }
+    }
+
     pub(super) async fn save(&mut self, client: &Client) -> Result<(), Halt> {
+        self.note_whole_tables();
         for space in self.tables.values_mut().filter(|space| space.is_followed()) {
             space.condition = if space.fault.is_some() {
                 Condition::Paused
-            } else if space.left_out.is_some() || space.columns_fault.is_some() {
-                Condition::Incomplete
             } else if space.is_stale || space.from > self.next {
                 Condition::Loading
+            } else if space.lacks_rows() || space.columns_fault.is_some() {
+                Condition::Incomplete
             } else {
                 Condition::Current
             };
@@ -315,7 +327,8 @@ impl Saved {
 
         let json = serde_json::to_string(self).expect("the state must serialise to JSON");
         let save = "INSERT INTO consortium.spaces VALUES (true, $1::jsonb)
-            ON CONFLICT (is_one) DO UPDATE SET state = excluded.state";
+            ON CONFLICT (is_one) DO UPDATE SET state = excluded.state
+            WHERE spaces.state <> excluded.state";
         client.execute_typed(save, &[(&json, Type::TEXT)]).await?;
         Ok(())
     }

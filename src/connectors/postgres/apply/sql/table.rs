@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use consortium_client::entries::Breach;
 use futures_util::future::join3;
 use postgres_protocol::escape::escape_literal;
@@ -18,14 +17,15 @@ use tokio_postgres::{Client, Error};
 use super::columns::is_outdated;
 use super::displaced::Written;
 use super::private::{MARKS, erasable_fields, without};
-use super::row::{Row, key_text};
+use super::row::{IN_BREACH, Row, key_text};
 use super::state::Space;
 use crate::Halt;
-use crate::apply::alter::is_referenced;
+use crate::apply::alter::{is_copy, is_referenced};
 use crate::apply::copy::with_suffix;
 use crate::apply::fault::{Fault, Trouble, is_conflict, summary, without_values};
+use crate::apply::front::Front;
 use crate::apply::skipped;
-use crate::connect::{qualified, quoted};
+use crate::connect::quoted;
 use crate::halt::plain;
 
 /// The columns that a space's table and the history have in common.
@@ -49,10 +49,10 @@ pub(super) const HISTORY: &str = "ledger.history";
 
 /// The table of one space.
 #[derive(Clone, Copy)]
-pub(super) struct Table<'a> {
-    pub(super) client: &'a Client,
-    pub(super) name: &'a str,
-    pub(super) space: &'a Space,
+pub(in crate::apply) struct Table<'a> {
+    pub(in crate::apply) client: &'a Client,
+    pub(in crate::apply) name: &'a str,
+    pub(in crate::apply) space: &'a Space,
 }
 
 /// A row that is not in the table as it should be.
@@ -87,9 +87,19 @@ pub(super) enum Erased<'a> {
     Value(&'a [u8], &'a str),
 }
 
-impl Table<'_> {
-    pub(super) fn qualified(self) -> String {
-        qualified("ledger", self.name)
+impl<'a> Table<'a> {
+    pub(in crate::apply) fn front(self) -> Front<'a> {
+        Front {
+            client: self.client,
+            owner: None,
+            namespace: "ledger",
+            name: self.name,
+        }
+    }
+
+    /// Returns the quoted name of the table that has the rows.
+    pub(in crate::apply) fn qualified(self) -> String {
+        self.front().table()
     }
 
     /// Returns the name as the column `space` has it.
@@ -107,11 +117,7 @@ impl Table<'_> {
     }
 
     pub(super) async fn exists(self) -> Result<bool, Halt> {
-        let ask = "SELECT FROM pg_trigger
-            WHERE tgrelid = to_regclass($1) AND tgname = 'consortium_copy'";
-        let name = self.qualified();
-        let found = self.client.execute_typed(ask, &[(&name, Type::TEXT)]).await;
-        Ok(found? > 0)
+        Ok(is_copy(self.client, &self.qualified()).await?)
     }
 
     pub(super) async fn is_empty(self) -> Result<bool, Trouble> {
@@ -119,23 +125,42 @@ impl Table<'_> {
         Ok(self.client.execute_typed(&ask, &[]).await? == 0)
     }
 
+    /// Returns the quoted name of our index for `column`. The name of a space's table has no slash,
+    /// so it cannot be that of an index.
+    fn index_name(self, column: &str) -> String {
+        let digest = &blake3::hash(self.name.as_bytes()).to_hex()[..8];
+        quoted(&with_suffix(self.name, &format!("/{column}/{digest}")))
+    }
+
+    /// Returns the statement that creates the index of the rows that have a problem.
+    pub(in crate::apply) fn problem_index(self) -> String {
+        let name = self.index_name("problem");
+        let table = self.qualified();
+        format!("CREATE INDEX IF NOT EXISTS {name} ON {table} (height) WHERE problem IS NOT NULL")
+    }
+
     pub(super) async fn create(self) -> Result<(), Halt> {
         let table = self.qualified();
-        // The name of a space's table has no slash, so it cannot be that of an index.
-        let digest = &blake3::hash(self.name.as_bytes()).to_hex()[..8];
-        let index_name = |column| quoted(&with_suffix(self.name, &format!("/{column}/{digest}")));
-        let key = index_name("key");
-        let stored = index_name("stored_key");
+        let key = self.index_name("key");
+        let stored = self.index_name("stored_key");
+        let problem_index = self.problem_index();
 
         let create = format!(
             "CREATE TABLE {table} (key text COLLATE \"C\" CONSTRAINT {key} PRIMARY KEY, value jsonb,
                 raw bytea, signers text[], height bigint, time timestamptz, problem text,
                 stored_key bytea, reference text);
             CREATE INDEX {stored} ON {table} (stored_key) WHERE stored_key IS NOT NULL;
+            {problem_index};
             CREATE TRIGGER consortium_copy BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table}
                 EXECUTE FUNCTION consortium.refuse()"
         );
-        Ok(self.client.batch_execute(&create).await?)
+        self.client.batch_execute(&create).await?;
+
+        // Unlike the front's own statement, this one fails if the application has such a view.
+        let front = self.front();
+        let reserve = format!("CREATE VIEW {} AS SELECT", front.view());
+        self.client.batch_execute(&reserve).await?;
+        Ok(front.complete().await?)
     }
 
     /// Runs `work` in a savepoint. If the table or an object on it makes `work` fail, undoes it and
@@ -394,7 +419,6 @@ impl Table<'_> {
         // With typed columns, the problem of a row that has a value follows from that value.
         let is_typed = !self.space.columns.is_empty();
 
-        // A table keeps the result of a rule that it could check before a closing or an erasure.
         let is_checked = format!(
             "starts_with(u.breach, '{}') IS NOT TRUE",
             Breach::NOT_CHECKED
@@ -409,14 +433,23 @@ impl Table<'_> {
             let hidden_fields = without("t.hidden_fields", &fields);
             marks = format!("{}, {}", names.hidden_fields(), names.breach());
             referred_differs = format!(
-                "({value}, {hidden_fields}) IS DISTINCT FROM (u.value, u.hidden_fields - {fields})
-                OR {is_checked} AND u.breach IS NOT NULL AND t.breach IS NULL"
+                "CASE WHEN u.breach IS NOT NULL THEN t.breach IS NULL OR t.raw IS NOT NULL
+                    WHEN t.breach IS NOT NULL THEN t.raw IS NOT NULL
+                    ELSE ({value}, {hidden_fields})
+                        IS DISTINCT FROM (u.value, u.hidden_fields - {fields}) END"
             );
         }
 
-        // It also keeps the lasting fields of a version whose part the members no longer have.
-        let keeps_more = "EXISTS (SELECT FROM jsonb_each_text(u.hidden_fields) f(name, reason)
-            WHERE reason = 'unavailable' AND t.value ? name)";
+        // A table keeps a version whose rules it could check before a closing or an erasure, and
+        // the lasting fields of a version whose part the members no longer have.
+        let keeps_more = format!(
+            "t.breach IS NULL AND CASE WHEN u.breach IS NULL THEN u.hidden_fields <> '{{}}'
+                    AND EXISTS (SELECT FROM jsonb_each_text(u.hidden_fields) f(name, reason)
+                        WHERE reason = 'unavailable' AND t.value ? name)
+                ELSE NOT ({is_checked}) AND t.raw IS NOT NULL AND NOT EXISTS (
+                    SELECT FROM jsonb_object_keys(t.hidden_fields) name
+                    WHERE NOT u.hidden_fields ? name) END"
+        );
 
         let compare = format!(
             "SELECT place, t.key IS NULL FROM {ROWS} LEFT JOIN LATERAL (
@@ -426,7 +459,7 @@ impl Table<'_> {
             WHERE is_outdated
                 OR (t.signers, t.height, t.time, t.stored_key, split_part(t.reference, E'\\n', 1))
                     IS DISTINCT FROM (u.signers, u.height, u.time, u.stored_key, u.reference)
-                OR CASE WHEN u.hidden_fields <> '{{}}' AND {keeps_more} THEN false
+                OR CASE WHEN {keeps_more} THEN false
                     WHEN u.reference IS NOT NULL THEN {referred_differs}
                     ELSE (t.key, t.value, t.raw, t.hidden_fields)
                             IS DISTINCT FROM (u.key, u.value, u.raw, u.hidden_fields)
@@ -497,7 +530,7 @@ impl Table<'_> {
     }
 }
 
-/// Runs a statement that reads `rows` from [`ROWS`].
+/// Runs a statement that reads `rows` from [`ROWS`]. A record in breach is passed without its value.
 pub(super) async fn query(
     client: &Client,
     statement: &str,
@@ -509,8 +542,14 @@ pub(super) async fn query(
 
     let keys = column(rows, |row| &row.key);
     let stored_keys = column(rows, |row| row.has_stored_key.then(|| &row.stored_key[..]));
-    let raws = column(rows, |row| row.raw.as_ref().map(Bytes::as_ref));
-    let problems = column(rows, |row| row.problem.as_deref());
+    let raws = column(rows, |row| match row.breach {
+        Some(_) => None,
+        None => row.raw.as_deref(),
+    });
+    let problems = column(rows, |row| match row.breach {
+        Some(_) => Some(IN_BREACH),
+        None => row.problem.as_deref(),
+    });
     let references = column(rows, |row| row.reference.as_deref());
     let signers = column(rows, |row| &row.signers);
     let heights = column(rows, |row| row.height.cast_signed());

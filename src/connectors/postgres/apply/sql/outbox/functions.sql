@@ -47,6 +47,7 @@ CREATE OR REPLACE FUNCTION consortium.check_withheld(key text, value bytea) RETU
 LANGUAGE plpgsql AS $$
 DECLARE
     space record;
+    rows_table regclass;
     withheld text[];
     fields jsonb;
     field text;
@@ -61,13 +62,20 @@ BEGIN
             AND t.state #>> '{marks, hidden_fields}' IS NOT NULL
             AND t.state ->> 'condition' NOT IN ('missing', 'removed', 'excluded')
         LIMIT 1;
-    IF to_regclass('ledger.' || quote_ident(space.name)) IS NULL THEN
+
+    -- A request can be made while apply is down, when the view of the space refuses to be read.
+    SELECT refobjid INTO rows_table
+        FROM pg_rewrite r JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
+        WHERE ev_class = to_regclass('ledger.' || quote_ident(space.name))
+            AND refclassid = 'pg_class'::regclass AND refobjid <> ev_class
+        LIMIT 1;
+    IF rows_table IS NULL THEN
         RETURN;
     END IF;
 
-    EXECUTE format('SELECT array_agg(h.key) FROM ledger.%I t, jsonb_each_text(t.%I) h '
+    EXECUTE format('SELECT array_agg(h.key) FROM %s t, jsonb_each_text(t.%I) h '
             'WHERE t.key = $1 AND h.value IN (''withheld'', ''unavailable'')',
-            space.name, space.mark)
+            rows_table, space.mark)
         INTO withheld USING key;
     IF withheld IS NULL THEN
         RETURN;

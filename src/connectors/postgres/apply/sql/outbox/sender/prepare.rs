@@ -4,14 +4,15 @@ use bytes::Bytes;
 use consortium_application::records::unstable::is_total_key;
 use consortium_client::committee::Height;
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::entries::{self, Content};
+use consortium_client::entries::{self, Content, Unreadable};
 use tokio_postgres::types::Type;
 
 use super::Sender;
 use crate::Halt;
 use crate::apply::sql::outbox::holds;
 use crate::apply::sql::outbox::request::{
-    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload, transaction_of,
+    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload, refused,
+    transaction_of,
 };
 use crate::apply::sql::{json, problem_of_read};
 
@@ -226,6 +227,10 @@ impl Sender<'_> {
             Err(entries::Error::Confidential(error)) => return Err(error.into()),
             Err(error) => return Err(Unsent::Failed(error.into())),
         };
+        if content == Content::Unreadable(Unreadable::Breach) {
+            let why = "the record is in breach, so it has no value. Correct it with ledger.put";
+            return Err(refused("invalid_record", why));
+        }
         let Content::Value(stored) = content else {
             return Ok(expected);
         };
