@@ -180,10 +180,7 @@ fn archive_warnings(dir: &Path, pruned: u64, expiring: u64) -> Vec<String> {
                 "on a member that still has them, or here to continue after a gap",
             )
         } else {
-            (
-                "will soon prune",
-                "now, or raise keep_hours and keep_log_mib",
-            )
+            ("will soon prune", "now, or raise keep_log_mib")
         };
 
         Some(format!(

@@ -2,7 +2,8 @@
 //! events can resume after an outage.
 //!
 //! `host::snapshots` decides what may be pruned, and this module only lowers that floor. Ages are
-//! measured against the newest block, so this machine's clock cannot cause pruning.
+//! measured against the newest block, so this machine's clock cannot cause pruning. A block that
+//! one of the member's archives still lacks never gets too old, and goes only if the room runs out.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,6 +11,8 @@ use std::time::Duration;
 use consortium_committee::Height;
 use consortium_datadir::config::Config;
 use consortium_datadir::store::index::Index;
+
+use crate::jobs;
 
 /// Recent blocks leave this much free, besides room for one more snapshot.
 const RESERVE_BYTES: u64 = 1 << 30;
@@ -19,6 +22,8 @@ const RESERVE_BYTES: u64 = 1 << 30;
 pub(crate) struct RecentBlocks {
     age_max: Duration,
     bytes_max: u64,
+    /// The member's directory, which has the reports of its archives.
+    dir: PathBuf,
     data: PathBuf,
 }
 
@@ -54,10 +59,11 @@ fn last_expired(
 }
 
 impl RecentBlocks {
-    pub(crate) fn new(settings: &Config, data: PathBuf) -> Self {
+    pub(crate) fn new(settings: &Config, dir: PathBuf, data: PathBuf) -> Self {
         Self {
             age_max: Duration::from_hours(settings.keep_hours.into()),
             bytes_max: u64::from(settings.keep_log_mib) << 20,
+            dir,
             data,
         }
     }
@@ -85,14 +91,25 @@ impl RecentBlocks {
         let budget = self.budget(index, bytes_after(first).unwrap_or(0));
         let bytes_max = budget * u64::from(percent) / 100;
         let age_max = self.age_max * percent / 100;
+        let archived = self.archived(first);
 
         last_expired(first, floor, |height| {
             // A damaged block has no age, and must not cause the ones before it to be pruned.
             let age = index
                 .time_us(height)
                 .map(|time_us| Duration::from_micros(now_us.saturating_sub(time_us)));
-            age >= Some(age_max) || bytes_after(height).is_none_or(|bytes| bytes >= bytes_max)
+            let is_old = age >= Some(age_max) && height <= archived;
+            is_old || bytes_after(height).is_none_or(|bytes| bytes >= bytes_max)
         })
+    }
+
+    /// Returns the height that all archives have reached. One that ends further below the `first`
+    /// retained block has a gap already, which waiting cannot close.
+    fn archived(&self, first: Height) -> Height {
+        let ends =
+            jobs::archives(&self.dir).filter_map(|job| job.report.gauges.get("height").copied());
+        let lowest = ends.filter(|end| *end >= first.0.saturating_sub(1)).min();
+        Height(lowest.unwrap_or(u64::MAX))
     }
 
     fn budget(&self, index: &Index, kept: u64) -> u64 {

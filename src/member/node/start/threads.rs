@@ -56,7 +56,7 @@ pub(super) fn start(
     let clock = Clock::start();
     let data = files.store.dir();
     let config = options.config.clone();
-    let recent_blocks = RecentBlocks::new(&config, data.into());
+    let recent_blocks = RecentBlocks::new(&config, options.dir.clone(), data.into());
     let anchor = notifier::awaited(data, &index)?;
 
     let (replica, status) = resume(&files, &options, &index, recovered.restored, clock)?;
