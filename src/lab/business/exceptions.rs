@@ -1,12 +1,16 @@
 //! Every finding that the oracles allow.
 //!
-//! A limit has the manual's sentence that admits it. A fault has no such sentence, and stays here
-//! only until its cause is removed. Each exception has a plan in `plans/exceptions` that needs it,
-//! so `./test --long` fails when it can be deleted.
+//! A limit is something that no design could prevent. Every other exception is a fault of the
+//! product, whatever the manual says about it, and stays here only until its cause is removed. Each
+//! exception has a plan in `plans/exceptions` that needs it, so `./test --long` fails when it can
+//! be deleted.
+
+use std::fmt;
 
 use crate::findings::Fact::*;
 use crate::findings::Symptom::*;
 use crate::findings::{Fact, Finding, Symptom};
+use crate::limits::Limit;
 use crate::plan::{Program, Slip as Mistake, Space, Via as Interface};
 
 struct Exception {
@@ -17,13 +21,19 @@ struct Exception {
     reason: Reason,
 }
 
-enum Reason {
-    /// The page in `docs`, and its sentence.
-    Limit(&'static str, &'static str),
-    /// The cause.
-    #[expect(dead_code, reason = "no fault is known at present")]
-    Fault(&'static str),
+/// Why an exception exists.
+#[derive(Clone, Copy)]
+pub(crate) enum Reason {
+    Limit(Limit),
+    Fault {
+        cause: &'static str,
+        /// The change that will remove the cause.
+        remedy: &'static str,
+    },
 }
+
+const STORE_FIRST: &str = "Members admit a write only when f + 1 of them hold its erasable values.";
+const DATED_IDS: &str = "An id carries its time, so that a late retry is refused and not executed.";
 
 const EXCEPTIONS: &[Exception] = &[
     Exception {
@@ -43,40 +53,35 @@ const EXCEPTIONS: &[Exception] = &[
                 Slip(Mistake::KeyColumn),
             ],
         ],
-        reason: Reason::Limit(
-            "use/private-fields.md",
-            "The companies that a write or an agreement names can decrypt it even if it is \
-             rejected, because it stays in its block.",
-        ),
+        reason: Reason::Limit(Limit::ReadersKeepValues),
     },
     Exception {
         name: "interrupted-upload",
         symptoms: &[ValueLost],
         when: &[&[JustKilled], &[Erasable]],
-        reason: Reason::Limit(
-            "use/forgetting.md",
-            "If the client is interrupted in between, no member has the value, so run the same \
-             put again with the same `--id`.",
-        ),
+        reason: Reason::Fault {
+            cause: "A client commits an erasable value before it uploads it.",
+            remedy: STORE_FIRST,
+        },
     },
     Exception {
         name: "added-reader-misses-a-value",
         symptoms: &[ValueLost],
         when: &[&[AddedReader], &[Erased, PartlyUnseen], &[RulebookChanged]],
-        reason: Reason::Limit(
-            "use/spaces.md",
-            "An unchanged value is not passed on while another field with the same readers is \
-             erased, or is hidden from the writer.",
-        ),
+        reason: Reason::Fault {
+            cause: "A writer passes values on only in whole parts, so it skips a part of which \
+                    one field is erased or hidden from it.",
+            remedy: "A write gives an added reader each value that its writer can read.",
+        },
     },
     Exception {
         name: "late-retry-by-a-new-key",
         symptoms: &[ExecutedTwice, EffectDenied],
         when: &[&[Repeated], &[KeyReplaced, IdentityReplaced], &[DaysPassed]],
-        reason: Reason::Limit(
-            "use/clients.md",
-            "After 24 hours, a retry that is signed again may execute again",
-        ),
+        reason: Reason::Fault {
+            cause: "Members recognise the id of a former key for only 24 hours.",
+            remedy: DATED_IDS,
+        },
     },
     Exception {
         name: "late-retry-after-a-restore",
@@ -88,70 +93,89 @@ const EXCEPTIONS: &[Exception] = &[
             // A desk that still has its journal must recognise the request.
             &[Via(Interface::Library), Via(Interface::Command), DeskLost],
         ],
-        reason: Reason::Limit(
-            "use/clients.md",
-            "It counts as a new write, so it may also be refused although the first attempt has \
-             succeeded.",
-        ),
+        reason: Reason::Fault {
+            cause: "A successor recognises the ids of its predecessor for only 24 hours.",
+            remedy: DATED_IDS,
+        },
     },
     Exception {
         name: "follower-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],
-        reason: Reason::Limit(
-            "use/entries.md",
-            "If a value is uploaded more than a few seconds late, the follower gives it as \
-             unreadable and does not report its arrival.",
-        ),
+        reason: Reason::Fault {
+            cause: "No event announces an upload, and a follower waits only a few seconds.",
+            remedy: STORE_FIRST,
+        },
     },
     Exception {
         name: "desk-misses-late-upload",
         symptoms: &[CopyLacks],
         when: &[&[Fact::Copy(Program::Desk)], &[WasMissing], &[DaysPassed]],
-        reason: Reason::Limit(
-            "use/desk.md",
-            "The desk stops looking two hours after the write",
-        ),
+        reason: Reason::Fault {
+            cause: "No event announces an upload, and a desk looks for only two hours.",
+            remedy: STORE_FIRST,
+        },
     },
     Exception {
         name: "fixed-value-in-an-erasable-part",
         symptoms: &[FixedFieldChanged],
         when: &[&[Erased], &[Erasable], &[RulebookChanged]],
-        reason: Reason::Limit(
-            "use/spaces.md",
-            "Until then, a reader can erase the value and write another.",
-        ),
+        reason: Reason::Fault {
+            cause: "A value stays erasable after its field has become fixed, until it is written \
+                    again.",
+            remedy: "Members allow only the erasures that the present rulebook allows.",
+        },
     },
     Exception {
         name: "loss-unlocks-fixed-field",
         symptoms: &[FixedFieldChanged],
         when: &[&[WasMissing, MayBeRemoved]],
-        reason: Reason::Limit(
-            "reference/private-fields.md",
-            "Refuse to sign, unless that is an earlier value of the same record.",
-        ),
+        reason: Reason::Fault {
+            cause: "A client takes a fixed value that was never uploaded, or that a vote has \
+                    removed, for an absent one.",
+            remedy: "Erasable values are stored before they are committed, and a vote spares the \
+                     records that other companies hold.",
+        },
     },
     Exception {
         name: "space-removed-with-its-owner",
-        symptoms: &[Stuck],
+        symptoms: &[Stuck, ValidRefused],
         when: &[
             &[OwnerRemoved],
             &[In(Space::Claims), In(Space::Stock), NoPrivateFields],
         ],
-        reason: Reason::Limit(
-            "operate/quotas.md",
-            "A space that it owns or pays for | The space is removed.",
-        ),
+        reason: Reason::Fault {
+            cause: "A vote that removes a company's data also removes the spaces that it owns.",
+            remedy: "A vote spares the spaces that the rulebook declares.",
+        },
     },
     Exception {
         name: "document-removed-with-its-uploader",
         symptoms: &[FileLost],
         when: &[&[DataRemoved]],
-        reason: Reason::Limit(
-            "operate/quotas.md",
-            "A record that stays loses the documents and private fields that the account has \
-             stored",
-        ),
+        reason: Reason::Fault {
+            cause: "A vote that removes a company's data also removes its documents from the \
+                    records of others.",
+            remedy: "A vote spares the records that other companies hold.",
+        },
+    },
+    Exception {
+        name: "lost-upload-blocks-a-write",
+        symptoms: &[ValidRefused],
+        when: &[&[WasMissing]],
+        reason: Reason::Fault {
+            cause: "A write cannot keep an erasable value that was committed but never uploaded.",
+            remedy: STORE_FIRST,
+        },
+    },
+    Exception {
+        name: "closing-blocks-other-records",
+        symptoms: &[ValidRefused],
+        when: &[&[Closing]],
+        reason: Reason::Fault {
+            cause: "A closing of `1` also takes `10`, and can take records that a total needs.",
+            remedy: "A closing takes whole segments of keys, and members always serve its book.",
+        },
     },
     Exception {
         name: "secret-in-a-key",
@@ -160,7 +184,7 @@ const EXCEPTIONS: &[Exception] = &[
             &[Slip(Mistake::KeyColumn)],
             &[In(Space::People), In(Space::Claims)],
         ],
-        reason: Reason::Limit("use/forgetting.md", "do not put personal data in a key."),
+        reason: Reason::Limit(Limit::SecretInPublicPlace),
     },
 ];
 
@@ -179,11 +203,19 @@ pub(crate) fn allowing(finding: &Finding) -> Option<&'static str> {
 }
 
 /// Returns why the exception called `name` exists.
-pub(crate) fn reason(name: &str) -> String {
+pub(crate) fn reason(name: &str) -> Reason {
     let exception = EXCEPTIONS.iter().find(|exception| exception.name == name);
-    match exception.expect("the name comes from this list").reason {
-        Reason::Limit(page, sentence) => format!("docs/{page} says: {sentence}"),
-        Reason::Fault(cause) => format!("This is a known fault: {cause}"),
+    exception.expect("the name comes from this list").reason
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Limit(limit) => write!(f, "Nothing can prevent this. {}", limit.reason()),
+            Self::Fault { cause, remedy } => {
+                write!(f, "This is a known fault. {cause} The remedy: {remedy}")
+            }
+        }
     }
 }
 
@@ -192,20 +224,6 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::REPOSITORY;
-
-    #[test]
-    fn the_manual_has_the_sentence_of_every_limit() {
-        for exception in EXCEPTIONS {
-            if let Reason::Limit(page, sentence) = exception.reason {
-                let text = fs::read_to_string(format!("{REPOSITORY}/docs/{page}")).unwrap();
-                let text = Vec::from_iter(text.split_whitespace())
-                    .join(" ")
-                    .replace("**", "");
-                assert!(text.contains(sentence), "{page} lacks: {sentence}");
-            }
-        }
-    }
 
     #[test]
     fn every_exception_has_a_plan() {

@@ -27,6 +27,12 @@ pub(crate) enum Symptom {
     FileLost,
     /// A read, list, history or proof has something that the model does not.
     WrongAnswer,
+    /// A read during an outage succeeds, but lacks an acknowledged write.
+    OldAnswer,
+    /// A sum or an export succeeds, although it lacks a value.
+    PartialAnswer,
+    /// A party gets, or acts on, the values of a record that breaks a private rule.
+    BreachUsed,
     /// A total or a computed field differs from the model's, or a total has passed its limit.
     WrongFigure,
     /// An import has written other lines than its file has, or has not waited for its partner.
@@ -56,6 +62,8 @@ pub(crate) enum Symptom {
     SilentStall,
     /// A step that has to be possible was refused.
     Stuck,
+    /// A write was refused, although the model knows it to be valid.
+    ValidRefused,
     /// A program has panicked or hangs, or a command that the simulator relies on has failed.
     Broken,
     /// A dry run and the command that followed it disagree.
@@ -72,6 +80,10 @@ impl Symptom {
             Self::SentToMember | Self::Published | Self::InFile | Self::Decrypted => "secrecy",
             Self::HiddenFieldShown => "hidden fields",
             Self::Returned => "erasure",
+            Self::OldAnswer => "current reads",
+            Self::PartialAnswer => "complete reads",
+            Self::BreachUsed => "breaches",
+            Self::ValidRefused => "valid writes",
             Self::WrongFigure => "figures",
             Self::WrongImport => "import",
             Self::Uncheckable => "disclosure",

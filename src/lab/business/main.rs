@@ -5,6 +5,7 @@
 mod coverage;
 mod exceptions;
 mod findings;
+mod limits;
 mod machines;
 mod markers;
 mod model;

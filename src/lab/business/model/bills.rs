@@ -92,7 +92,7 @@ pub(crate) struct ProposedBill {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sums {
     Exact,
-    /// The list says that it has no sum of the private costs.
+    /// The list has no sum of the private costs, or none at all because bills are closed.
     LeftOut,
     Wrong,
     /// Even the public amounts differ, as they do until the desk has caught up.
@@ -241,33 +241,38 @@ impl Bills {
         amounts.sum()
     }
 
-    /// Judges the sums in the `list` of a party's desk, without the bills that it calls closed.
-    pub(crate) fn judge_sums(&self, list: &Value) -> Sums {
-        let texts = |name: &str| {
-            let all = list[name].as_array().into_iter().flatten();
-            Vec::from_iter(all.filter_map(Value::as_str))
-        };
-        let sum = |name: &str| cents(list["totals"][name].as_str()?.parse().ok().as_ref());
+    /// Returns whether a new bill of `gross` cents stays within both limits.
+    pub(crate) fn has_room_for(&self, gross: i64) -> bool {
+        let budget = self.budget_cents.unwrap_or(LIMIT_CENTS);
+        self.recount("billed") + gross - retention(gross) <= LIMIT_CENTS
+            && self.recount("costs") + GROSS_AND_COST_CENTS - gross <= budget
+    }
 
-        let closed = texts("closed_prefixes");
-        let mut gross = 0;
-        let mut cost = 0;
-        for (key, bill) in &self.present {
-            if !closed
-                .iter()
-                .any(|start| key[BILLS.len()..].starts_with(start))
-            {
-                gross += bill.gross;
-                cost += GROSS_AND_COST_CENTS - bill.gross;
-            }
+    /// Returns the gross amounts and the costs that an export of all bills must contain.
+    pub(crate) fn figures(&self) -> Vec<String> {
+        let all = self.present.values();
+        let figures = all.flat_map(|bill| [bill.gross, GROSS_AND_COST_CENTS - bill.gross]);
+        Vec::from_iter(figures.map(|cents| (cents as f64 / 100.0).to_string()))
+    }
+
+    /// Judges the sums in the `list` of a party's desk. Each must include the closed bills.
+    pub(crate) fn judge_sums(&self, list: &Value) -> Sums {
+        let sum = |name: &str| cents(list["totals"][name].as_str()?.parse().ok().as_ref());
+        if !self.frozen.is_empty() && sum("gross").is_none() && sum("cost").is_none() {
+            return Sums::LeftOut;
         }
 
+        let bills = self.present.values();
+        let gross: i64 = bills.clone().map(|bill| bill.gross).sum();
+        let cost = GROSS_AND_COST_CENTS * bills.len() as i64 - gross;
         if sum("gross") != Some(gross) {
             return Sums::OtherBills;
         }
+
+        let mut left_out = list["totals_left_out"].as_array().into_iter().flatten();
         match sum("cost") {
             Some(shown) if shown == cost => Sums::Exact,
-            None if texts("totals_left_out").contains(&"cost") => Sums::LeftOut,
+            None if left_out.any(|name| name == "cost") => Sums::LeftOut,
             Some(_) | None => Sums::Wrong,
         }
     }

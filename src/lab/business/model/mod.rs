@@ -1,15 +1,18 @@
 //! Tracks the expected contents of the records, and the permitted readers of each value.
 //!
 //! The model does not predict refusals. It is told which writes the ledger has executed, and works
-//! out what must follow. That keeps rules, quotas and guards out of it.
+//! out what must follow. That keeps rules, quotas and guards out of it. It only knows a class of
+//! writes that must never be refused (`validity`).
 //!
 //! Invariants:
 //! - The model uses no code of the product. Tested by `the_business_model_uses_no_product_code`.
 
 pub(crate) mod bills;
+pub(crate) mod invoices;
 mod oracles;
 pub(crate) mod quotes;
 mod rulebook;
+mod validity;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +37,7 @@ pub(crate) struct Model {
     /// The records by their keys.
     pub(crate) records: BTreeMap<String, History>,
     pub(crate) bills: bills::Bills,
+    pub(crate) invoices: invoices::Invoices,
     /// The quote that was imported last.
     pub(crate) quote: Option<quotes::Quote>,
     values: Vec<Value>,
@@ -46,6 +50,8 @@ pub(crate) struct History {
     pub(crate) record: Record,
     /// The content of each version, which is `None` for a deletion.
     versions: BTreeMap<u64, Option<Content>>,
+    /// Whether a rulebook has changed the record's private fields, or dropped its space.
+    is_redeclared: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -137,6 +143,15 @@ impl Model {
             {
                 self.note_under(&prefix, Fact::HistoryLimited);
             }
+        }
+
+        let has_new_fields = rulebook.private != self.rulebook.private;
+        for (key, history) in &mut self.records {
+            let space = history.record.space;
+            let is_kept = rulebook
+                .prefix(space)
+                .is_some_and(|prefix| key.starts_with(&prefix));
+            history.is_redeclared |= !is_kept || (space == Space::Packs && has_new_fields);
         }
 
         self.rulebook = rulebook;

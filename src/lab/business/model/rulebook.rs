@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::{bills, quotes};
+use super::{bills, invoices, quotes};
 use crate::plan::{Arguments, Company, Edit, Field, Flag, Readers, Space};
 
 const EDITION: &str = "edition = 2\n";
@@ -23,6 +23,7 @@ pub(crate) struct Rulebook {
     pub(crate) has_counts: bool,
     has_whole_fees: bool,
     pub(crate) has_quotes: bool,
+    pub(crate) has_invoices: bool,
     pub(crate) spaces: BTreeMap<Space, Settings>,
     /// The private fields of `packs`.
     pub(super) private: BTreeMap<Field, Protection>,
@@ -77,6 +78,7 @@ impl Rulebook {
         self.has_counts |= self.has_totals && arguments.flags.contains(&Flag::Counts);
         self.has_whole_fees |= self.has_totals && arguments.flags.contains(&Flag::WholeFees);
         self.has_quotes |= arguments.flags.contains(&Flag::Quotes);
+        self.has_invoices |= arguments.flags.contains(&Flag::Invoices);
     }
 
     /// Returns the first rulebook of a plan. It has the space `stock` if `edits` add no other.
@@ -259,6 +261,9 @@ impl fmt::Display for Rulebook {
 
         if self.has_quotes {
             f.write_str(quotes::SPACE)?;
+        }
+        if self.has_invoices {
+            f.write_str(invoices::SPACES)?;
         }
         if self.has_totals {
             f.write_str(bills::FEE_SPACE)?;

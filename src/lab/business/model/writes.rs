@@ -112,12 +112,16 @@ impl Model {
         let empty = History {
             record: write.record,
             versions: BTreeMap::new(),
+            is_redeclared: false,
         };
         let history = self.records.entry(write.key.clone()).or_insert(empty);
         // The numbers can begin again if the ledger has dropped all versions.
         history.versions.retain(|number, _| *number < version);
         history.versions.insert(version, content);
         self.note_at(&write.key, Fact::Overwritten);
+        if write.slip == Some(Slip::FieldName) {
+            self.note_at(&write.key, Fact::Slip(Slip::FieldName));
+        }
     }
 
     fn next_content(&mut self, write: &Write) -> Content {

@@ -379,6 +379,12 @@ impl Generator {
             | Kind::ImportQuote
             | Kind::LowerQuote
             | Kind::ForgetQuote
+            | Kind::Invoice
+            | Kind::Breach
+            | Kind::EditInvoice
+            | Kind::ForgetInvoice
+            | Kind::Remind
+            | Kind::CorrectInvoice
             | Kind::Upgrade
             | Kind::ChangeSpace
             | Kind::PutOutside

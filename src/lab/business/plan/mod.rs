@@ -47,6 +47,7 @@ pub(crate) struct Arguments {
     pub(crate) slip: Option<Slip>,
     pub(crate) sheet: Option<Sheet>,
     pub(crate) fault: Option<Fault>,
+    pub(crate) outage: Option<Outage>,
     pub(crate) span: Option<Span>,
     pub(crate) count: Option<u8>,
     pub(crate) flags: BTreeSet<Flag>,
@@ -79,6 +80,11 @@ impl Step {
 
     pub(crate) fn has(&self, flag: Flag) -> bool {
         self.arguments.flags.contains(&flag)
+    }
+
+    /// Returns whether the simulator disturbs the step on purpose.
+    pub(crate) fn is_disturbed(&self) -> bool {
+        self.arguments.fault.is_some() || self.arguments.outage.is_some()
     }
 
     /// Returns the step's company, followed by the others if everybody takes the step.
@@ -123,6 +129,7 @@ impl Arguments {
             "slip" => self.slip = Some(value.parse()?),
             "sheet" => self.sheet = Some(value.parse()?),
             "fault" => self.fault = Some(value.parse()?),
+            "outage" => self.outage = Some(value.parse()?),
             "for" => self.span = Some(value.parse()?),
             "count" => self.count = Some(value.parse().map_err(|_| "a count must be 0 to 255")?),
             _ => return Err(format!("there is no argument {name:?}")),
@@ -209,6 +216,7 @@ impl fmt::Display for Arguments {
         write_argument(f, "slip=", self.slip)?;
         write_argument(f, "sheet=", self.sheet)?;
         write_argument(f, "fault=", self.fault)?;
+        write_argument(f, "outage=", self.outage)?;
         write_argument(f, "for=", self.span)?;
         write_argument(f, "count=", self.count)?;
         self.flags.iter().try_for_each(|flag| write!(f, " {flag}"))

@@ -1,10 +1,14 @@
-//! Adds the steps outside the stories: bills, quotes, upgrades and attempts to bypass the rulebook.
+//! Adds what is outside the stories: bills, quotes, invoices, outages, upgrades and attempts to
+//! bypass the rulebook.
 
 use std::collections::BTreeSet;
 
 use super::swarm::Dice;
-use super::{Arguments, Change, Company, Flag, Kind, Plan, Sheet, Step, Via};
+use super::{
+    Arguments, Change, Company, Flag, Kind, Outage, Plan, Program, Sheet, Space, Step, Via,
+};
 use crate::model::Rulebook;
+use crate::model::invoices::{BUYER, SELLERS};
 
 /// The probability of an attempt to bypass the rulebook before each other step.
 const BYPASS_PERCENT: u32 = 3;
@@ -12,6 +16,10 @@ const BYPASS_PERCENT: u32 = 3;
 const BILL_PERCENT: u32 = 20;
 /// The probability that the story of a quote begins before a step.
 const QUOTE_PERCENT: u32 = 4;
+/// The probability that the story of a breach begins before a step.
+const BREACH_PERCENT: u32 = 3;
+/// The probability of an outage during a write that suits one. Each costs as much as ten writes.
+const OUTAGE_PERCENT: u32 = 4;
 /// The possible numbers of other steps before the sequel of a step.
 const DISTANCES: [usize; 4] = [0, 3, 10, 20];
 /// The parties of bills and quotes, in both orders.
@@ -32,7 +40,7 @@ impl Step {
 
 impl Plan {
     /// Adds attempts to bypass the rulebook, and an upgrade for one seed in three. Unless the plan
-    /// `is_real`, one seed in four also gets bills, and another one gets quotes.
+    /// `is_real`, it also gets outages, and three seeds in four get bills, quotes or invoices.
     pub(super) fn scatter(&mut self, is_real: bool) {
         let mut dice = Dice::new(self.seed);
         self.mark_rewrites(&mut dice);
@@ -47,7 +55,54 @@ impl Plan {
         match self.seed % 4 {
             0 => self.add_bills(&mut dice),
             1 => self.add_quotes(&mut dice),
+            2 => self.add_invoices(&mut dice),
             _ => {}
+        }
+        self.add_outages(&mut dice);
+    }
+
+    fn add_outages(&mut self, dice: &mut Dice) {
+        for step in &mut self.steps {
+            let arguments = &mut step.arguments;
+            let space = arguments.record.map(|record| record.space);
+            let is_suitable = matches!(step.kind, Kind::Put | Kind::Set)
+                && matches!(space, Some(Space::Packs | Space::Stock))
+                && arguments.fault.is_none()
+                && arguments.slip.is_none();
+            if is_suitable && dice.percent(OUTAGE_PERCENT) {
+                arguments.outage = Some(dice.pick(Outage::ALL));
+                arguments.with = Some(dice.pick(Company::ALL));
+            }
+        }
+    }
+
+    /// Scatters breaches among the steps, each with an honest invoice and with attempts to hide it.
+    fn add_invoices(&mut self, dice: &mut Dice) {
+        self.extend_first_rulebook(Flag::Invoices);
+        for index in (1..self.steps.len()).rev() {
+            let Some(seller) = dice.maybe(BREACH_PERCENT, &SELLERS) else {
+                continue;
+            };
+
+            let mut start = Step::new(BUYER, Kind::Start);
+            let programs = [Program::Desk, Program::Follower, Program::Delivery];
+            start.arguments.program = Some(dice.pick(&programs));
+
+            let mut honest = Step::new(dice.pick(&SELLERS), Kind::Invoice);
+            honest.arguments.outage = dice.maybe(30, Outage::ALL);
+            honest.arguments.with = Some(BUYER);
+
+            let mut edit = Step::new(dice.pick(Company::ALL), Kind::EditInvoice);
+            edit.arguments.via = dice.maybe(40, &[Via::Command]);
+
+            for sequel in [start, honest, edit] {
+                self.insert_later(dice, index, sequel);
+            }
+            for kind in [Kind::CorrectInvoice, Kind::Remind, Kind::ForgetInvoice] {
+                let sequel = Step::new(dice.pick(&[seller, BUYER]), kind);
+                self.insert_later(dice, index, sequel);
+            }
+            self.steps.insert(index, Step::new(seller, Kind::Breach));
         }
     }
 

@@ -182,6 +182,20 @@ words! {
         LowerQuote = "lower-quote",
         /// Erases the contact of the last quote.
         ForgetQuote = "forget-quote",
+        /// Writes a small invoice to alice. Only bob and carol are sellers.
+        Invoice = "invoice",
+        /// Writes an invoice that is too large, and approves it without the client's checks. The
+        /// next four steps take the last invoice in breach, or else the last one.
+        Breach = "breach",
+        /// Changes an ordinary field. Unless it is `via=command`, it skips the client's checks, and
+        /// takes the approval back, so that the new version by itself meets the rule.
+        EditInvoice = "edit-invoice",
+        /// Erases the invoice's discount.
+        ForgetInvoice = "forget-invoice",
+        /// Writes a reminder, whose fee is computed from the invoice's amount.
+        Remind = "remind",
+        /// Replaces the invoice with a small one.
+        CorrectInvoice = "correct-invoice",
         /// Consents to the newest format. A plan with this step begins with the format before it.
         Upgrade = "upgrade",
         /// Tries to make a `change` to a `space` without a rulebook. With `everybody`, the
@@ -285,6 +299,19 @@ words! {
 }
 
 words! {
+    /// How the company in `with`, or else dave, misses a put, a set or an invoice. Its desk gets no
+    /// events in any of them. The company then reads through every interface.
+    Outage {
+        /// All members keep running.
+        Lag = "lag",
+        /// Its member is down during the write. The member and the desk then start again.
+        Restart = "restart",
+        /// Its member is down during the write, and starts again after the others have stopped.
+        NoQuorum = "no-quorum",
+    }
+}
+
+words! {
     Span {
         Seconds = "seconds",
         Minutes = "minutes",
@@ -339,6 +366,10 @@ words! {
         WholeFees = "whole-fees",
         /// The rulebook also gets quotes.
         Quotes = "quotes",
+        /// The rulebook also gets invoices.
+        Invoices = "invoices",
+        /// A closing puts its books into archives that no member serves.
+        Unserved = "unserved",
         /// A quote is read by a layout that was saved from another file.
         SavedLayout = "saved-layout",
         Erasable = "erasable",

@@ -44,6 +44,9 @@ impl World {
         let is_draft = step.kind == Kind::Draft && write.via == Via::Desk;
         let mode = if is_draft { Mode::Draft } else { Mode::Write };
         let reply = self.send_under_fault(step, &mut write, mode).await?;
+        if self.must_succeed(step, &write) {
+            self.require_success(step, &write, &reply.outcome);
+        }
         self.require_no_effect(&write).await?;
 
         // A desk follows the ledger, so it may have made the draft with the previous rulebook.

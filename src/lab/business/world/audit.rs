@@ -27,6 +27,8 @@ impl World {
 
         self.check_bills().await?;
         self.check_breaches().await?;
+        self.check_export_of_bills().await?;
+        self.check_invoices().await?;
         for &company in Company::ALL {
             let records = self.check_lists(company).await?;
             self.check_histories(company).await?;

@@ -61,6 +61,14 @@ impl World {
         }
         let outcomes = Vec::from_iter(join_all(writes).await.into_iter().map(outcome_of));
 
+        // Bills that are written together compete, and a hidden one may lack its own reader.
+        if step.kind == Kind::Bill
+            && amounts.len() == 1
+            && self.model.bills.has_room_for(amounts[0])
+        {
+            self.require_success_of_party(step, &outcomes[0]);
+        }
+
         self.check_bills().await?;
         for (gross, outcome) in amounts.into_iter().zip(&outcomes) {
             self.check_bill_once(gross, outcome);
@@ -69,6 +77,24 @@ impl World {
         // Bills that are written together succeed if any of them does.
         let done = outcomes.iter().find(|outcome| **outcome == Outcome::Done);
         Ok(done.unwrap_or(&outcomes[0]).clone())
+    }
+
+    /// Requires that a valid write to the bills has succeeded, if a party has made it.
+    fn require_success_of_party(&mut self, step: &Step, outcome: &Outcome) {
+        let is_party = matches!(step.company, Company::Alice | Company::Bob);
+        let is_healthy =
+            self.are_keys_settled() && !self.model.has_happened(ORDER, Fact::DataRemoved);
+        if !is_party || !is_healthy || *outcome == Outcome::Done {
+            return;
+        }
+
+        let mut origin = Origin::default();
+        if !self.model.bills.frozen.is_empty() {
+            origin.facts.insert(Fact::Closing);
+        }
+        let detail = format!("`{step}` gives {outcome:?}");
+        self.model
+            .report(Symptom::ValidRefused, ORDER, &origin, &detail);
     }
 
     fn check_bill_once(&mut self, gross: i64, outcome: &Outcome) {
@@ -155,8 +181,9 @@ impl World {
         Ok(Outcome::from(&output))
     }
 
-    pub(super) async fn close_bill(&mut self) -> Result<Outcome> {
+    pub(super) async fn close_bill(&mut self, request: &Step) -> Result<Outcome> {
         let mut step = Step::new(Company::Alice, Kind::Close);
+        step.arguments.flags.clone_from(&request.arguments.flags);
         step.arguments.flags.insert(Flag::Everybody);
 
         let mut outcome = Outcome::Skipped;
@@ -179,14 +206,16 @@ impl World {
             return Ok(Outcome::Skipped);
         };
 
-        if step.arguments.via == Some(Via::Desk) {
-            return self.pay_at_desk(step.company, &key).await;
-        }
-
-        let client = self.new_client(step.company)?;
-        let written = client.set(key, &json!({"status": "paid"})).await;
-        self.check_bills().await?;
-        Ok(outcome_of(written))
+        let outcome = if step.arguments.via == Some(Via::Desk) {
+            self.pay_at_desk(step.company, &key).await?
+        } else {
+            let client = self.new_client(step.company)?;
+            let written = client.set(key, &json!({"status": "paid"})).await;
+            self.check_bills().await?;
+            outcome_of(written)
+        };
+        self.require_success_of_party(step, &outcome);
+        Ok(outcome)
     }
 
     /// Performs the action, and repeats the request although the action is then no longer open.
@@ -242,6 +271,7 @@ impl World {
             let inbox = self.offices[&company].desk().get("/v1/inbox").await?.body;
             let items = inbox["items"].as_array().into_iter().flatten();
             let mut tasks = Vec::from_iter(items.filter_map(bills::task_in));
+            tasks.retain(|(key, _)| key.starts_with(BILLS) || key == ORDER);
             tasks.sort();
             if tasks == expected {
                 return Ok(());
@@ -326,7 +356,7 @@ impl World {
         Ok(newest.is_some_and(|newest| !newest.is_absent))
     }
 
-    fn new_client(&self, company: Company) -> Result<Entries> {
+    pub(super) fn new_client(&self, company: Company) -> Result<Entries> {
         self.ledger.client(Keystore::at(home(company)), APP)
     }
 

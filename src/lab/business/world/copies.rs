@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use consortium_client::confidential::PRIVATE;
+
 use super::World;
-use super::ledger::{POLL_PAUSE, archive};
+use super::ledger::{APP, POLL_PAUSE, archive};
 use crate::Result;
 use crate::findings::{Fact, Symptom};
 use crate::machines::Patience;
@@ -187,6 +189,7 @@ impl World {
         height: u64,
     ) -> Result<Vec<Difference>> {
         let office = &self.offices[&company];
+        let records = &self.readable_by_programs(company, records);
         let mut differences = Vec::new();
         match program {
             Program::Member | Program::Application | Program::Share => {}
@@ -245,6 +248,17 @@ impl World {
 
         differences.retain(|difference| !office.reported.contains(&(program, difference.clone())));
         Ok(differences)
+    }
+
+    /// Returns `records` without the confidential ones while the company's programs have a new key.
+    /// Only the owner can give that key the secrets, which it does when it accepts the key.
+    fn readable_by_programs(&self, company: Company, records: &Records) -> Records {
+        let mut readable = records.clone();
+        let unaccepted = &self.offices[&Company::Alice].unaccepted;
+        if unaccepted.contains_key(&format!("{company}/{APP}")) {
+            readable.retain(|key, _| !key.starts_with(PRIVATE));
+        }
+        readable
     }
 
     async fn check_archive(&self, company: Company, height: u64) -> Result<Option<Difference>> {

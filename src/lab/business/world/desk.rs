@@ -65,6 +65,13 @@ impl Desk {
         .await
     }
 
+    /// Returns the status and the text of any response.
+    pub(super) async fn fetch(&self, path: &str) -> Result<(u16, String)> {
+        let request = self.http.get(format!("{}{path}", self.url));
+        let response = request.bearer_auth(&self.approver_token).send().await?;
+        Ok((response.status().as_u16(), response.text().await?))
+    }
+
     /// Returns the body of any response, as the holder of `token` gets it.
     pub(super) async fn get_as(&self, token: &str, path: &str) -> Result<String> {
         let request = self.http.get(format!("{}{path}", self.url));
@@ -132,8 +139,18 @@ impl Desk {
     /// Returns the desk's own copy of a space, by whole keys.
     pub(super) async fn list(&self, space: Space, prefix: &str) -> Result<BTreeMap<String, View>> {
         let body = self.get(&format!("/v1/spaces/{space}/records")).await?.body;
+        let mut rows = body["records"].clone();
+
+        // The records outside a closed prefix must still be right.
+        if body["code"] == "incomplete" {
+            let partial = self
+                .get(&format!("/v1/spaces/{space}/partial-records"))
+                .await?;
+            rows = partial.body["known_records"].clone();
+        }
+
         let mut records = BTreeMap::new();
-        for record in body["records"].as_array().into_iter().flatten() {
+        for record in rows.as_array().into_iter().flatten() {
             let key = format!("{prefix}{}", record["key"].as_str().unwrap_or_default());
             let content = record["fields"].as_object().map(Content::of);
             records.insert(key, content.map_or(View::Hidden, View::Present));

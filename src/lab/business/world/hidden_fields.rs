@@ -53,6 +53,7 @@ impl World {
 
             let start = format!("/v1/spaces/{space}");
             paths.push(format!("{start}/records"));
+            paths.push(format!("{start}/partial-records"));
             paths.push(format!("{start}/records?group_by=note"));
             for (key, view) in records {
                 if let (Some(key), View::Present(_)) = (key.strip_prefix(&prefix), view) {

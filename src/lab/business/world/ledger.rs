@@ -114,18 +114,27 @@ impl Ledger {
     /// Starts or restarts these members, and waits until all four are ready.
     pub(super) async fn start_members(&mut self, companies: &[Company]) -> Result<()> {
         for &company in companies {
-            self.members.remove(&company);
-            fs::create_dir_all(archive(company))?;
-
-            let line = format!("{PRODUCT} start --dir {}", self.member_dir(company));
-            let books = std::path::absolute(archive(company))?.display().to_string();
-            let variables = vec![("CONSORTIUM_CLOSED_BOOKS".into(), books)];
-            let member =
-                self.launcher
-                    .spawn(&format!("logs/{company}-member"), words(&line), variables)?;
-            self.members.insert(company, member);
+            self.launch_member(company)?;
         }
         self.until_ready().await
+    }
+
+    /// Starts or restarts a member, without waiting for it.
+    pub(super) fn launch_member(&mut self, company: Company) -> Result<()> {
+        self.kill_member(company);
+        fs::create_dir_all(archive(company))?;
+
+        let line = format!("{PRODUCT} start --dir {}", self.member_dir(company));
+        let books = std::path::absolute(archive(company))?.display().to_string();
+        let variables = vec![("CONSORTIUM_CLOSED_BOOKS".into(), books)];
+        let log = format!("logs/{company}-member");
+        let member = self.launcher.spawn(&log, words(&line), variables)?;
+        self.members.insert(company, member);
+        Ok(())
+    }
+
+    pub(super) fn kill_member(&mut self, company: Company) {
+        self.members.remove(&company);
     }
 
     pub(super) async fn until_ready(&self) -> Result<()> {
@@ -238,6 +247,14 @@ impl Ledger {
     /// Runs a command with the company's identity key.
     pub(super) async fn run_as(&self, company: Company, line: &str) -> Result<Output> {
         self.run(company, &format!("{line} --as {company}")).await
+    }
+
+    /// Exports the records under `prefix` as CSV, with the company's identity key.
+    pub(super) async fn export(&self, company: Company, prefix: &str) -> Result<Output> {
+        let line = format!("list {prefix} -o csv --fields --as {company}");
+        let label = format!("commands/{company}");
+        let process = self.spawn(company, &label, self.connected(company, &line))?;
+        process.finish().await
     }
 
     /// Runs a procedure under the fault of `step`, and runs it again if it was killed.

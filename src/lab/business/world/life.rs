@@ -142,13 +142,15 @@ impl World {
     }
 
     pub(super) async fn close_prefix(&mut self, step: &Step, prefix: &str) -> Result<Outcome> {
-        if step.kind == Kind::Close && step.has(Flag::Everybody) {
+        if step.kind == Kind::Close && step.has(Flag::Everybody) && !step.has(Flag::Unserved) {
             return self.close_with_jobs(step, prefix).await;
         }
 
         let mut outcome = Outcome::Skipped;
         for company in step.companies() {
-            let option = if step.kind == Kind::Close {
+            let option = if step.has(Flag::Unserved) {
+                format!("--archive {company}/vault")
+            } else if step.kind == Kind::Close {
                 format!("--archive {}", archive(company))
             } else {
                 "--cancel".into()
@@ -282,9 +284,19 @@ impl World {
                     outcome = Outcome::from(&output);
                 }
                 self.model.note(Fact::KeyAccepted);
+                self.key_accepted_at = Some(Instant::now());
             }
         }
         Ok(outcome)
+    }
+
+    /// Returns whether every company has accepted all new keys, and its programs have noticed that.
+    pub(super) fn are_keys_settled(&self) -> bool {
+        let mut offices = self.offices.values();
+        offices.all(|office| office.unaccepted.is_empty())
+            && self
+                .key_accepted_at
+                .is_none_or(|at| at.elapsed() >= SETTLING_TIME)
     }
 
     pub(super) async fn upgrade(&mut self, step: &Step) -> Result<Outcome> {

@@ -6,16 +6,19 @@
 mod agreements;
 mod audit;
 mod bills;
+mod breaches;
 mod closing;
 mod copies;
 mod desk;
 mod disclosure;
 mod hidden_fields;
+mod invoices;
 mod ledger;
 mod library;
 mod life;
 mod limits;
 mod observer;
+mod outages;
 mod programs;
 mod quotes;
 mod requests;
@@ -103,6 +106,8 @@ struct World {
     ballot: Option<String>,
     /// When a rulebook has last replaced another.
     revised_at: Option<Instant>,
+    /// When a company has last accepted a new key.
+    key_accepted_at: Option<Instant>,
 }
 
 /// Executes `plan` in the working directory, which must be empty.
@@ -183,6 +188,7 @@ impl World {
             ids: 0,
             ballot: None,
             revised_at: None,
+            key_accepted_at: None,
         };
 
         let rulebook = Rulebook::first(&plan.given);
@@ -240,7 +246,7 @@ impl World {
             Kind::ProposeBill => self.propose_bill(step).await?,
             Kind::AcceptBill => self.accept_bill(step).await?,
             Kind::Fee | Kind::DeleteFee => self.change_fee(step).await?,
-            Kind::CloseBill => self.close_bill().await?,
+            Kind::CloseBill => self.close_bill(step).await?,
             Kind::HideBill => self.hide_bill(step).await?,
             Kind::ReopenBill => self.reopen_bill(step.company).await?,
             Kind::SetBudget => self.set_budget(step).await?,
@@ -248,6 +254,12 @@ impl World {
             Kind::DiscloseBill => self.disclose_bill(step.company).await?,
             Kind::ImportQuote => self.import_quote(step).await?,
             Kind::LowerQuote | Kind::ForgetQuote => self.change_quote(step).await?,
+            Kind::Invoice
+            | Kind::Breach
+            | Kind::EditInvoice
+            | Kind::ForgetInvoice
+            | Kind::Remind
+            | Kind::CorrectInvoice => self.change_invoices(step).await?,
             Kind::Upgrade => self.upgrade(step).await?,
             // Before format 7, the members allow both of these.
             Kind::ChangeSpace | Kind::ProposeFieldless if !self.ledger.is_upgraded().await? => {

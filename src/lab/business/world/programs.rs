@@ -22,6 +22,7 @@ use crate::machines::process::Process;
 use crate::machines::webhook::Webhook;
 use crate::machines::{Patience, files};
 use crate::markers::Marker;
+use crate::model::invoices::INVOICES;
 use crate::plan::{Company, Program, Step};
 
 /// How long a program is down while its files are put back.
@@ -178,7 +179,10 @@ impl World {
 
     fn start_follower(&mut self, company: Company) -> Result<Application> {
         let follower = Application::start(&self.ledger, company)?;
-        let prefixes = Vec::from_iter(self.model.rulebook.prefixes().into_values());
+        let mut prefixes = Vec::from_iter(self.model.rulebook.prefixes().into_values());
+        if self.model.rulebook.has_invoices {
+            prefixes.push(INVOICES.into());
+        }
 
         let office = self.office(company);
         for prefix in &prefixes {

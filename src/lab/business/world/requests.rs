@@ -7,6 +7,7 @@ use consortium_client::entries::{Content, Unreadable};
 use serde_json::{Value, json};
 
 use super::observer::{object_of, view_of};
+use super::outages::News;
 use super::writers::Mode;
 use super::{Outcome, World};
 use crate::Result;
@@ -74,7 +75,9 @@ impl World {
 
         let mut version = None;
         if via == Via::Desk && operation != Operation::Set {
-            version = Some(if self.model.content(&key).is_some() {
+            // A deletion is a version too, which a put must name.
+            let is_named = operation == Operation::Put || self.model.content(&key).is_some();
+            version = Some(if is_named {
                 self.model.version(&key)
             } else {
                 0
@@ -281,6 +284,9 @@ impl World {
                 own = reply.outcome.clone();
             }
 
+            if self.must_succeed(step, &write) {
+                self.require_success(step, &write, &reply.outcome);
+            }
             let executions = self.count_executions(&write).await?;
             self.check_once(&write, &reply.outcome, executions);
             self.requests.push(Request {
@@ -306,10 +312,17 @@ impl World {
 
     async fn attempt(&mut self, step: &Step, index: usize) -> Result<Outcome> {
         let mut write = self.requests[index].write.clone();
+        self.prepare(write.company, write.via).await?;
+        self.begin_outage(step).await?;
         let outcome = self
             .send_under_fault(step, &mut write, Mode::Write)
             .await?
             .outcome;
+        self.end_outage(step, &outcome, News::of(&write)).await?;
+
+        if self.must_succeed(step, &write) {
+            self.require_success(step, &write, &outcome);
+        }
         let had_executed = self.requests[index].has_executed;
 
         if write.operation == Operation::Forget {
@@ -341,6 +354,18 @@ impl World {
         self.requests[index].is_answered = is_answered;
         self.requests[index].write = write;
         Ok(outcome)
+    }
+
+    /// Returns whether nothing could justify a refusal of `write`, whose effect the model lacks.
+    pub(super) fn must_succeed(&self, step: &Step, write: &Write) -> bool {
+        !step.is_disturbed() && self.model.is_valid(write, self.are_keys_settled())
+    }
+
+    pub(super) fn require_success(&mut self, step: &Step, write: &Write, outcome: &Outcome) {
+        if *outcome != Outcome::Done {
+            let detail = format!("`{step}` gives {outcome:?}");
+            self.model.report_refusal(write, &detail);
+        }
     }
 
     /// Tells the model whether `write` has just executed, and returns how often.

@@ -113,7 +113,7 @@ impl World {
     }
 
     /// Signs `operation` with the company's identity key, and sends it without checking it.
-    async fn submit(&self, company: Company, operation: Operation) -> Result<Outcome> {
+    pub(super) async fn submit(&self, company: Company, operation: Operation) -> Result<Outcome> {
         let client = self.ledger.signer(self.ledger.identity(company)?)?;
         let client = client.without_lookups();
         let submitted = match client

@@ -1,4 +1,4 @@
-//! The oracle of a desk's sums: each is exact, or the list says that it is left out.
+//! The oracle of the bills' sums and exports: each is exact, or is refused.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{Outcome, World};
 use crate::Result;
 use crate::findings::Symptom;
 use crate::machines::Patience;
-use crate::model::bills::Sums;
+use crate::model::bills::{BILLS, Sums};
 use crate::plan::{Company, Step, Via};
 
 /// Partners may encrypt for a removed key for ten seconds.
@@ -39,6 +39,22 @@ impl World {
             return Ok(Outcome::Refused("the desk has not lacked the cost".into()));
         }
         Ok(outcome)
+    }
+
+    /// Requires that an export which succeeds has all bills, including the closed ones.
+    pub(super) async fn check_export_of_bills(&mut self) -> Result<()> {
+        if !self.model.rulebook.has_totals {
+            return Ok(());
+        }
+
+        let export = self.ledger.export(Company::Alice, BILLS).await?;
+        let mut missing = self.model.bills.figures();
+        missing.retain(|figure| !export.stdout.contains(figure));
+        if export.code == 0 && !missing.is_empty() {
+            let detail = format!("an export succeeds without {missing:?}: {}", export.stdout);
+            self.report_bills(Symptom::PartialAnswer, &detail);
+        }
+        Ok(())
     }
 
     /// Waits until the desk of a party has all bills, and judges its sums at that moment.
