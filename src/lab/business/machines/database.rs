@@ -57,6 +57,10 @@ impl Database {
         // The application must not wait for the administrator's lock indefinitely.
         let client = connect(&server).await?;
         client.batch_execute("set lock_timeout = '1s'").await?;
+        // The records outside a closed prefix must still be right.
+        client
+            .batch_execute("set consortium.allow_partial = on")
+            .await?;
         Ok(Self {
             client,
             administrator,
@@ -92,7 +96,8 @@ impl Database {
                  from pg_tables where schemaname = '{schema}'"
             ),
             Stall::LockCopies => {
-                "select format('lock ledger.%I in share mode', name) from ledger.spaces"
+                "select format('lock ledger.%I in share mode', name || '/rows') \
+                 from ledger.spaces"
             }
             Stall::FullDisk => return self.fill_disk().await,
         };
@@ -114,7 +119,8 @@ impl Database {
         self.remedy = Some("drop function public.fail cascade".into());
 
         let triggers = "select format('create trigger fail before insert or update on ledger.%I \
-                        for each row execute function public.fail()', name) from ledger.spaces";
+                        for each row execute function public.fail()', name || '/rows') \
+                        from ledger.spaces";
         for row in self.administrator.query(triggers, &[]).await? {
             self.administrator.batch_execute(row.get(0)).await?;
         }

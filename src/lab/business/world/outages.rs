@@ -108,13 +108,14 @@ impl News {
         let member = |path| Read::Member { path };
         let desk = |path| Read::Desk { path };
 
+        // The company may not read all fields, which `--partial` accepts. It accepts no old answer.
         let reads = [
             Read::LibraryRecord,
             Read::LibraryList,
             Read::LibraryHistory,
-            Read::OwnCommand(format!("get {key}")),
-            Read::OwnCommand(format!("history {key}")),
-            Read::Command(format!("list {key}")),
+            Read::OwnCommand(format!("get {key} --partial")),
+            Read::OwnCommand(format!("history {key} --partial")),
+            Read::Command(format!("list {key} --partial")),
             member(format!("/v1/kv?key={key}")),
             member(format!("/v1/list?prefix={key}")),
             member(format!("/v1/history?key={key}")),
