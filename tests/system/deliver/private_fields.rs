@@ -124,14 +124,16 @@ fn a_record_is_delivered_whole_or_without_any_value() {
     let said = err(&place.run(&["tail", "--changes", "--dir=ledger", &old_key]));
     assert!(said.contains("only its new key can continue"), "{said}");
 
-    a_closed_field_causes_a_warning_and_stops_no_other_record(ledger, &record("bob"));
+    a_closed_field_causes_a_warning_and_stops_no_other_record(ledger);
 }
 
-fn a_closed_field_causes_a_warning_and_stops_no_other_record(ledger: &Ledger, record: &Value) {
+fn a_closed_field_causes_a_warning_and_stops_no_other_record(ledger: &Ledger) {
     let place = &ledger.place;
-    ledger.done(&format!("submit put invoices/old/1 {record} --as bob"));
-    let set = ledger.json("submit set invoices/old/1 status=paid --as bob");
-    ledger.done(&format!("submit put invoices/4 {record} --as bob"));
+    let record = json!({"seller": "alice", "buyer": "bob", "status": "due", "total": 70});
+    ledger.done(&format!("submit put invoices/old/1 {record}"));
+    ledger.done("submit set invoices/old/1 status=paid");
+    ledger.done(&format!("submit put invoices/4 {record}"));
+    let set = &changes(ledger, "--prefix invoices/old/ --as bob")[1];
 
     // The fields are closed only after their records have been dropped.
     for _ in 0..3 {
