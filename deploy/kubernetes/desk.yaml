@@ -12,6 +12,9 @@ data:
     url = "https://desk.alice.example"
     tls = { certificate = "/tls/tls.crt", key = "/tls/tls.key" }
 
+    # The groups below that the people in each of the provider's groups get.
+    [provider_groups]
+
     [groups.readers]
     read = ["*"]
 

@@ -42,6 +42,14 @@ owner = "alice"
 forgettable = true
 writers = ["alice", "bob"]
 
+[spaces.bills]
+owner = "alice"
+writers = ["alice", "bob"]
+sums = ["total"]
+fields.status = { one_of = ["new", "approved"] }
+fields.total = { type = "integer", readers = ["alice"] }
+rules."only small bills are approved" = 'new.status != "approved" || new.total <= 1000'
+
 [spaces.stock]
 owner = "alice"
 fields = { quantity = "integer" }
@@ -277,21 +285,24 @@ test("an unknown outcome stays unknown, and its replay is not called a new write
   assert.match(await runAs("alice", "get", "trips/T-1"), /"toll":7/);
 });
 
-test("a breach is marked in the table and on the record", async () => {
-  // No client of this repository signs a breach, so the test adds one to the responses.
-  await user.run(() => {
-    const { fetch } = globalThis;
-    globalThis.fetch = async (...request) => {
-      const response = await fetch(...request);
-      const text = await response.text();
-      const breach = '"breach":"the amount is too low","state":"present"';
-      return new Response(text.replace('"state":"present"', breach), response);
-    };
-  });
-  await user.visit("space/orders", /Breach/);
+test("a record in breach says who wrote it, counts in no sum, and can be corrected", async () => {
+  await runAs("alice", "submit", "put", "bills/1", '{"status":"new","total":7}');
+  await runAs("alice", "submit", "put", "bills/2", '{"status":"new","total":5000}');
+  // Bob cannot read the total, so he does not notice that this breaks the rule.
+  await runAs("bob", "submit", "set", "bills/2", "status=approved");
+
+  await user.visit("space/bills", /Breach.*Total\s+incomplete\s+7/s);
   await assertAccessible(user, "breach-row");
-  await user.visit("record/orders/1", /This record breaks a rule.*the amount is too low/s);
+  await user.click("Export");
+  await user.seesInDialog(/Export an incomplete list/);
+  await user.download("Export", /^bills-partial\.xlsx$/);
+
+  await user.visit("record/bills/2", /breaks a rule.*only small bills.*bob.*Disputed.*5000/s);
   await assertAccessible(user, "breach");
+  await user.click("Correct");
+  await user.fill({ Total: "900" });
+  await user.signAndSave();
+  await user.visit("space/bills", /Total\s+907/);
 });
 
 test("two different people approve, and an administrator sees a rulebook's command", async () => {

@@ -115,8 +115,8 @@ class Desk:
         self.address = address
         self.token = token
 
-    def list(self, space: str, query: str) -> dict[str, Any]:
-        path = f"/v1/spaces/{space}/records?{query}"
+    def list(self, space: str, query: str, route: str = "records") -> dict[str, Any]:
+        path = f"/v1/spaces/{space}/{route}?{query}"
         with closing(HTTPConnection(self.address, timeout=TIMEOUT_SECONDS)) as connection:
             connection.request("GET", path, headers={"Authorization": f"Bearer {self.token}"})
             response = connection.getresponse()
@@ -130,7 +130,8 @@ class Desk:
 
     def is_complete(self) -> bool:
         spaces = (business.PUBLIC, business.PRIVATE)
-        return all(self.list(space, "filter=_key:eq:none")["is_complete"] for space in spaces)
+        lists = (self.list(space, "limit=0", "partial-records") for space in spaces)
+        return not any(partial["gaps"] for partial in lists)
 
 
 @contextmanager

@@ -24,6 +24,7 @@ use crate::agreements::inbox::Gists;
 use crate::agreements::obstacles::Obstacles;
 use crate::agreements::{closings, two_people};
 use crate::config::Config;
+use crate::erasure;
 use crate::migrate::create_memberships;
 use crate::mirror::Mirror;
 use crate::problem::Problem;
@@ -40,7 +41,7 @@ const THREADS_MAX: usize = 64;
 const SEARCHES_MAX: usize = 4;
 
 /// The names of the errors while members are down, starting, stopping, overloaded or too few.
-const TEMPORARY_ERRORS: [&str; 10] = [
+const TEMPORARY_ERRORS: [&str; 11] = [
     "unreachable",
     "timed_out",
     BOOTSTRAPPING,
@@ -48,6 +49,7 @@ const TEMPORARY_ERRORS: [&str; 10] = [
     "closing",
     "too_many_connections",
     "not_ready",
+    "not_current",
     "busy",
     "rate_limited",
     "unconfirmed",
@@ -128,6 +130,7 @@ pub(crate) struct Desk {
     pub(crate) waiting_closings: closings::Cache,
     pub(crate) two_people_prefixes: Mutex<two_people::Prefixes>,
     pub(crate) unconfirmed: Unconfirmed,
+    pub(crate) checked_erasures: erasure::Checked,
     locks: Mutex<HashMap<Digest, Weak<Semaphore>>>,
     threads: Arc<Semaphore>,
     searches: Arc<Semaphore>,
@@ -206,6 +209,7 @@ impl Desk {
             waiting_closings: closings::Cache::default(),
             two_people_prefixes: Mutex::new(prefixes),
             unconfirmed: Unconfirmed::default(),
+            checked_erasures: erasure::Checked::default(),
             locks: Mutex::default(),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),

@@ -1,7 +1,7 @@
 //! The feed of changes, for pages that stay current and for programs that keep a copy.
 //!
 //! A cursor is the sequence number of the next transaction, with the start of the ledger's id.
-//! Recent changes come from memory, so that waiting callers cost the members nothing. Older ones
+//! Recent changes come from memory, so that a request costs the members only one read. Older ones
 //! are read from the members again, so a cursor outlives a restart of the desk.
 
 use std::time::Duration;
@@ -37,17 +37,19 @@ impl Desk {
         only: Option<&str>,
         wait: Duration,
     ) -> Result<Changes, Problem> {
+        let current = self.current().await?;
         if let Some(name) = only {
             caller.view(Right::Read, &self.mirror.book(), name)?;
         }
         let mut next = match after {
-            Some(cursor) => self.sequence_in(cursor).await?,
-            None => return Ok(self.batch(Vec::new(), self.mirror.read().next_sequence, false)),
+            Some(cursor) => self.sequence_in(cursor)?,
+            None => {
+                return Ok(self.batch(Vec::new(), self.mirror.last_known().next_sequence, false));
+            }
         };
 
         let deadline = Instant::now() + wait.min(WAIT_MAX);
         let search_deadline = Instant::now() + SEARCH_TIME;
-        let latest = self.feed_end(caller, only, next);
         let mut progress = self.mirror.subscribe();
         loop {
             let until = self.feed_end(caller, only, next);
@@ -63,13 +65,13 @@ impl Desk {
             let is_behind = next < self.feed_end(caller, only, next);
 
             // A caller takes an empty response to mean that it has caught up.
-            let has_more = next < latest;
+            let has_more = next < current.sequence();
             let end = if has_more { search_deadline } else { deadline };
             if !shown.is_empty() || Instant::now() >= end {
                 return Ok(self.batch(shown, next, has_more));
             }
             if !is_behind {
-                timeout_at(deadline, progress.changed()).await.ok();
+                timeout_at(end, progress.changed()).await.ok();
             }
         }
     }
@@ -77,7 +79,7 @@ impl Desk {
     /// Returns the first transaction from `next` on that the caller cannot be told of yet. A caller
     /// lists a space when it learns of a reload, so that must have finished.
     fn feed_end(&self, caller: &Caller, only: Option<&str>, next: u64) -> u64 {
-        let copy = self.mirror.read();
+        let copy = self.mirror.last_known();
         let mut end = copy.next_sequence;
         for name in copy.book.spaces().iter().map(|space| &space.name) {
             let cursor = copy.cursor_for(name, next);
@@ -91,7 +93,8 @@ impl Desk {
         end
     }
 
-    async fn sequence_in(&self, cursor: &str) -> Result<u64, Problem> {
+    /// The copy must be current, because the cursor can come from the company's other desk.
+    fn sequence_in(&self, cursor: &str) -> Result<u64, Problem> {
         let foreign = || {
             Code::Invalid.because(
                 "the cursor is not one of this ledger, so list the records again to get one",
@@ -99,16 +102,7 @@ impl Desk {
         };
         let digits = cursor.split('-').next().unwrap_or_default();
         let sequence = digits.parse().map_err(|_| foreign())?;
-        if self.cursor(sequence) != cursor {
-            return Err(foreign());
-        }
-
-        // The cursor can come from the company's other desk, which may be ahead of this one.
-        let is_ahead = || sequence > self.mirror.read().next_sequence;
-        if is_ahead() && !Box::pin(self.mirror.catch_up(&self.client)).await? {
-            return Err(Code::Unavailable.because("the desk has not reached this cursor yet"));
-        }
-        if is_ahead() {
+        if self.cursor(sequence) != cursor || sequence > self.mirror.last_known().next_sequence {
             return Err(foreign());
         }
         Ok(sequence)
@@ -120,7 +114,7 @@ impl Desk {
             return Some(Vec::new());
         }
 
-        let copy = self.mirror.read();
+        let copy = self.mirror.last_known();
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut last = *next;
@@ -152,7 +146,7 @@ impl Desk {
         let mut bytes = 0;
         while bytes <= BATCH_BYTES
             && *next < until
-            && self.mirror.read().since(*next).is_none()
+            && self.mirror.last_known().since(*next).is_none()
             && let Ok(step) = timeout_at(deadline, steps.next(&book)).await
         {
             let mut step = step?;

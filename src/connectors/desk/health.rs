@@ -24,11 +24,11 @@ pub(crate) type Failure = (&'static str, &'static str);
 
 const LEDGER: Failure = (
     "ledger",
-    "too few members respond, so the data may be out of date",
+    "too few members respond, so the desk has no current data",
 );
 const LAG: Failure = (
     "lag",
-    "the desk is behind the ledger, so lists may be out of date",
+    "the desk is behind the ledger, so it has no current lists",
 );
 const WRITES: Failure = ("writes", "the desk's writes do not reach the ledger");
 const KEY: Failure = ("key", "the desk's key has lost its name, so it cannot sign");
@@ -38,7 +38,7 @@ const TOTALS: Failure = (
 );
 const MEMORY: Failure = (
     "memory",
-    "a space is too large for the desk, so its lists lack rows",
+    "a space is too large for the desk, so it lacks the records of the largest writers",
 );
 const DISK: Failure = (
     "disk",
@@ -46,7 +46,7 @@ const DISK: Failure = (
 );
 const PROVIDER: Failure = (
     "provider",
-    "the provider is down or refuses the desk, so nobody can sign in",
+    "signing in or out through the provider does not work",
 );
 const CERTIFICATE: Failure = ("certificate", "the desk's certificate expires soon");
 const SETTINGS: Failure = (
@@ -148,7 +148,7 @@ impl Health {
             let asked_at = Instant::now();
             let page = desk.client.query(Query::Get(RULEBOOK.into(), None)).await;
             let names = desk.ledger.signers().await;
-            let applied = desk.mirror.read().next_sequence;
+            let applied = desk.mirror.last_known().next_sequence;
             let is_loaded = desk.mirror.is_loaded();
 
             {
@@ -199,7 +199,7 @@ impl Health {
             }
             if let Some(rulebook) = &book.rulebook {
                 let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                let mut full = nearly_full(rulebook, &desk.mirror.read().tables, now);
+                let mut full = nearly_full(rulebook, &desk.mirror.last_known().tables, now);
                 self.readings().has_full_total = !full.is_empty();
                 findings.append(&mut full);
             }
@@ -217,7 +217,12 @@ impl Health {
 
     pub(crate) fn failures(&self, desk: &Desk) -> Vec<Failure> {
         let book = desk.mirror.book();
-        let is_cut = desk.mirror.read().tables.values().any(|table| table.is_cut);
+        let is_cut = desk
+            .mirror
+            .last_known()
+            .tables
+            .values()
+            .any(|table| table.is_cut());
         let readings = self.readings();
         let renewal = readings.certificate_renewal;
 
@@ -267,7 +272,7 @@ impl Health {
         let failures = self.failures(desk);
         let rows: usize = desk
             .mirror
-            .read()
+            .last_known()
             .tables
             .values()
             .map(|table| table.len())

@@ -98,7 +98,7 @@ impl Desk {
         caller: &Caller,
         import: Import,
     ) -> Result<api::Import, Problem> {
-        self.mirror.include_own_writes().await;
+        self.current().await?;
         let book = self.mirror.book();
         let space = caller.view(Right::Replace, &book, &import.space)?.space();
 
@@ -366,7 +366,7 @@ impl Desk {
         copied: Option<&Space>,
     ) -> Result<Decision, Problem> {
         let seems_new = copied.is_some_and(|space| {
-            let copy = self.mirror.read();
+            let copy = self.mirror.last_known();
             let table = copy.tables.get(&space.name);
             table.is_some_and(|table| table.is_complete() && table.get(&row.key).is_none())
         });

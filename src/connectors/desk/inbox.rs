@@ -15,6 +15,7 @@ use crate::actions::{constants, show_deadline, task_id};
 use crate::api::{Amount, Inbox, InboxItem, ItemKind};
 use crate::desk::Desk;
 use crate::json::Json;
+use crate::mirror::current::Current;
 use crate::problem::Problem;
 use crate::spaces::{Book, short_key, whole_key};
 
@@ -24,24 +25,24 @@ const TASKS_MAX: usize = 200;
 const AMOUNT_BYTES_MAX: usize = 48;
 
 impl Desk {
-    pub(crate) async fn inbox(&self, caller: &Caller) -> Result<Inbox, Problem> {
-        self.mirror.include_own_writes().await;
+    pub(crate) async fn inbox(&self, caller: &Caller, current: Current) -> Result<Inbox, Problem> {
         let book = self.mirror.book();
         let (mut inbox, proposals) = Box::pin(self.list_agreements(caller, &book)).await?;
         if let Err(problem) = Box::pin(self.add_closings(&mut inbox, caller, &book)).await {
-            inbox.problems.insert(problem.message);
+            inbox.problems.insert(lasting(problem)?);
+        }
+        if caller.is_administrator() {
+            inbox.tasks = self.tasks(&mut inbox.problems).await?;
         }
 
         for space in book.spaces() {
-            for action in &space.actions {
-                if action.is_task
-                    && caller.see_action(action, &book).is_ok()
+            for action in space.actions.iter().filter(|action| action.is_task) {
+                if caller.see_action(action, &book).is_ok()
                     && let Err(problem) = self
-                        .add_tasks(&mut inbox, caller, space, action, &book)
+                        .add_tasks(&mut inbox, caller, current, space, action, &book)
                         .await
                 {
-                    inbox.is_complete &= !problem.code.is_inconclusive();
-                    inbox.problems.insert(problem.message);
+                    inbox.problems.insert(lasting(problem)?);
                 }
             }
         }
@@ -57,14 +58,15 @@ impl Desk {
         &self,
         inbox: &mut Inbox,
         caller: &Caller,
+        current: Current,
         space: &Space,
         action: &Action,
         book: &Arc<Book>,
     ) -> Result<(), Problem> {
         let view = caller.view(Right::Read, book, &space.name)?;
         let obstacle = caller.obstacle_to(action, book);
-        let mut found = Box::pin(self.find_tasks(space, action, book)).await?;
-        inbox.is_complete &= found.is_complete;
+        let mut found = Box::pin(self.find_tasks(current, space, action, book)).await?;
+        inbox.problems.append(&mut found.problems);
 
         let due_s = |task: &Task| task.deadline.as_ref().map_or(i64::MAX, |due| due.time_s);
         found
@@ -94,7 +96,10 @@ impl Desk {
         book: &Book,
     ) -> Option<InboxItem> {
         let space = view.space();
-        let row = self.mirror.row(&task.key)?;
+        let row = self.mirror.last_known_row(&task.key)?;
+        if row.is_in_breach() {
+            return None;
+        }
         let record = view.of(&row);
 
         let mut parties = BTreeSet::new();
@@ -139,6 +144,15 @@ impl Desk {
             is_private,
         })
     }
+}
+
+/// Returns the message of a fault that hides some items for good. One that may pass fails the whole
+/// inbox, which would otherwise look as if nothing were waiting.
+pub(crate) fn lasting(problem: Problem) -> Result<String, Problem> {
+    if problem.code.is_inconclusive() {
+        return Err(Problem::of_read(problem));
+    }
+    Ok(problem.message)
 }
 
 /// Points each task to the draft or agreement that would perform it, which becomes as urgent.

@@ -25,6 +25,7 @@ mod decimal;
 mod describe;
 mod desk;
 mod documents;
+mod erasure;
 pub mod example;
 mod feed;
 mod health;

@@ -24,12 +24,14 @@ pub(crate) enum Code {
     Changed,
     KeyReused,
     Closed,
+    Incomplete,
     OutcomeUnknown,
     Rule,
     Rejected,
     NeedsApproval,
     NeedsUpgrade,
     Busy,
+    NotCurrent,
     Unavailable,
     Internal,
 }
@@ -38,10 +40,10 @@ pub(crate) enum Code {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Problem {
     /// A stable name: `unauthenticated` (401), `forbidden` or `forgery` (403), `not_found` (404),
-    /// `invalid` (400), `too_large` (413), `media_type` (415), `changed`, `key_reused`, `closed` or
-    /// `outcome_unknown` (409), `rule`, `needs_approval`, `needs_upgrade` or `rejected` (422),
-    /// `busy` (429), `unavailable` (503) or `internal` (500). After 429, 500 or 503, repeat the
-    /// request with the same idempotency key.
+    /// `invalid` (400), `too_large` (413), `media_type` (415), `changed`, `key_reused`, `closed`,
+    /// `incomplete` or `outcome_unknown` (409), `rule`, `needs_approval`, `needs_upgrade` or
+    /// `rejected` (422), `busy` (429), `not_current` or `unavailable` (503), or `internal` (500).
+    /// After 429, 500 or 503, repeat the request with the same idempotency key.
     #[schemars(with = "String")]
     pub(crate) code: Code,
     /// An explanation for people. It can quote a partner's text.
@@ -75,19 +77,26 @@ impl Code {
             Self::Unauthenticated => 401,
             Self::Forbidden | Self::Forgery => 403,
             Self::NotFound => 404,
-            Self::Changed | Self::KeyReused | Self::Closed | Self::OutcomeUnknown => 409,
+            Self::Changed
+            | Self::KeyReused
+            | Self::Closed
+            | Self::Incomplete
+            | Self::OutcomeUnknown => 409,
             Self::TooLarge => 413,
             Self::MediaType => 415,
             Self::Rule | Self::Rejected | Self::NeedsApproval | Self::NeedsUpgrade => 422,
             Self::Busy => 429,
             Self::Internal => 500,
-            Self::Unavailable => 503,
+            Self::NotCurrent | Self::Unavailable => 503,
         }
     }
 
     /// Returns whether a write that has failed in this way may still take effect.
     pub(crate) fn is_inconclusive(self) -> bool {
-        matches!(self, Self::Busy | Self::Unavailable | Self::Internal)
+        matches!(
+            self,
+            Self::Busy | Self::NotCurrent | Self::Unavailable | Self::Internal
+        )
     }
 
     pub(crate) fn because(self, message: impl ToString) -> Problem {
@@ -103,6 +112,16 @@ impl Problem {
     pub(crate) fn at_field(mut self, field: Option<String>) -> Self {
         self.place.field = field;
         self
+    }
+
+    /// Describes a failed read. Whatever kept the members from responding, the desk has no current
+    /// answer.
+    pub(crate) fn of_read(error: impl Into<Self>) -> Self {
+        let mut problem: Self = error.into();
+        if problem.code == Code::Unavailable {
+            problem.code = Code::NotCurrent;
+        }
+        problem
     }
 
     /// Logs a fault of the desk's own machine, whose details are not for callers.

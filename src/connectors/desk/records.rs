@@ -6,7 +6,7 @@ use consortium_application::records::{Condition, Query};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_client::closing_query;
-use consortium_client::entries::{Entry, Hidden, HiddenField, QueryOptions};
+use consortium_client::entries::{Breach, Entry, Hidden, HiddenField, QueryOptions};
 use consortium_client::unstable::erasure_condition;
 use consortium_rulebook::Space;
 
@@ -16,7 +16,8 @@ use crate::access::view::{View, Visible};
 use crate::api::{self, HiddenReason};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
-use crate::mirror::row::Row;
+use crate::json::Json;
+use crate::mirror::row::{Row, dispute_of};
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, text_of, whole_key};
 
@@ -40,15 +41,21 @@ impl Desk {
             space.settings.is_forgettable || space.groups.iter().any(|group| group.is_erasable);
         if is_erasable
             && let (_, Condition::Version(count @ 1..)) =
-                Box::pin(erasure_condition(&self.entries, &key)).await?
+                Box::pin(erasure_condition(&self.entries, &key))
+                    .await
+                    .map_err(Problem::of_read)?
         {
             erasures = Some(count);
         }
 
         let entry = self.read_current(&key).await?;
         let version = entry.version;
+        let dispute = dispute_of(&entry, space);
         let row = Row::of(entry, space);
         let mut record = self.show_row(view.of(&row));
+        if view.shows_breaches() {
+            record.dispute = dispute.map(|breach| self.show_dispute(&breach, view.of(&row)));
+        }
         record.version = version;
         record.erasures = erasures;
         if record.state == api::RecordState::Present && !space.totals.is_empty() {
@@ -78,7 +85,7 @@ impl Desk {
     }
 
     pub(crate) async fn read_current(&self, key: &[u8]) -> Result<Entry, Problem> {
-        Ok(self.entries.read(key).await?)
+        self.entries.read(key).await.map_err(Problem::of_read)
     }
 
     pub(crate) async fn history(
@@ -132,11 +139,12 @@ impl Desk {
     ) -> Result<Vec<Entry>, Problem> {
         let key = key.to_vec().into();
         let query = Query::History { key, from, limit };
-        let mut listing = self.entries.query(query, QueryOptions::default()).await?;
+        let listing = self.entries.query(query, QueryOptions::default()).await;
+        let mut listing = listing.map_err(Problem::of_read)?;
 
         let mut versions = Vec::new();
         while versions.len() < limit.into()
-            && let Some(entry) = listing.next().await?
+            && let Some(entry) = listing.next().await.map_err(Problem::of_read)?
         {
             versions.push(entry);
         }
@@ -202,10 +210,32 @@ impl Desk {
             time: row.time_us().map(time::write),
             signers: signers.collect(),
             hidden_fields: row.unreadable_fields().map(show_hidden).collect(),
-            breach: row.breach().cloned(),
+            breach: row.breach().map(str::to_owned),
+            dispute: None,
             erasures: None,
             totals: None,
             actions: None,
+        }
+    }
+
+    fn show_dispute(&self, breach: &Breach, row: Visible<'_>) -> api::Dispute {
+        // A breach names only the keys, but the row knows the people if it is the same write.
+        let mut people = BTreeMap::new();
+        if breach.time_us == row.time_us() {
+            people.extend(row.signers());
+        }
+        let signers = breach.signers.iter().map(|name| {
+            let person = people.get(name.as_str()).copied().flatten();
+            self.show_signer(name, person)
+        });
+
+        let record = breach.disputed.as_deref().and_then(Json::parse_object);
+        api::Dispute {
+            version: breach.version,
+            signers: signers.collect(),
+            time: breach.time_us.map(time::write),
+            is_unchecked: breach.is_unchecked,
+            fields: record.and_then(|record| record.to_fields()),
         }
     }
 

@@ -7,12 +7,17 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use consortium_crypto::{Digest, sha256};
+use consortium_rulebook::{Field, Kind as FieldKind, Space};
+use consortium_sheets::Layout;
 use serde::Serialize;
+use url::form_urlencoded;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
+use crate::access::view::View;
 use crate::api;
 use crate::desk::Desk;
+use crate::listing::Selection;
 use crate::problem::{Code, Problem};
 use crate::store::Shelf;
 
@@ -42,10 +47,11 @@ impl FromStr for Kind {
     }
 }
 
-/// The settings of one kind for one space, to which a caller has been admitted.
+/// The settings of one kind for one space and one owner.
 pub(crate) struct Saved<'a> {
     desk: &'a Desk,
-    id: Digest,
+    kind: Kind,
+    pub(crate) id: Digest,
 }
 
 impl Desk {
@@ -59,17 +65,47 @@ impl Desk {
             Kind::Views => (Right::Read, Some(&caller.identity.subject)),
             Kind::Layouts => (Right::Replace, None),
         };
-        caller.view(right, &self.mirror.book(), space)?;
-
-        let place = serde_json::json!(["saved", kind, space, owner]).to_string();
-        Ok(Saved {
-            desk: self,
-            id: sha256(&[place.as_bytes()]),
-        })
+        let book = self.mirror.book();
+        let space = caller.view(right, &book, space)?.space();
+        Ok(Saved::new(self, kind, space, owner))
     }
 }
 
-impl Saved<'_> {
+impl<'a> Saved<'a> {
+    pub(crate) fn new(desk: &'a Desk, kind: Kind, space: &Space, owner: Option<&String>) -> Self {
+        let place = serde_json::json!(["saved", kind, space.name, owner]).to_string();
+        let id = sha256(&[place.as_bytes()]);
+        Self { desk, kind, id }
+    }
+
+    /// Removes the items that quote an erasable value which no record shows in `view`.
+    pub(crate) async fn remove_unless_found(&self, view: &View<'_>) -> Result<(), Problem> {
+        for (name, text) in self.texts()? {
+            for quote in quotes_in(&text, self.kind, view.space()) {
+                if !self.is_found(quote, view).await? {
+                    self.set(name, None).await?;
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_found(&self, mut quote: Selection, view: &View<'_>) -> Result<bool, Problem> {
+        let desk = self.desk;
+        let current = desk.current().await?;
+        desk.mirror
+            .await_spaces(current, &[&view.space().name])
+            .await;
+        if desk.finds_any(current, view, &quote)? {
+            return Ok(true);
+        }
+
+        // A person searches for labels, which only a list with a locale has.
+        quote.locale = "en".parse().ok();
+        desk.finds_any(current, view, &quote)
+    }
+
     pub(crate) fn items(&self) -> Result<api::SavedItems, Problem> {
         let items = self
             .texts()?
@@ -117,4 +153,52 @@ impl Saved<'_> {
             .get(Shelf::Saved, &self.id)?
             .unwrap_or_default())
     }
+}
+
+/// Returns a list for each value in a saved item that may be an erasable one of `space`.
+fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<Selection> {
+    let is_erasable = |field: &Field| field.is_erasable || space.settings.is_forgettable;
+    let filtered = |filter: String| Selection {
+        filters: vec![filter],
+        ..Selection::default()
+    };
+
+    let mut quotes = Vec::new();
+    if matches!(kind, Kind::Layouts) {
+        // Other constants are written like cells, so no filter would find them.
+        let is_text = |field: &Field| is_erasable(field) && field.kind == FieldKind::Text;
+        for (name, value) in Layout::parse(text).unwrap_or_default().constants {
+            if space.field(&name).is_some_and(is_text) {
+                quotes.push(filtered(format!("{name}:contains:{value}")));
+            }
+        }
+        return quotes;
+    }
+
+    // The rulebook itself names the choices and the companies.
+    let is_personal = |field: &Field| {
+        is_erasable(field)
+            && !matches!(
+                field.kind,
+                FieldKind::Choice(_) | FieldKind::Boolean | FieldKind::Member
+            )
+    };
+    for (option, value) in form_urlencoded::parse(text.as_bytes()) {
+        if option == "search" {
+            quotes.push(Selection {
+                search: value.into_owned(),
+                ..Selection::default()
+            });
+        } else if option == "filter"
+            && let [name, operator, value] = Vec::from_iter(value.splitn(3, ':'))[..]
+            && space.field(name).map_or(space.hides_keys, is_personal)
+        {
+            match operator {
+                "eq" | "ne" => quotes.push(filtered(format!("{name}:eq:{value}"))),
+                "contains" | "starts" => quotes.push(filtered(format!("{name}:contains:{value}"))),
+                _ => {}
+            }
+        }
+    }
+    quotes
 }

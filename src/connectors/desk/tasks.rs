@@ -10,6 +10,7 @@ use consortium_procedures::pending::{self, Matter, Pending};
 
 use crate::api::{Task, TaskKind};
 use crate::desk::Desk;
+use crate::problem::Problem;
 use crate::spaces::text_of;
 
 /// The command that explains any of these decisions in full.
@@ -17,18 +18,15 @@ const OVERVIEW: &str = "consortium member pending";
 
 impl Desk {
     /// Returns the tasks, and adds the sources that cannot be read to `problems`.
-    pub(crate) async fn tasks(&self, problems: &mut BTreeSet<String>) -> Vec<Task> {
-        let pending = match Box::pin(self.pending()).await {
-            Ok(pending) => pending,
-            Err(error) => {
-                problems.insert(error.to_string());
-                return Vec::new();
-            }
-        };
+    pub(crate) async fn tasks(
+        &self,
+        problems: &mut BTreeSet<String>,
+    ) -> Result<Vec<Task>, Problem> {
+        let pending = Box::pin(self.pending()).await.map_err(Problem::of_read)?;
 
         problems.extend(pending.failures.iter().map(|(_, error)| error.to_string()));
         let items = pending.items.into_iter();
-        items.filter_map(|item| task(item.matter)).collect()
+        Ok(items.filter_map(|item| task(item.matter)).collect())
     }
 
     async fn pending(&self) -> Result<Pending, RequestError> {

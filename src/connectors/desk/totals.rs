@@ -1,50 +1,72 @@
-//! Counts rows, and adds up their numeric fields.
+//! Counts rows, adds up their numeric fields, and remembers what those figures lack.
 //!
 //! The sums cover all fields of a space, so that all callers can share them. Only a [`View`] gets
 //! them out again, without the fields that it hides.
+//!
+//! Invariants:
+//! - A figure that lacks a value comes out only as a `PartialSum`.
+//!   Tested by `a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one`.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_client::entries::Hidden;
 use consortium_rulebook::{Field, Space};
 
 use crate::access::view::View;
+use crate::api::{Lack, PartialSum};
 use crate::decimal::Decimal;
 use crate::json::{Json, is_numeric};
 use crate::mirror::row::Row;
 use crate::spaces::short_key;
 
-/// The number of some rows, and the sum of each numeric field unless it cannot be computed.
+/// For each reason why something is missing, the first record that it concerns, if one is known.
+pub(crate) type Lacks = BTreeMap<Lack, Option<Bytes>>;
+
+/// The number of some rows, and the sum of each numeric field.
 #[derive(Clone)]
 pub(crate) struct Totals {
-    pub(crate) count: usize,
-    sums: Vec<Option<Decimal>>,
-    /// For the index of a sum, the key of the first row whose value cannot be added.
-    blockers: BTreeMap<usize, Bytes>,
+    pub(crate) known_count: usize,
+    /// Why further rows may belong to these.
+    pub(crate) doubts: Lacks,
+    sums: Vec<Sum>,
+}
+
+#[derive(Clone)]
+struct Sum {
+    /// It is `None` once it has too many digits.
+    known: Option<Decimal>,
+    has_value: bool,
+    /// The first row whose value cannot be added.
+    blocker: Option<(Lack, Bytes)>,
 }
 
 fn numeric_fields(space: &Space) -> impl Iterator<Item = &Field> {
     space.fields.iter().filter(|field| is_numeric(field))
 }
 
-/// Returns whether the company may read `field` in `row`, but the desk could not get its value.
-fn is_missing(row: &Row, field: &Field) -> bool {
-    row.hidden_fields.iter().any(|hidden| {
-        hidden.name == field.name
-            && matches!(
-                hidden.reason,
-                Hidden::NoKey | Hidden::Unavailable | Hidden::Unreadable
-            )
-    })
+fn number_in(row: &Row, field: &Field) -> Result<Option<Decimal>, Lack> {
+    if let Some(lack) = row.lack_of(&field.name) {
+        return Err(lack);
+    }
+    match row.fields().and_then(|fields| fields.get(&field.name)) {
+        Some(Json::Number(digits)) => Decimal::parse(digits).map(Some).ok_or(Lack::NotANumber),
+        None | Some(Json::Null) => Ok(None),
+        // An earlier rulebook may have given the field another type.
+        Some(_) => Err(Lack::NotANumber),
+    }
 }
 
 impl Totals {
     pub(crate) fn of<'a>(rows: impl IntoIterator<Item = &'a Row>, space: &Space) -> Self {
+        let empty = Sum {
+            known: Some(Decimal::default()),
+            has_value: false,
+            blocker: None,
+        };
         let mut totals = Self {
-            count: 0,
-            sums: vec![Some(Decimal::default()); numeric_fields(space).count()],
-            blockers: BTreeMap::new(),
+            known_count: 0,
+            doubts: Lacks::new(),
+            sums: vec![empty; numeric_fields(space).count()],
         };
         for row in rows {
             totals.add(row, space);
@@ -53,91 +75,76 @@ impl Totals {
     }
 
     pub(crate) fn add(&mut self, row: &Row, space: &Space) {
-        self.count += 1;
-        for (index, field) in numeric_fields(space).enumerate() {
-            let value = match row.fields().and_then(|fields| fields.get(&field.name)) {
-                _ if row.is_in_breach() => None,
-                Some(Json::Number(digits)) => Decimal::parse(digits),
-                None if is_missing(row, field) => None,
-                None | Some(Json::Null) => continue,
-                // An earlier rulebook may have given the field another type.
-                Some(_) => None,
-            };
-            if value.is_none() {
-                self.blockers
-                    .entry(index)
-                    .or_insert_with(|| row.key.clone());
+        self.known_count += 1;
+        for (sum, field) in self.sums.iter_mut().zip(numeric_fields(space)) {
+            match number_in(row, field) {
+                Ok(None) => {}
+                Ok(Some(number)) => {
+                    sum.known = sum.known.and_then(|known| known.checked_add(number));
+                    sum.has_value = true;
+                }
+                Err(lack) => {
+                    sum.blocker.get_or_insert_with(|| (lack, row.key.clone()));
+                }
             }
-            self.sums[index] = self.sums[index].and_then(|sum| sum.checked_add(value?));
         }
+    }
+
+    /// Notes that further rows, such as the one at `key`, may belong to these.
+    pub(crate) fn add_doubt(&mut self, lack: Lack, key: Option<&Bytes>) {
+        self.doubts.entry(lack).or_insert_with(|| key.cloned());
     }
 
     /// Adds the totals of other rows of the same space.
     pub(crate) fn merge(&mut self, other: &Self) {
-        self.count += other.count;
+        self.known_count += other.known_count;
+        for (lack, key) in &other.doubts {
+            self.add_doubt(*lack, key.as_ref());
+        }
         for (sum, other) in self.sums.iter_mut().zip(&other.sums) {
-            *sum = sum.and_then(|sum| sum.checked_add((*other)?));
-        }
-        for (index, key) in &other.blockers {
-            self.blockers.entry(*index).or_insert_with(|| key.clone());
-        }
-    }
-
-    /// Returns the key of a record for each field whose sum is left out because of one.
-    pub(crate) fn blocked_by(&self, view: &View<'_>) -> BTreeMap<String, String> {
-        let mut keys = BTreeMap::new();
-        for (index, field) in numeric_fields(view.space()).enumerate() {
-            if let Some(key) = self.blockers.get(&index)
-                && view.shows(&field.name)
-            {
-                keys.insert(field.name.clone(), short_key(view.space(), key));
+            sum.known = sum.known.and_then(|known| known.checked_add(other.known?));
+            sum.has_value |= other.has_value;
+            if sum.blocker.is_none() {
+                sum.blocker.clone_from(&other.blocker);
             }
         }
-        keys
     }
 
-    /// Returns the fields whose sums have too many digits, or would skip a value.
-    pub(crate) fn left_out(&self, view: &View<'_>) -> Vec<String> {
-        let missing = self.visible(view).filter(|(_, sum)| sum.is_none());
-        missing.map(|(name, _)| name).collect()
+    /// Returns the number of the rows, if no others may belong to them.
+    pub(crate) fn count(&self) -> Option<usize> {
+        self.doubts.is_empty().then_some(self.known_count)
     }
 
+    /// Returns the sums that lack no value.
     pub(crate) fn show(&self, view: &View<'_>) -> BTreeMap<String, String> {
-        let sums = self.visible(view);
-        sums.filter_map(|(name, sum)| Some((name, sum?.to_string())))
+        let sums = self.show_partly(view).into_iter();
+        let whole = sums.filter(|(_, sum)| sum.lacks.is_none());
+        whole
+            .filter_map(|(name, sum)| Some((name, sum.known?)))
             .collect()
     }
 
-    fn visible(&self, view: &View<'_>) -> impl Iterator<Item = (String, Option<Decimal>)> {
-        let sums = numeric_fields(view.space()).zip(&self.sums);
-        let shown = sums.filter(|(field, _)| view.shows(&field.name));
-        shown.map(|(field, sum)| (field.name.clone(), *sum))
-    }
-}
+    pub(crate) fn show_partly(&self, view: &View<'_>) -> BTreeMap<String, PartialSum> {
+        let doubt = self.doubts.first_key_value();
+        let doubt = doubt.map(|(lack, key)| (*lack, key.as_ref()));
 
-#[cfg(test)]
-mod tests {
-    use consortium_rulebook::Rulebook;
+        let mut shown = BTreeMap::new();
+        for (field, sum) in numeric_fields(view.space()).zip(&self.sums) {
+            if !view.shows(&field.name) {
+                continue;
+            }
 
-    use super::*;
-    use crate::access::rights::Right;
-    use crate::spaces::Book;
-
-    #[test]
-    fn a_sum_is_left_out_while_one_of_its_records_is_in_breach() {
-        let text = "[spaces.bills]\nowner = 'alice'\nfields.net = 'integer'";
-        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
-        let grant = toml::from_str("read = ['*']").unwrap();
-        let view = View::new(&grant, Right::Read, &book, "bills").unwrap();
-
-        let good = Row::with_fields(Json::parse(br#"{"net":7}"#).unwrap());
-        let mut bad = good.clone();
-        bad.key = "bills/2".into();
-        bad.breach = Some("the sum is below 5".into());
-
-        assert_eq!(Totals::of([&good], view.space()).show(&view)["net"], "7");
-        let totals = Totals::of([&good, &bad], view.space());
-        assert!(totals.show(&view).is_empty());
-        assert_eq!(totals.blocked_by(&view)["net"], "2");
+            let blocker = sum.blocker.as_ref().map(|(lack, key)| (*lack, Some(key)));
+            let (lacks, key) = blocker.or(doubt).unzip();
+            let is_unknown = lacks.is_some() && !sum.has_value;
+            let known = if is_unknown { None } else { sum.known };
+            let partial = PartialSum {
+                known: known.map(|known| known.to_string()),
+                lacks,
+                key: key.flatten().map(|key| short_key(view.space(), key)),
+            };
+            shown.insert(field.name.clone(), partial);
+        }
+        shown
     }
 }

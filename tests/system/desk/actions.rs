@@ -290,12 +290,12 @@ async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
         "space close answers/2025/ --archive books --as alice",
     );
     erp.until(
-        "/v1/spaces/answers/records",
-        "/closed_prefixes",
-        json!(["2025/"]),
+        "/v1/spaces/answers/partial-records",
+        "/gaps/0/prefix",
+        json!("2025/"),
     )
     .await;
-    let inbox = erp.until(INBOX, "/is_complete", true.into()).await;
+    let inbox = erp.get(INBOX).await.unwrap();
     assert_eq!(each(&inbox["items"], "key"), ["1001"]);
 
     let changed = QUESTIONS

@@ -118,9 +118,9 @@ async fn a_total_is_checked_from_closed_books() {
 
     let desk = world.desk("alice", "");
     let erp = desk.program("erp --write *");
-    let path = "/v1/spaces/bills/records?sort=-_key";
-    let list = erp.until(path, "/is_complete", true.into()).await;
-    assert!(text(&list["records"][0]["breach"]).starts_with("not checked"));
+    let path = "/v1/spaces/bills/partial-records?sort=-_key";
+    let list = erp.until(path, "/gaps/0/reason", "closed".into()).await;
+    assert!(text(&list["known_records"][0]["breach"]).starts_with("not checked"));
     let sorted = erp.get("/v1/spaces/orders/records?sort=billed").await;
     assert!(text(&sorted.unwrap_err()["message"]).contains("is a total"));
 
@@ -140,7 +140,7 @@ async fn a_total_is_checked_from_closed_books() {
     fs::rename(world.place.path("books"), world.place.path("served")).unwrap();
     consortium_testing::until_async("a checked record", async || {
         let list = erp.get(path).await.unwrap();
-        let records = list["records"].as_array().unwrap();
+        let records = list["known_records"].as_array().unwrap();
         let is_checked = records.iter().all(|record| record["breach"].is_null());
         is_checked.then_some(())
     })

@@ -169,6 +169,7 @@ async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
         deputy.write(&[large(key, 0)]).await.unwrap();
     }
     await_failure(&deputy, "memory").await;
+    assert_eq!(problem(deputy.get(records).await), "incomplete");
     let draft = deputy.propose("bob", &[large("6", 1)]).await.unwrap();
     let path = path_of(&draft);
     director.until(&path, "/may_decide", true.into()).await;
@@ -211,7 +212,7 @@ async fn a_renamed_space_still_needs_two_people() {
 }
 
 #[tokio::test]
-async fn lists_name_the_closed_records_that_they_lack() {
+async fn a_list_that_would_lack_closed_records_is_refused() {
     let world = World::new();
     let mut desk = world.desk("alice", "");
     let mut erp = desk.program("erp --write *");
@@ -226,12 +227,27 @@ async fn lists_name_the_closed_records_that_they_lack() {
     desk.restart();
     erp.url.clone_from(&desk.url);
     let records = "/v1/spaces/notes/records";
-    let all = erp.until(records, "/is_complete", true.into()).await;
-    let found = erp.get(&format!("{records}?search=zzz")).await.unwrap();
-    for (list, count) in [(all, 1), (found, 0)] {
-        assert_eq!(list["count"], count);
-        assert_eq!(list["closed_prefixes"], json!(["2025/"]));
+    for path in [
+        records,
+        &format!("{records}?search=zzz"),
+        "/v1/spaces/notes/workbook",
+    ] {
+        assert_eq!(problem(erp.get(path).await), "incomplete", "{path}");
     }
+    for query in ["only=open", "filter=_key:ge:2026/", "filter=_key:eq:2026/1"] {
+        let list = erp.get(&format!("{records}?{query}")).await.unwrap();
+        assert_eq!(
+            [&list["count"], &list["totals"]["amount"]],
+            [&json!(1), &json!("5")]
+        );
+    }
+    let partial = erp.get("/v1/spaces/notes/partial-records").await.unwrap();
+    assert_eq!(partial["gaps"][0]["prefix"], "2025/");
+    assert_eq!(
+        partial["known_totals"]["amount"],
+        json!({"known": "5", "lacks": "closed"})
+    );
+
     let preview = "/v1/spaces/notes/import-previews?name=a.csv&existing=stop";
     let shown = erp
         .upload(preview, "key,text,amount\n2025/2,late,5\n")
@@ -271,10 +287,9 @@ async fn a_running_desk_drops_closed_records(world: &World, erp: &Caller) -> Val
 
     let close = "space close visits/2025/ --archive books --as alice";
     world.run("alice", close);
-    let closed = erp
-        .until(records, "/closed_prefixes", json!(["2025/"]))
-        .await;
-    assert_eq!(closed["count"], 0, "{closed}");
+    let partial = "/v1/spaces/visits/partial-records";
+    let closed = erp.until(partial, "/gaps/0/prefix", "2025/".into()).await;
+    assert_eq!(closed["known_count"], 0, "{closed}");
 
     let cursor = erp.get("/v1/changes").await.unwrap()["cursor"].take();
     world.run("alice", "forget visits/2025/1 --as alice");
@@ -282,9 +297,9 @@ async fn a_running_desk_drops_closed_records(world: &World, erp: &Caller) -> Val
     erp.until(&feed, "/changes/0/erased_key", "2025/1".into())
         .await;
     erp.until(&path_of(&draft), "/terms", json!([])).await;
-    let list = erp.get(records).await.unwrap();
-    assert_eq!(list["records"], json!([]));
-    assert_eq!(list["closed_prefixes"], closed["closed_prefixes"]);
+    let list = erp.get(partial).await.unwrap();
+    assert_eq!(list["known_records"], json!([]));
+    assert_eq!(list["gaps"], closed["gaps"]);
     draft
 }
 

@@ -2,6 +2,7 @@
 
 mod actions;
 mod agreements;
+mod answers;
 mod bills;
 mod closed_totals;
 mod closing;

@@ -7,6 +7,7 @@
 // Its tokens deviate from the usual ones in the ways of some well-known providers.
 // After a request for `/outage`, its token endpoint fails while all others still work.
 // A request for `/move/NAME/GROUP` puts a person into only that group.
+// The response to `/logout/TYPE` is a logout token with that type in its header.
 
 import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
@@ -33,10 +34,13 @@ function reissue(token) {
   const claims = JSON.parse(Buffer.from(token.split(".")[1], "base64url").toString());
   claims.aud = ["desk", "portal"];
   claims.azp = claims.sub === "visitor" ? "portal" : "desk";
+  return signToken(claims, claims.sub === "auditor" ? "ES512" : "RS256");
+}
 
-  const [alg, hash, key] =
-    claims.sub === "auditor" ? ["ES512", "sha512", P521_KEY] : ["RS256", "sha256", RSA_KEY];
-  const signed = [{ alg, kid: alg }, claims]
+/** @param {object} claims @param {"ES512" | "RS256"} alg @param {string} [typ] */
+function signToken(claims, alg, typ) {
+  const [hash, key] = alg === "ES512" ? ["sha512", P521_KEY] : ["sha256", RSA_KEY];
+  const signed = [{ alg, kid: alg, typ }, claims]
     .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
     .join(".");
   const signature = sign(hash, Buffer.from(signed), { key, dsaEncoding: "ieee-p1363" });
@@ -56,6 +60,10 @@ const server = createServer(async (request, response) => {
     const [name, group] = request.url.split("/").slice(2);
     GROUPS[name] = [group];
     response.end();
+  } else if (request.url?.startsWith("/logout/")) {
+    const events = { "http://schemas.openid.net/event/backchannel-logout": {} };
+    const claims = { iss: issuer, aud: "desk", sub: "nobody", iat: 1, events };
+    response.end(signToken(claims, "RS256", request.url.split("/")[2]));
   } else if (hasOutage && request.url === "/token") {
     response.writeHead(503).end("down");
   } else {

@@ -7,22 +7,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use consortium_testing::until_async;
 use serde_json::{Value, json};
 
-use super::world::{Caller, Desk, World, pack, put, set, text};
+use super::world::{Caller, Desk, World, pack, problem, put, set, text};
 use crate::client::liar::Liar;
 
 const FILE: &str = "alice/desk/lists.cache";
 
-/// Returns the first complete list of `space`. No response before it may contain one of `ended`.
+/// Returns the first list of `space` that is current. No response may contain one of `ended`.
 async fn list(erp: &Caller, space: &str, ended: &[&str]) -> Value {
     let poll = async || {
-        let list = erp.get(&format!("/v1/spaces/{space}/records")).await;
+        let list = erp
+            .get(&format!("/v1/spaces/{space}/partial-records"))
+            .await;
         let list = list.unwrap();
         for text in ended {
             assert!(!list.to_string().contains(text), "{text} is in {list}");
         }
-        (list["is_complete"] == true).then_some(list)
+        (list["gaps"][0]["reason"] != "not_current").then_some(list)
     };
-    until_async(&format!("a complete list of {space}"), poll).await
+    until_async(&format!("a current list of {space}"), poll).await
 }
 
 fn restart(desk: &mut Desk<'_>, erp: &mut Caller) {
@@ -108,14 +110,17 @@ async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
             list(&erp, "visits", &ended),
             list(&erp, "people", &ended),
         );
-        assert_eq!(notes["totals"], json!({"amount": "7"}));
-        assert_eq!(notes["closed_prefixes"], json!(["2025/"]));
-        assert_eq!(visits["records"][1]["fields"]["guest"], "Ada");
-        assert_eq!(people["records"][0]["state"], "forgotten");
-        assert_eq!(list(&erp, "packs", &[]).await["count"], 1);
+        assert_eq!(notes["known_totals"]["amount"]["known"], "7");
+        assert_eq!(notes["gaps"][0]["prefix"], "2025/");
+        assert_eq!(visits["known_records"][1]["fields"]["guest"], "Ada");
+        assert_eq!(people["known_records"][0]["state"], "forgotten");
+        assert_eq!(list(&erp, "packs", &[]).await["known_count"], 1);
 
         let deliveries = list(&erp, "deliveries", &[]).await;
-        assert_eq!(deliveries["totals"], json!({"price": "12.5"}));
+        assert_eq!(
+            deliveries["known_totals"],
+            json!({"price": {"known": "12.5"}})
+        );
         assert_eq!(resumed_spaces(&world), ["deliveries", "notes"]);
     }
 
@@ -124,7 +129,7 @@ async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
     desk.kill();
     fs::write(world.place.path(FILE), damaged).unwrap();
     restart(&mut desk, &mut erp);
-    assert_eq!(list(&erp, "notes", &[]).await["count"], 1);
+    assert_eq!(list(&erp, "notes", &[]).await["known_count"], 1);
     assert_eq!(resumed_spaces(&world), [""; 0]);
 }
 
@@ -137,7 +142,7 @@ async fn a_new_rulebook_reloads_only_the_spaces_that_it_changes() {
     let is_listed = async |space| {
         // A listing has the person behind each write, which a follower does not learn.
         let list = list(&erp, space, &[]).await;
-        list["records"][0]["signers"][0]["person"] == "erp"
+        list["known_records"][0]["signers"][0]["person"] == "erp"
     };
     assert!(!is_listed("notes").await && !is_listed("packs").await);
 
@@ -189,12 +194,12 @@ async fn a_space_that_is_being_listed_does_not_hold_up_the_others() {
     let note = put("notes", "1", 0, json!({"text": "new"}));
     erp.write(&[note, pack("1")]).await.unwrap();
     erp.until(packs, "/count", 1.into()).await;
-    let notes = erp.get("/v1/spaces/notes/records").await.unwrap();
-    assert_eq!(notes["is_complete"], false);
+    let notes = erp.get("/v1/spaces/notes/records").await;
+    assert_eq!(problem(notes), "not_current");
 
     is_blocked.store(false, Ordering::Relaxed);
     let notes = list(&erp, "notes", &[]).await;
-    assert_eq!(notes["count"], 1);
+    assert_eq!(notes["known_count"], 1);
 
     is_blocked.store(true, Ordering::Relaxed);
     edit_rulebook(
@@ -209,10 +214,14 @@ async fn a_space_that_is_being_listed_does_not_hold_up_the_others() {
     let feed = |space| format!("/v1/changes?after={}&space={space}", text(&notes["cursor"]));
     erp.until(&feed("packs"), "/changes/1/record/key", "2".into())
         .await;
-    assert_eq!(erp.get(&feed("notes")).await.unwrap()["changes"], json!([]));
+    let held = erp.get(&feed("notes")).await.unwrap();
+    assert_eq!(
+        [&held["changes"], &held["has_more"]],
+        [&json!([]), &json!(true)]
+    );
     is_blocked.store(false, Ordering::Relaxed);
     erp.until(&feed("notes"), "/changes/0/kind", "reload".into())
         .await;
     let notes = erp.get("/v1/spaces/notes/records").await.unwrap();
-    assert_eq!(notes["is_complete"], true);
+    assert_eq!(notes["count"], 1);
 }

@@ -29,6 +29,8 @@ const STATUSES: &str = "
     401 404 200 200 200 400 400 404 GET /v1/spaces/{space}/records?sort=-price
     401 404 200 200 200 400 400 404 GET /v1/spaces/{space}/records?group_by=log
     401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/records?group_by=sender
+    401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/partial-records?group_by=sender
+    401 404 200 200 200 400 400 404 GET /v1/spaces/{space}/partial-workbook?column=price
     401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/workbook?locale=en-GB
     401 404 200 200 200 400 400 404 GET /v1/spaces/{space}/workbook?column=price
     401 404 200 200 200 200 200 404 GET /v1/spaces/{space}/saved/{kind}

@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use consortium_testing::until_async;
 use reqwest::header::{CONTENT_TYPE, COOKIE, LOCATION, SET_COOKIE};
 use reqwest::{Method, Response, Url};
 use serde_json::json;
@@ -266,7 +267,30 @@ async fn people_sign_in_at_a_real_provider_and_get_their_groups_rights() {
     pharmacist.send(&confirmation, Some(form)).await;
     assert_eq!(problem(reader.get("/v1/me").await), "unauthenticated");
 
-    // A logout without the provider's signature ends nothing.
+    // A logout that the desk refuses fails its health check, until one succeeds.
+    let log_out = async |token: String| {
+        let request = desk
+            .stranger()
+            .request(Method::POST, "/sign-out/back-channel");
+        let response = request.body(format!("logout_token={token}")).send().await;
+        response.unwrap().status()
+    };
+    let mut token_of_type = async |name: &str| {
+        let url = url.join(&format!("/logout/{name}")).unwrap();
+        pharmacist.send(&url, None).await.text().await.unwrap()
+    };
+    assert_eq!(log_out(token_of_type("secevent+jwt").await).await, 400);
+    let log = world.place.path("alice/desk.log");
+    let find = || {
+        fs::read_to_string(&log)
+            .ok()?
+            .find("it cannot sign people out")
+    };
+    world.place.until("the reason in the log", find);
+    await_failure(&desk.stranger(), "provider").await;
+    assert_eq!(log_out(token_of_type("JWT").await).await, 200);
+
+    // A logout without the provider's signature ends nothing, and fails no check.
     let now_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let header = json!({"alg": "RS256", "kid": "RS256", "typ": "logout+jwt"});
     let claims = json!({
@@ -278,13 +302,17 @@ async fn people_sign_in_at_a_real_provider_and_get_their_groups_rights() {
     });
     let parts = [header, claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()));
     for signature in [String::new(), BASE64_URL_SAFE_NO_PAD.encode([1; 256])] {
-        let form = format!("logout_token={}.{signature}", parts.join("."));
-        let request = desk
-            .stranger()
-            .request(Method::POST, "/sign-out/back-channel");
-        assert_eq!(request.body(form).send().await.unwrap().status(), 400);
+        assert_eq!(
+            log_out(format!("{}.{signature}", parts.join("."))).await,
+            400
+        );
     }
     elsewhere.get("/v1/me").await.unwrap();
+    let is_healthy = async || {
+        let response = elsewhere.request(Method::GET, "/health").send().await;
+        response.ok()?.status().is_success().then_some(())
+    };
+    until_async("a healthy desk", is_healthy).await;
 
     // A link on another site leads only to the desk's page, where the person decides.
     let linked = desk.stranger().with("sec-fetch-site", "cross-site");

@@ -3,7 +3,7 @@
 
 import { el, link, remark, soft } from "../dom.js";
 import { amountField, breachMark, exact, fieldLabel, figure, isNumeric, labelOf } from "./cells.js";
-import { recordAddress, shownField, sumLabel, sumOf } from "./cells.js";
+import { gapsOf, recordAddress, shownField, sumOf } from "./cells.js";
 import { messageOf } from "./controls.js";
 import { FittedTable } from "./fitted.js";
 import { count, number } from "./locale.js";
@@ -25,7 +25,7 @@ export function totalsOf(space, row) {
   const tiles = row.totals.map(({ name, value }) => {
     const total = space.totals.find((declared) => declared.name === name);
     const shown =
-      value === undefined ? soft("Private, closed or still being counted") : figure(value, total);
+      value === undefined ? soft("Not available") : figure(value, total);
     return tile(labelOf(total ?? name), shown);
   });
 
@@ -65,14 +65,14 @@ function relatedTable({ space, query }, found) {
   }));
 
   /** @type {import("../dom.js").Content[][]} */
-  const rows = found.records.map((row) => [
+  const rows = found.known_records.map((row) => [
     [link(recordAddress(space.name, row.key), exact(row.key)), breachMark(row)],
     ...fields.map((field) => shownField(row, field.name, field, { isBrief: true })),
   ]);
   const summed = query.sumsOf(space);
-  if (summed.length > 0 && found.count > 1) {
+  if (summed.length > 0 && found.known_count > 1) {
     const sums = fields.map((field) => summed.includes(field) && sumOf(field, found));
-    rows.push([sumLabel(summed), ...sums]);
+    rows.push([soft("Total"), ...sums]);
   }
   return new FittedTable([{ label: "Record" }, ...columns], rows).element;
 }
@@ -80,21 +80,20 @@ function relatedTable({ space, query }, found) {
 /** @param {Related} related */
 export function relatedSection(related) {
   const { space, query, found, failure } = related;
-  if (found?.count === 0 && found.is_complete && found.closed_prefixes.length === 0) return null;
+  if (found?.known_count === 0 && found.gaps.length === 0) return null;
 
   const { field } = query.filters[0];
   const reference = labelOf(space.fields.find(({ name }) => name === field) ?? field);
   const title = link(query.address(), `${labelOf(space)} with this ${reference.toLowerCase()}`);
   if (!found) return el("section", {}, el("h2", {}, title), remark(messageOf(failure)));
 
-  const rest = found.count - found.records.length;
+  const rest = found.known_count - found.known_records.length;
   return el(
     "section",
     { class: "related" },
-    el("h2", {}, title, " ", soft(number(found.count))),
-    found.count > 0 && relatedTable(related, found),
+    el("h2", {}, title, " ", found.gaps.length === 0 && soft(number(found.known_count))),
+    gapsOf(space, found),
+    found.known_count > 0 && relatedTable(related, found),
     rest > 0 && remark(link(query.address(), `The list has ${count(rest, "more record")}.`)),
-    !found.is_complete && remark("The desk is still loading these records."),
-    found.closed_prefixes.length > 0 && remark("Closed records are left out."),
   );
 }

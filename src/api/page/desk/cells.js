@@ -4,14 +4,14 @@
 // Members do not enforce the types of private fields, so any value can have any shape. A value that
 // does not fit its type is shown as JSON. All text goes through `words`, and so stays text.
 
-import { el, link, save, soft, tag } from "../dom.js";
+import { el, link, note, save, soft, tag } from "../dom.js";
 import { clipped } from "../grid.js";
 import { icon } from "../icons.js";
 import { to } from "../places.js";
 import { words } from "../shown.js";
 import { size } from "../units.js";
 import { privateMark, sign } from "../values.js";
-import { action } from "./controls.js";
+import { action, warning } from "./controls.js";
 import { FittedTable } from "./fitted.js";
 import { amount, count, dayInWords, NUMBER, timeInWords } from "./locale.js";
 import { session, spaceNamed } from "./session.js";
@@ -19,7 +19,8 @@ import { thumbnail } from "./thumbnails.js";
 import { localFiles } from "./uploads.js";
 
 /** @import { Content } from "../dom.js" */
-/** @import { Attachment, Field, HiddenField, Signer, Space, Values } from "./types.js" */
+/** @import { Attachment, Field, HiddenField, Rows, Signer, Space } from "./types.js" */
+/** @import { Sums, Values } from "./types.js" */
 /**
  * @typedef {object} Showing
  * @property {boolean} [isBrief] Whether long values are shortened, as in a row of a table.
@@ -112,20 +113,26 @@ export const isAttachment = (value) =>
 export const figure = (digits, measure) =>
   el("span", { class: "figure", dir: "ltr" }, amount(digits, measure));
 
-/**
- * @param {Field} field
- * @param {{totals: Record<string, string>, totals_blocked_by?: Record<string, string>}} rows
- */
-export function sumOf(field, { totals, totals_blocked_by: blockers = {} }) {
-  const sum = valueIn(totals, field.name);
-  if (typeof sum === "string") return el("strong", {}, figure(sum, field));
-  const key = valueIn(blockers, field.name);
-  return soft("not available", typeof key === "string" && [" because of record ", brief(key)]);
+/** Shows a sum, which is a plain figure only if it lacks no value. @param {Field} field */
+export function sumOf(field, /** @type {{known_totals: Sums}} */ { known_totals: sums }) {
+  const { known, lacks, key } = sums[field.name];
+  if (known !== undefined) {
+    const sum = figure(known, field);
+    return lacks ? el("span", {}, tag("open", "incomplete"), " ", sum) : el("strong", {}, sum);
+  }
+  if (lacks === "private" || lacks === "erased") return soft(lacks);
+  return soft("not available", key !== undefined && [" because of record ", brief(key)]);
 }
 
-/** A sum lacks the private values that the company cannot read. @param {Field[]} summed */
-export const sumLabel = (summed) =>
-  soft(summed.some((field) => field.readers.length > 0) ? "Readable total" : "Total");
+/** Says why a list may be old or lack records. @param {Space} space @param {Rows} found */
+export function gapsOf(space, { gaps }) {
+  return gaps.map(({ reason, message, key }) => {
+    const cause = [words(message.charAt(0).toUpperCase() + message.slice(1)), ". "];
+    if (reason === "not_current") return warning("This list may be out of date.", cause);
+    const record = key !== undefined && link(recordAddress(space.name, key), "Open that record");
+    return note("open", "This list is incomplete.", cause, record);
+  });
+}
 
 /** Shows a time in the reader's time zone. @param {string} written */
 export function moment(written, isExact = false) {

@@ -1,6 +1,7 @@
 // @ts-check
 // The part of a form that describes one change: a new record, an edit, a change of many rows, or an
-// action of the rulebook, which asks for only some of the fields.
+// action of the rulebook, which asks for only some of the fields. A correction is like a new record
+// that begins with the disputed values.
 //
 // An edit sends only the fields that the person has changed, so it keeps those that they cannot
 // read. It also names what they saw, so that the desk refuses it if somebody else was faster.
@@ -226,9 +227,10 @@ export class Draft {
   /**
    * @param {Space} space
    * @param {Row[]} rows The records to change. If there are none, the draft creates one.
-   * @param {Step} [step]
+   * @param {Step} [step] @param {Row} [disputed] The record in breach that the new one replaces.
    */
-  constructor(space, rows, step) {
+  constructor(space, rows, step, disputed) {
+    this.disputed = disputed;
     this.step = step;
     this.space = space;
     this.#shown = space;
@@ -237,7 +239,7 @@ export class Draft {
     const isNew = rows.length === 0;
 
     if (step) this.#addSubject(step);
-    else if (isNew && !space.key_template) {
+    else if (isNew && !disputed && !space.key_template) {
       this.#add(textField(KEY), "Key", newKeyInput());
     }
     if (space.fields.length === 0)
@@ -264,6 +266,7 @@ export class Draft {
   /** @returns {Content} */
   get title() {
     if (this.step) return this.step.action.label;
+    if (this.disputed) return ["Correct ", exact(this.disputed.key)];
     const space = labelOf(this.space);
     if (this.rows.length === 0) return `New record in ${space}`;
     if (this.rows.length === 1) return ["Edit ", exact(this.rows[0].key)];
@@ -367,7 +370,9 @@ export class Draft {
     const hasValue = isHidden || rows.some((row) => hasVisibleValue(row, name));
     const isSettled = hasValue && (field.is_fixed || space.key_fields.includes(name));
 
-    if (isSettled && rows.length === 1) {
+    if (this.disputed) {
+      this.#add(field, labelOf(field), inputFor(field, valueIn(this.disputed.fields, name)));
+    } else if (isSettled && rows.length === 1) {
       this.element.append(settled(labelOf(field), shownField(rows[0], name, field, {})));
     } else if (rows.length > 1) {
       if (!isSettled) this.#add(field, labelOf(field), inputFor(field, undefined, "No change"));
@@ -507,6 +512,7 @@ export class Draft {
 
   /** @param {Row[]} [rows] Some of the draft's rows. @returns {Promise<Planned[]>} */
   async changes(rows = this.rows) {
+    if (this.disputed) return [{ change: this.#onlyChange(), rows: [this.disputed] }];
     if (this.rows.length <= 1) return [{ change: this.#onlyChange(), rows }];
 
     // The form is read before the first request, because the person can go on typing.
@@ -544,14 +550,15 @@ export class Draft {
     const fields = { ...this.#values(), ...(row && this.#ownValues(row)), ...this.#preset };
 
     const typedKey = this.fields.find((it) => it.field.name === KEY)?.input.read();
-    const key = row?.key ?? /** @type {string | undefined} */ (typedKey);
-    const version = row?.version ?? 0;
+    const seen = row ?? this.disputed;
+    const key = seen?.key ?? /** @type {string | undefined} */ (typedKey);
+    const version = seen?.version ?? 0;
     if (this.space.fields.length === 0) {
       const text = String(fields[TEXT] ?? row?.text ?? "");
-      return { action: "put", space, key, version, text, erasures: row?.erasures };
+      return { action: "put", space, key, version, text, erasures: seen?.erasures };
     }
     const action = row ? "set" : "put";
-    return { action, space, key, version, fields, erasures: erasuresSeen(row, fields) };
+    return { action, space, key, version, fields, erasures: erasuresSeen(seen, fields) };
   }
 }
 

@@ -21,8 +21,9 @@ export function evidenceOf(space, row) {
   const { key } = row;
   const file = `${space.name}-${key.replace(/[^\p{L}\p{N}]+/gu, "-").slice(0, 80)}.proof`;
   const proof = el("span", {}, "Ask any party to this record for it.");
+  const values = row.fields ?? row.dispute?.fields;
   const hasPrivateValues = space.fields.some(
-    ({ name, readers }) => readers.length > 0 && valueIn(row.fields, name) !== undefined,
+    ({ name, readers }) => readers.length > 0 && valueIn(values, name) !== undefined,
   );
 
   const saveProof = async () => {

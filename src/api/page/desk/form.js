@@ -314,7 +314,8 @@ class Form {
   /** @param {Problem} problem */
   #conflict({ space, key, message }) {
     const isNew = this.#drafts.every(
-      (draft) => !draft.step && (draft.space.name !== space || draft.rows.length === 0),
+      ({ step, disputed, rows, space: { name } }) =>
+        !step && !disputed && (name !== space || rows.length === 0),
     );
     const lead =
       isNew && space ? "This record exists already." : "Somebody else has changed this meanwhile.";
@@ -391,6 +392,15 @@ class Form {
  */
 export function openForm(space, rows, onDone) {
   new Form(new Draft(space, rows), onDone).show();
+}
+
+/**
+ * Opens a form that replaces a record in breach as a whole.
+ * @param {Space} space @param {Row} row @param {() => void} onDone
+ */
+export function openCorrection(space, row, onDone) {
+  const disputed = { ...row, fields: row.dispute?.fields };
+  new Form(new Draft(space, [], undefined, disputed), onDone).begin();
 }
 
 /** Opens the form of an action. @param {Step} step @param {() => void} onDone */

@@ -112,7 +112,7 @@ function sections(inbox) {
   const others = items.filter((item) => !item.may_act);
   // The obstacle to a task is only a right that this person lacks.
   const isBlocked = (/** @type {InboxItem} */ item) => item.obstacle && !item.action;
-  const isDone = inbox.is_complete && mine.length + tasks.length + problems.length === 0;
+  const isDone = mine.length + tasks.length + problems.length === 0;
   const needsKey = "These need your company's identity key, which the desk does not have.";
   return [
     problems.map((problem) => warning("This list may be incomplete.", words(problem))),
@@ -123,7 +123,6 @@ function sections(inbox) {
     section("Blocked", others.filter(isBlocked).map(draw)),
     section("Waiting for partners", sent.map(sentItem)),
     leftOut > 0 && remark(`This list leaves out ${count(leftOut, "less urgent item")}.`),
-    !inbox.is_complete && remark("The desk is still looking for tasks…"),
   ];
 }
 
@@ -131,7 +130,10 @@ function sections(inbox) {
 export async function inbox({ signal }) {
   let [refusal] = await Promise.all([emailWarning(), readInbox()]);
   const content = el("div", { class: "content" });
-  const draw = () => session.inbox && renew(content, [refusal, ...sections(session.inbox)]);
+  const draw = () => {
+    const age = session.trouble && warning("This list may be out of date.", words(session.trouble));
+    if (session.inbox) renew(content, [age, refusal, ...sections(session.inbox)]);
+  };
   draw();
   onChange("session", signal, draw);
 

@@ -168,8 +168,8 @@ function reference(field, /** @type {string} */ value, /** @type {string} */ bla
     if (!target) return;
     const query = { search: control.value || undefined, limit: SUGGESTIONS_MAX };
     /** @type {Rows} */
-    const { records } = await request("GET", inSpace(target, "records"), { query, signal });
-    list.replaceChildren(...records.map(({ key }) => el("option", { value: key })));
+    const found = await request("GET", inSpace(target, "partial-records"), { query, signal });
+    list.replaceChildren(...found.known_records.map(({ key }) => el("option", { value: key })));
   };
   // The person can still type a key if there are no suggestions.
   control.onfocus = control.oninput = () => latest.run(TYPING_MS, suggest).catch(() => {});

@@ -94,18 +94,24 @@ export class Query {
   /** @param {number} offset @param {number} limit @param {AbortSignal} [signal] */
   async read(offset, limit, signal) {
     const query = { ...this.#selection, group_by: this.groupBy || undefined, offset, limit };
-    const path = inSpace({ name: this.space }, "records");
+    const path = inSpace({ name: this.space }, "partial-records");
     const found = await request("GET", path, { query, signal });
     // Views compare responses to learn whether to draw again, and the cursor always changes.
     return /** @type {Rows} */ ({ ...found, cursor: undefined });
   }
 
-  /** Saves a workbook, with all fields unless the person has chosen some. @param {Space} space */
-  export(space) {
-    const column = this.columns && this.columnsOf(space).map(({ name }) => name);
-    return download(inSpace(space, "workbook"), `${space.name}.xlsx`, {
-      ...this.#selection,
-      column,
-    });
+  /**
+   * Saves a workbook, with all fields unless the person has chosen some.
+   * @param {Space} space @param {boolean} isPartial Whether it may lack values.
+   */
+  export(space, isPartial) {
+    const column = this.columns && ["_key", ...this.columnsOf(space).map(({ name }) => name)];
+    const path = inSpace(space, isPartial ? "partial-workbook" : "workbook");
+    const name = `${space.name}${isPartial ? "-partial" : ""}.xlsx`;
+    return download(path, name, { ...this.#selection, column });
   }
 }
+
+/** Returns whether the desk will soon have a newer list. @param {Rows | null | undefined} found */
+export const isOutOfDate = (found) =>
+  Boolean(found?.gaps.some((gap) => gap.reason === "not_current"));

@@ -13,8 +13,9 @@ import { isUnchecked, shownField, shownValue, signer, valueIn } from "./cells.js
 import { action, Dialog, warning } from "./controls.js";
 import { termOf } from "./draft.js";
 import { evidenceOf } from "./evidence.js";
-import { mayChange, openForm } from "./form.js";
+import { mayChange, openCorrection, openForm } from "./form.js";
 import { redraw, topBar, whyReadOnly } from "./layout.js";
+import { isOutOfDate } from "./query.js";
 import { showReview } from "./review.js";
 import { onChange, spaceNamed } from "./session.js";
 
@@ -32,7 +33,7 @@ const MISSING = {
 
 /** How long the page of a record waits to learn whether the record can be deleted. */
 const TRIAL_MS = 3000;
-/** How often the page asks again while the desk is still loading related records. */
+/** How often the page asks again while the related records are out of date. */
 const LOADING_PAUSE_MS = 2000;
 
 /** @param {Row | undefined} row */
@@ -43,6 +44,7 @@ const namesIn = (row) => [
 
 /** @param {Space} space @param {Row} row */
 function fieldsOf(space, row) {
+  if (row.breach) return disputedFields(space, row);
   if (row.state !== "present") return note("plain", MISSING[row.state]);
   if (!row.fields)
     return el("div", { class: "card value", tabindex: "0" }, shownValue(undefined, row.text));
@@ -59,8 +61,50 @@ function fieldsOf(space, row) {
   return el("dl", { class: "facts card" }, pairs);
 }
 
+/** @param {Space} space @param {Row} row @returns {HTMLElement | null} */
+function disputedFields(space, row) {
+  const fields = row.dispute?.fields;
+  if (!fields) return null;
+  const facts = fieldsOf(space, { ...row, state: "present", breach: undefined, fields });
+  return el("section", {}, el("h2", {}, "Disputed values"), facts);
+}
+
+/**
+ * Says who has broken which rule, and offers the correction.
+ * @param {Space} space @param {Row} row @param {History} history @param {() => void} reload
+ */
+function breachOf(space, row, history, reload) {
+  const { breach, dispute } = row;
+  if (!breach) return null;
+
+  const origin =
+    dispute &&
+    el(
+      "div",
+      { class: "version" },
+      el("strong", {}, `Version ${dispute.version ?? row.version}`),
+      dispute.signers.map(signer),
+      dispute.time && soft(moment(dispute.time)),
+    );
+
+  let remedy = "Until it is corrected, it counts in no task, sum or export.";
+  if (space.mode === "once" || history.is_closed) {
+    remedy = "It counts in no task, sum or export, and it cannot be changed.";
+  }
+  const mayCorrect = dispute && mayChange(space) && !history.is_closed;
+  const correct = () => openCorrection(space, row, reload);
+  return warning(
+    isUnchecked(breach) ? "This record may break a rule." : "This record breaks a rule.",
+    el("p", {}, words(breach)),
+    origin,
+    el("p", {}, remedy),
+    mayCorrect && action("Correct", correct, { look: "primary", picture: "edit" }),
+  );
+}
+
 /** Shows what a version changed. @param {Space} space @param {Row} row @param {Row} [before] */
 function difference(space, row, before) {
+  if (row.breach) return null;
   if (row.state !== "present") return soft(row.state === "absent" ? "Deleted" : MISSING[row.state]);
   if (!row.fields) return shownValue(undefined, row.text, { isBrief: true });
 
@@ -124,8 +168,8 @@ async function tryDeletion(space, row, signal) {
 
 /** Asks the desk, because `deletable = false` is a rule that the page does not get. */
 async function mayDelete(/** @type {Space} */ space, /** @type {Row} */ row) {
-  if (!mayChange(space) || space.mode !== "changeable" || row.state !== "present") return false;
-  if (space.has_hidden_fields) return false;
+  if (!mayChange(space) || space.mode !== "changeable" || space.has_hidden_fields) return false;
+  if (row.state !== "present" && !row.dispute) return false;
 
   // If there is no answer, the button stays and reports what is wrong.
   const trial = await tryDeletion(space, row, AbortSignal.timeout(TRIAL_MS)).catch(() => null);
@@ -168,13 +212,7 @@ function page(space, row, history, isDeletable, related, reload) {
   const body = el(
     "div",
     {},
-    row.breach &&
-      warning(
-        isUnchecked(row.breach) ? "This record may break a rule." : "This record breaks a rule.",
-        el("p", {}, words(row.breach)),
-        !isUnchecked(row.breach) &&
-          el("p", {}, "Download its proof before you contact the signer."),
-      ),
+    breachOf(space, row, history, reload),
     history.is_closed && note("plain", "This record is closed, so it can no longer be changed."),
     actionsOf(space, row, reload),
     totalsOf(space, row),
@@ -222,8 +260,7 @@ export async function record({ subject, signal }) {
       request("GET", inSpace(space, "history"), options),
       readRelated(space, options.query.key, signal),
     ]);
-    if (related.some(({ found }) => found?.is_complete === false))
-      setTimeout(reload, LOADING_PAUSE_MS);
+    if (related.some(({ found }) => isOutOfDate(found))) setTimeout(reload, LOADING_PAUSE_MS);
 
     // Most changes of the space are about other records, and must not disturb the reader.
     const current = JSON.stringify([row, history.is_closed, related]);

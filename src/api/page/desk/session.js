@@ -7,8 +7,6 @@ import { pause } from "./waiting.js";
 /** @import { Feed, Inbox, Me, Rulebook } from "./types.js" */
 
 const FEED_WAIT_S = 25;
-/** The feed has no event for the moment at which the desk has found all tasks. */
-const INCOMPLETE_WAIT_S = 2;
 /** A busy ledger changes all the time, but people cannot read that fast. */
 const REFRESH_PAUSE_MS = 700;
 const RETRY_PAUSE_MS = 3000;
@@ -122,8 +120,7 @@ export async function followChanges(signal) {
  * @param {string | undefined} after @param {AbortSignal} signal
  */
 async function takeChanges(after, signal) {
-  const waitS = session.inbox?.is_complete ? FEED_WAIT_S : INCOMPLETE_WAIT_S;
-  const query = { after, wait_s: after ? waitS : 0 };
+  const query = { after, wait_s: after ? FEED_WAIT_S : 0 };
   /** @type {Feed} */
   const { changes, cursor } = await request("GET", "v1/changes", { query, signal });
   await readSession();

@@ -4,16 +4,16 @@
 import { el, nodes, soft } from "../dom.js";
 import { icon } from "../icons.js";
 import { words } from "../shown.js";
-import { inSpace, request } from "./api.js";
-import { labelOf } from "./cells.js";
+import { hasCode, inSpace, request } from "./api.js";
+import { gapsOf, labelOf } from "./cells.js";
 import { askForColumns } from "./columns.js";
-import { action, choice, messageOf, toast, warning } from "./controls.js";
+import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
 import { askForFilter, filterChip } from "./filters.js";
 import { mayChange, mayCreate, openForm } from "./form.js";
 import { acceptSpreadsheets, chooseSpreadsheet } from "./import.js";
 import { emptyState, topBar, whyReadOnly } from "./layout.js";
 import { count, number } from "./locale.js";
-import { PAGE_ROWS, Query } from "./query.js";
+import { isOutOfDate, PAGE_ROWS, Query } from "./query.js";
 import { SavedViews } from "./saved-views.js";
 import { onChange, spaceNamed } from "./session.js";
 import { Table } from "./table.js";
@@ -25,7 +25,7 @@ import { Latest, TYPING_MS } from "./waiting.js";
 const SELECTED_MAX = 8192;
 const REQUEST_ROWS_MAX = 1000;
 const GROUP_ROWS_SHOWN = 20;
-/** How often the page asks again while the desk is still loading a space. */
+/** How often the page asks again while the list is out of date. */
 const LOADING_PAUSE_MS = 700;
 
 class SpaceView {
@@ -42,6 +42,7 @@ class SpaceView {
   #chips = el("div", { class: "chips" });
   #selectionBar = el("div", { class: "selection", role: "group", "aria-label": "Selected rows" });
   #message = el("div", { class: "table-message" });
+  #gaps = el("div", { class: "gaps" });
   #range = el("span", { role: "status" });
   #previous = action(null, () => this.#turn(-1), {
     look: "quiet",
@@ -104,14 +105,33 @@ class SpaceView {
           { class: "list-tools" },
           space.fields.length > 0 && action("Columns", chooseColumns, { look: "quiet" }),
           this.views.button,
-          action("Export", () => this.query.export(space), { look: "quiet", picture: "download" }),
+          action("Export", () => this.#export(), { look: "quiet", picture: "download" }),
         ),
       ),
       this.#selectionBar,
+      this.#gaps,
       this.#message,
       this.table.element,
       el("div", { class: "status-bar" }, this.#range, this.#previous, this.#next),
     );
+  }
+
+  /** Saves a workbook, and asks first if it would lack anything. */
+  async #export() {
+    try {
+      await this.query.export(this.space, false);
+    } catch (error) {
+      if (!hasCode(error, "incomplete") && !hasCode(error, "not_current")) throw error;
+
+      const dialog = new Dialog("small");
+      const explanation =
+        "The desk lacks some of these records or values, so sums of the workbook can be wrong. " +
+        "Its first sheet says what is missing.";
+      dialog.ask("Export an incomplete list?", [el("p", {}, explanation)], "Export", async () => {
+        await this.query.export(this.space, true);
+        dialog.close();
+      });
+    }
   }
 
   #search() {
@@ -205,7 +225,7 @@ class SpaceView {
       this.#isStale = false;
       try {
         await this.#read(signal);
-        if (this.#found?.is_complete === false) this.#isStale = true;
+        if (isOutOfDate(this.#found)) this.#isStale = true;
       } catch (error) {
         signal.throwIfAborted();
         this.#showFailure(error);
@@ -221,6 +241,7 @@ class SpaceView {
   #showFailure(error) {
     const failure = warning("The rows cannot be shown.", messageOf(error));
     this.#message.replaceChildren(el("div", { role: "alert" }, failure));
+    this.#gaps.replaceChildren();
     this.table.element.replaceChildren();
     this.#range.textContent = "";
     this.#drawn = "";
@@ -238,8 +259,8 @@ class SpaceView {
     /** @type {Map<string | undefined, Row[]>} */
     const unfolded = new Map();
     for (const value of this.#unfolded) {
-      const { records } = await query.ofGroup(value).read(0, GROUP_ROWS_SHOWN, signal);
-      unfolded.set(value, records);
+      const group = await query.ofGroup(value).read(0, GROUP_ROWS_SHOWN, signal);
+      unfolded.set(value, group.known_records);
     }
 
     this.#found = found;
@@ -255,23 +276,21 @@ class SpaceView {
   #drawStatus(found) {
     const { groupBy, isFiltered, page } = this.query;
     const first = (page - 1) * PAGE_ROWS;
-    const hasPages = !groupBy && (found.count > PAGE_ROWS || page > 1);
+    const hasPages = !groupBy && (found.known_count > PAGE_ROWS || page > 1);
     this.#previous.hidden = this.#next.hidden = !hasPages;
     this.#previous.disabled = page === 1;
-    this.#next.disabled = first + PAGE_ROWS >= found.count;
+    this.#next.disabled = first + PAGE_ROWS >= found.known_count;
 
-    let range = count(found.count, "record");
-    if (groupBy) range += ` in ${count(found.groups_count, "group")}`;
-    if (groupBy && found.groups.length < found.groups_count) {
-      range += `, of which the ${found.groups.length} largest are shown`;
+    const isWhole = found.gaps.length === 0;
+    let range = count(found.known_count, isWhole ? "record" : "known record");
+    if (groupBy) range += ` in ${count(found.known_groups_count, "group")}`;
+    if (groupBy && found.known_groups.length < found.known_groups_count) {
+      range += `, of which the ${found.known_groups.length} largest are shown`;
     }
-    if (hasPages && found.records.length > 0) {
-      range = `${number(first + 1)} to ${number(first + found.records.length)} of ${range}`;
+    if (hasPages && found.known_records.length > 0) {
+      range = `${number(first + 1)} to ${number(first + found.known_records.length)} of ${range}`;
     }
-    if (found.closed_prefixes.length > 0) {
-      range += `, without the closed records under ${found.closed_prefixes.join(", ")}`;
-    }
-    this.#range.textContent = found.is_complete ? range : `${range} so far, still loading…`;
+    this.#range.textContent = range;
 
     const start = mayCreate(this.space)
       ? "Add one, or drop a spreadsheet here."
@@ -279,7 +298,9 @@ class SpaceView {
     const empty = isFiltered
       ? emptyState("search", "No record matches", "Change the search, or remove a filter.")
       : emptyState("table", "No records yet", start);
-    this.#message.replaceChildren(...nodes([found.count === 0 && found.is_complete && empty]));
+    const isEmpty = isWhole && found.known_count === 0;
+    this.#message.replaceChildren(...nodes([isEmpty && empty]));
+    this.#gaps.replaceChildren(...gapsOf(this.space, found));
   }
 
   #clearSelection() {
@@ -292,7 +313,8 @@ class SpaceView {
     /** @type {Row[]} */
     const rows = [];
     for (let offset = 0; offset < SELECTED_MAX; offset += REQUEST_ROWS_MAX) {
-      const { records } = await this.query.read(offset, REQUEST_ROWS_MAX);
+      const { known_records: records, gaps } = await this.query.read(offset, REQUEST_ROWS_MAX);
+      if (gaps.length > 0) throw new Error(`The list is incomplete: ${gaps[0].message}`);
       rows.push(...records.filter((row) => row.state === "present"));
       if (records.length < REQUEST_ROWS_MAX) break;
     }
@@ -323,7 +345,7 @@ class SpaceView {
 
   #drawSelection() {
     const { size } = this.#selection;
-    const total = this.#found?.is_complete ? this.#found.count : 0;
+    const total = this.#found?.gaps.length === 0 ? this.#found.known_count : 0;
     const hasMore = size < total && total <= SELECTED_MAX;
     const clear = () => {
       this.#clearSelection();

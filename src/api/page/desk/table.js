@@ -4,7 +4,7 @@
 import { el, link, soft, tag } from "../dom.js";
 import { documentsOf } from "./api.js";
 import { breachMark, brief, fieldLabel, isNumeric, labelOf, moment } from "./cells.js";
-import { recordAddress, shownField, shownValue, sumLabel, sumOf } from "./cells.js";
+import { recordAddress, shownField, shownValue, sumOf } from "./cells.js";
 import { action } from "./controls.js";
 import { number } from "./locale.js";
 
@@ -142,8 +142,8 @@ export class Table {
     key.dataset.focus = `open ${row.key}`;
 
     const showing = { ...BRIEF, read: documentsOf(space, row) };
-    const whole =
-      row.state === "present" ? shownValue(undefined, row.text, BRIEF) : tag("plain", row.state);
+    const missing = row.breach ? soft("No values until it is corrected") : tag("plain", row.state);
+    const whole = row.state === "present" ? shownValue(undefined, row.text, BRIEF) : missing;
     const cells =
       row.fields && space.fields.length > 0
         ? columns.map((field) =>
@@ -181,15 +181,18 @@ export class Table {
     );
   }
 
-  /** @param {Group} group @param {Row[] | undefined} rows They are missing while it is folded. */
-  #group(group, rows) {
+  /**
+   * @param {Group} group @param {Row[] | undefined} rows They are missing while it is folded.
+   * @param {boolean} isPartial
+   */
+  #group(group, rows, isPartial) {
     const field = this.space.fields.find(({ name }) => name === this.query.groupBy);
     // A link cannot be inside a button.
     const plain = field?.type === "reference" ? undefined : field;
     const value = field?.type === "boolean" && group.value ? group.value === "true" : group.value;
     const name = value === undefined ? soft("No value") : shownValue(plain, value, BRIEF);
 
-    const label = [name, soft(` ${number(group.count)}`)];
+    const label = [name, soft(` ${number(group.known_count)}${isPartial ? " known" : ""}`)];
     const toggle = action(label, () => this.handlers.onToggleGroup(group), {
       look: "quiet",
       picture: "next",
@@ -197,11 +200,12 @@ export class Table {
     toggle.ariaExpanded = String(rows !== undefined);
     toggle.dataset.focus = `group ${group.value}`;
 
-    const all = link(this.query.ofGroup(group.value).address(), `Show all ${number(group.count)}`);
+    const address = this.query.ofGroup(group.value).address();
+    const all = link(address, `Show all ${number(group.known_count)}`);
     return [
       this.#totals(toggle, group, "group"),
       ...(rows ?? []).map((row) => this.#row(row)),
-      rows && rows.length < group.count && this.#totals(all, null),
+      rows && rows.length < group.known_count && this.#totals(all, null),
     ];
   }
 
@@ -211,12 +215,14 @@ export class Table {
     const focused = this.element.contains(activeElement) ? activeElement : null;
     this.#drawn = [];
 
+    const groups = found.known_groups;
+    const isPartial = found.gaps.length > 0;
     const body = this.query.groupBy
-      ? found.groups.flatMap((group) => this.#group(group, unfolded.get(group.value)))
-      : found.records.map((row) => this.#row(row));
+      ? groups.flatMap((group) => this.#group(group, unfolded.get(group.value), isPartial))
+      : found.known_records.map((row) => this.#row(row));
     const summed = this.query.sumsOf(this.space);
-    const hasTotals = summed.length > 0 && found.count > 0;
-    const foot = hasTotals && el("tfoot", {}, this.#totals(sumLabel(summed), found));
+    const hasTotals = summed.length > 0 && found.known_count > 0;
+    const foot = hasTotals && el("tfoot", {}, this.#totals(soft("Total"), found));
     this.element.replaceChildren(
       el("table", {}, el("thead", {}, this.#head()), el("tbody", {}, body), foot),
     );

@@ -114,20 +114,28 @@
  * @property {number} [height]
  * @property {(Deadline & {name: string, obstacle?: string})[]} [actions]
  * @property {string} [breach]
+ * @property {Dispute} [dispute]
  * @property {{name: string, value?: string}[]} [totals]
  * @property {number} [erasures]
  */
-/** @typedef {{value?: string, count: number, totals: Record<string, string>}} Group */
 /**
- * @typedef {object} Rows
- * @property {Row[]} records
- * @property {number} count
- * @property {boolean} is_complete
- * @property {string[]} closed_prefixes
- * @property {Record<string, string>} totals
- * @property {Record<string, string>} totals_blocked_by
- * @property {Group[]} groups
- * @property {number} groups_count
+ * @typedef {object} Dispute The details of a breach.
+ * @property {number} [version]
+ * @property {Signer[]} signers
+ * @property {string} [time]
+ * @property {Values} [fields]
+ */
+/** @typedef {{reason: string, message: string, key?: string}} Gap */
+/** @typedef {Record<string, {known?: string, lacks?: string, key?: string}>} Sums */
+/** @typedef {{value?: string, known_count: number, known_totals: Sums}} Group */
+/**
+ * @typedef {object} Rows A partial list. It is complete if it has no gaps.
+ * @property {Gap[]} gaps
+ * @property {Row[]} known_records
+ * @property {number} known_count
+ * @property {Sums} known_totals
+ * @property {Group[]} known_groups
+ * @property {number} known_groups_count
  */
 /** @typedef {{versions: Row[], next?: number, is_closed?: boolean}} History */
 /**
@@ -182,7 +190,6 @@
  * @typedef {object} Inbox
  * @property {InboxItem[]} items
  * @property {number} items_left_out
- * @property {boolean} is_complete
  * @property {AgreementSummary[]} agreements
  * @property {AgreementSummary[]} sent
  * @property {import("./closing.js").Closing[]} closings

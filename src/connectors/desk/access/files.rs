@@ -9,7 +9,7 @@
 //! The operator erases a person by deleting that file, which counts as a sign-out. The name on the
 //! ledger stays reserved by a second file, which has only a keyed digest of its holder.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -391,8 +391,42 @@ impl Files {
         }
     }
 
-    /// Deletes the groups and addresses of the people whose files the operator has deleted.
-    pub(crate) fn remove_erased_memberships(&self) -> io::Result<()> {
+    /// Returns whether the operator has deleted the file of this person.
+    pub(crate) fn is_erased(&self, identity: &Identity) -> io::Result<bool> {
+        let is_program = identity.subject == token_subject(&identity.person);
+        Ok(!is_program && !self.person_path(&identity.person).try_exists()?)
+    }
+
+    /// Returns the subject of every person and program, with the fields that are hidden from it.
+    pub(crate) fn hidden_fields_by_subject(
+        &self,
+        config: &Config,
+    ) -> io::Result<BTreeMap<String, BTreeSet<String>>> {
+        let mut all = BTreeMap::new();
+        for (_, person) in self.all::<Person>(PEOPLE)? {
+            let membership = self.membership(&person.subject)?;
+            let groups = membership.map(|membership| membership.groups_under(config));
+            all.insert(
+                person.subject,
+                config.grant_of(&groups.unwrap_or_default()).hide,
+            );
+        }
+        for (_, token) in self.all::<Token>(TOKENS)? {
+            all.entry(token_subject(&token.name))
+                .or_default()
+                .extend(token.hide);
+        }
+        Ok(all)
+    }
+
+    /// Deletes the links, groups and addresses of the people whose files the operator has deleted.
+    pub(crate) fn remove_erased_people(&self) -> io::Result<()> {
+        for (path, link) in self.all::<Link>(LINKS)? {
+            if self.is_erased(&link.identity)? {
+                fs::remove_file(path)?;
+            }
+        }
+
         // A person's file is written before their membership, so this order spares a new person.
         let mut files = self.all::<IgnoredAny>(MEMBERSHIPS)?;
         files.extend(self.all(SUBSCRIPTIONS)?);
@@ -489,8 +523,7 @@ impl Files {
         }
         sync_parent(&path)?;
 
-        let is_erased = !self.person_path(&link.identity.person).try_exists()?;
-        let is_valid = now_s() < link.expires_s && !is_erased;
+        let is_valid = now_s() < link.expires_s && !self.is_erased(&link.identity)?;
         Ok(is_valid.then_some(link.identity))
     }
 

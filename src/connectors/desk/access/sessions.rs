@@ -184,6 +184,16 @@ impl Sessions<'_> {
         Ok(())
     }
 
+    /// Deletes the sessions of erased people, which have their names and their ID tokens.
+    pub(crate) async fn end_those_of_erased(&self) -> Result<(), Problem> {
+        for (id, saved) in self.store.all::<Saved>(Shelf::Session)? {
+            if self.files.is_erased(&saved.identity)? {
+                self.end(&id).await?;
+            }
+        }
+        Ok(())
+    }
+
     fn owner(&self, saved: &Saved) -> Result<Option<Caller>, Problem> {
         Ok(self
             .files

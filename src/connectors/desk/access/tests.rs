@@ -261,7 +261,7 @@ fn an_erased_person_loses_their_groups() {
     )
     .unwrap();
 
-    desk.files.remove_erased_memberships().unwrap();
+    desk.files.remove_erased_people().unwrap();
     assert!(desk.files.membership(&erased.subject).unwrap().is_none());
     assert!(desk.files.membership(&other.subject).unwrap().is_some());
 }

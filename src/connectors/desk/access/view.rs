@@ -13,12 +13,15 @@ use consortium_rulebook::{Field, Space, SpaceTotal};
 
 use super::caller::Caller;
 use super::rights::{Denial, Right, split};
-use crate::api::RecordState;
+use crate::api::{Lack, RecordState};
 use crate::config::Grant;
 use crate::json::{Json, is_numeric};
 use crate::mirror::row::{Body, Row};
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
+
+/// What a caller learns about a breach if its message could reveal a hidden field.
+const UNEXPLAINED_BREACH: &str = "the record needs a correction";
 
 pub(crate) struct View<'b> {
     space: &'b Space,
@@ -31,6 +34,8 @@ pub(crate) struct View<'b> {
 pub(crate) struct Visible<'a> {
     view: &'a View<'a>,
     row: &'a Row,
+    /// Whether a record in breach shows its outline.
+    is_outline: bool,
 }
 
 impl Caller {
@@ -99,12 +104,21 @@ impl<'b> View<'b> {
         self.fields.len() == self.space.fields.len()
     }
 
+    /// Returns whether the caller may see a record in breach, and what is wrong with it.
+    pub(crate) fn shows_breaches(&self) -> bool {
+        self.shows_breaches
+    }
+
     pub(crate) fn shows(&self, name: &str) -> bool {
         self.is_whole() || self.fields().any(|field| field.name == name)
     }
 
     pub(crate) fn of<'a>(&'a self, row: &'a Row) -> Visible<'a> {
-        Visible { view: self, row }
+        Visible {
+            view: self,
+            row,
+            is_outline: false,
+        }
     }
 
     /// Fails if a change names a hidden field, because even an expected value would test a guess.
@@ -154,6 +168,7 @@ impl<'a> Visible<'a> {
         match self.row.body {
             Body::Text(_) if !self.view.is_whole() => RecordState::Unreadable,
             Body::Fields(_) | Body::Text(_) => RecordState::Present,
+            Body::Outline(_) => RecordState::Unreadable,
             Body::Lacking(state) => state,
         }
     }
@@ -162,7 +177,24 @@ impl<'a> Visible<'a> {
         if !self.view.shows(name) {
             return None;
         }
+        if self.is_outline {
+            return self.row.outline()?.get(name);
+        }
         self.row.fields()?.get(name)
+    }
+
+    /// Returns the row in a form that has the field `name`, if its outline does. That can rule the
+    /// record out of a list or a group, but it must never be a reason to act on it.
+    pub(crate) fn outline_with(self, name: &str) -> Option<Self> {
+        let outline = Self {
+            is_outline: true,
+            ..self
+        };
+        outline.field(name).map(|_| outline)
+    }
+
+    pub(crate) fn lack_of(self, field: &Field) -> Option<Lack> {
+        self.row.lack_of(&field.name)
     }
 
     pub(crate) fn fields(self) -> impl Iterator<Item = &'a (Box<str>, Json)> {
@@ -179,7 +211,7 @@ impl<'a> Visible<'a> {
     pub(crate) fn text(self) -> Option<&'a Bytes> {
         match &self.row.body {
             Body::Text(text) if self.view.is_whole() => Some(text),
-            Body::Text(_) | Body::Fields(_) | Body::Lacking(_) => None,
+            Body::Text(_) | Body::Fields(_) | Body::Outline(_) | Body::Lacking(_) => None,
         }
     }
 
@@ -189,11 +221,12 @@ impl<'a> Visible<'a> {
         all.filter(move |field| self.view.shows(&field.name))
     }
 
-    pub(crate) fn breach(self) -> Option<&'a String> {
+    pub(crate) fn breach(self) -> Option<&'a str> {
+        let message = self.row.breach.as_ref()?;
         if !self.view.shows_breaches {
-            return None;
+            return Some(UNEXPLAINED_BREACH);
         }
-        self.row.breach.as_ref()
+        Some(message)
     }
 
     /// Returns the name of each signer's key, with the person who has acted.
@@ -231,10 +264,13 @@ mod tests {
         let view = View::new(&grant, Right::Read, &book, "orders").unwrap();
 
         let mut row = Row::with_fields(Json::parse(br#"{"site":"A","sum":7,"former":7}"#).unwrap());
-        row.breach = Some("the sum is below 5".into());
         assert_eq!(view.of(&row).object(), Json::parse(br#"{"site":"A"}"#));
         assert_eq!(view.of(&row).field("sum"), None);
-        assert_eq!(view.of(&row).breach(), None);
+
+        let disputed = Row::in_breach("orders/1", r#"{"site":"A","sum":7}"#);
+        assert_eq!(view.of(&disputed).breach(), Some(UNEXPLAINED_BREACH));
+        assert_eq!(view.of(&disputed).object(), None);
+        assert!(view.of(&disputed).outline_with("sum").is_none());
 
         row.body = Body::Text(r#"{"sum":7,"sum":7}"#.into());
         assert_eq!(view.of(&row).text(), None);

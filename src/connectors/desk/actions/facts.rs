@@ -20,9 +20,7 @@ pub(super) struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// Returns `None` if `row` has no readable record, or one that is in breach.
     pub(super) fn of(action: &'a Action, row: &Row, book: &'a Book, now_s: u64) -> Option<Self> {
-        if row.fields().is_none() || row.is_in_breach() {
-            return None;
-        }
+        row.fields()?;
 
         let mut facts = Self {
             action,
@@ -138,7 +136,7 @@ mod tests {
         row.key = "bills/1".into();
         let mut facts = Facts::of(pay, &row, &book, 0).unwrap();
 
-        row.breach = Some("the total is too high".into());
+        let row = Row::in_breach("bills/1", r#"{"status":"due"}"#);
         assert!(Facts::of(pay, &row, &book, 0).is_none());
         facts.add_record("bills/2".into(), Some(&row));
         assert_eq!(facts.known.others[&b"bills/2"[..]].1, View::Unknown);

@@ -2,11 +2,11 @@
 //!
 //! All callers share one scan of each action. It visits a section of the table again only if that
 //! section, or a space in which the action looks something up, has changed. The copy lacks closed
-//! records, so the members confirm each task that rests on a total over a partly closed space.
+//! records and those that do not fit, so the members confirm each task that rests on a total over
+//! such a space.
 
 use std::cell::OnceCell;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -17,16 +17,15 @@ use tokio::sync::Mutex;
 
 use super::facts::{Facts, only_fields};
 use crate::desk::Desk;
+use crate::mirror::current::{Current, not_current};
 use crate::mirror::row::Row;
 use crate::mirror::section::SectionRows;
-use crate::mirror::table::KeyRange;
-use crate::problem::{Code, Problem};
+use crate::mirror::table::{KeyRange, Table};
+use crate::problem::Problem;
 use crate::spaces::Book;
 
 /// An action can depend on the date, which changes at a full quarter of an hour in every zone.
 const PERIOD_S: u64 = 900;
-/// The most tasks of one action about which one request asks the members.
-const CONFIRMATIONS_MAX: usize = 32;
 
 type Sections = Vec<Arc<SectionRows>>;
 
@@ -37,14 +36,14 @@ pub(crate) struct Task {
     pub(crate) written_us: Option<u64>,
     /// The company that has written the record.
     pub(crate) writer: String,
-    /// A digest of the facts, if closed records may be missing from them.
+    /// A digest of the facts, if records may be missing from them.
     doubt: Option<Digest>,
 }
 
-#[derive(Default)]
 pub(crate) struct Found {
     pub(crate) tasks: Vec<Arc<Task>>,
-    pub(crate) is_complete: bool,
+    /// Says whose tasks may be missing.
+    pub(crate) problems: BTreeSet<String>,
 }
 
 /// The latest scans, by the names of the space and the action.
@@ -68,6 +67,8 @@ struct Snapshot<'b> {
     own: Sections,
     looked_up: Sections,
     totals: Vec<Recount<'b>>,
+    /// The companies of which the copy lacks some of these rows.
+    cut_writers: BTreeSet<String>,
 }
 
 /// A total that is added up from the copy when it is first needed.
@@ -75,7 +76,7 @@ struct Recount<'b> {
     declared: &'b SpaceTotal,
     key_prefix: String,
     source: Sections,
-    lacks_closed: bool,
+    lacks_rows: bool,
     /// The smallest units of each group, or `None` if the desk cannot read all its records.
     groups: OnceCell<HashMap<Vec<u8>, Option<i128>>>,
 }
@@ -93,17 +94,14 @@ impl Recount<'_> {
         } = self.declared;
         let mut groups = HashMap::new();
         for row in self.source.iter().flat_map(|section| &section.rows) {
-            let Some(group) = row
-                .fields()
-                .and_then(|fields| fields.get(reference)?.text())
-            else {
+            let outline = row.outline();
+            let Some(group) = outline.and_then(|fields| fields.get(reference)?.text()) else {
                 continue;
             };
 
             let sum = groups.entry(group.as_bytes().to_vec()).or_insert(Some(0));
             let record = only_fields(row, inputs);
-            let mut hidden = row.hidden_fields.iter();
-            if row.is_in_breach() || hidden.any(|field| inputs.contains(&field.name)) {
+            if row.is_in_breach() || inputs.iter().any(|name| row.lack_of(name).is_some()) {
                 *sum = None;
             } else if let Some(before) = *sum {
                 let share = share_in(self.declared, &row.key, record.as_bytes());
@@ -118,15 +116,16 @@ impl Desk {
     /// Returns the records of `space` on which `action` is open to our company.
     pub(crate) async fn find_tasks(
         &self,
+        current: Current,
         space: &Space,
         action: &Action,
         book: &Arc<Book>,
     ) -> Result<Found, Problem> {
+        self.mirror.await_spaces(current, &inputs_of(action)).await;
+
         // One scan runs at a time, however many people ask.
         let mut scans = self.scans.0.lock().await;
-        let Some(snapshot) = self.snapshot(space, action, book)? else {
-            return Ok(Found::default());
-        };
+        let mut snapshot = self.snapshot(current, space, action, book)?;
         scans.retain(|_, scan| Arc::ptr_eq(&scan.book, book));
         let scan = scans
             .entry((space.name.clone(), action.name.clone()))
@@ -156,32 +155,36 @@ impl Desk {
                 .insert(address, (Arc::downgrade(section), tasks));
         }
 
+        let cut_writers = std::mem::take(&mut snapshot.cut_writers);
         drop(snapshot);
+
+        // A partner that floods the desk must not keep it busy with confirmations either.
+        all.retain(|task| task.doubt.is_none() || !cut_writers.contains(&task.writer));
         all.retain(|task| !self.mirror.is_frozen(&task.key));
-        self.confirm_tasks(all, action, scan).await
+        let problems = cut_writers.iter().map(|writer| {
+            format!("tasks may be missing, because the records of {writer} exceed memory_mib")
+        });
+        Ok(Found {
+            tasks: self.confirm_tasks(all, current, action, scan).await?,
+            problems: problems.collect(),
+        })
     }
 
-    /// Returns `None` while the copy is loading one of the spaces.
     fn snapshot<'b>(
         &self,
+        current: Current,
         space: &Space,
         action: &Action,
         book: &'b Book,
-    ) -> Result<Option<Snapshot<'b>>, Problem> {
-        let copy = self.mirror.read();
-        if !action.inputs.keys().all(|name| copy.is_loaded(name)) {
-            return Ok(None);
-        }
-        if let Some(name) = action
-            .inputs
-            .keys()
-            .find(|name| !copy.tables[*name].is_complete())
-        {
-            return Err(Code::TooLarge.because(format!(
-                "tasks are missing, because '{name}' does not fit into the desk's memory_mib"
-            )));
+    ) -> Result<Snapshot<'b>, Problem> {
+        let copy = self.mirror.read_current(current, &inputs_of(action))?;
+        if copy.book.text != book.text {
+            return Err(not_current("the rulebook has just changed"));
         }
 
+        let tables = action.inputs.keys().map(|name| &copy.tables[name]);
+        let cut_writers = tables.flat_map(|table| table.left_out().keys().cloned());
+        let lacks_rows = |table: &Table| table.is_cut() || !table.closed_prefixes().is_empty();
         let sections = |name: &String| copy.tables[name].sections(&KeyRange::default());
         let declared = book.spaces().iter().flat_map(|space| &space.totals);
         let used = declared.filter(|total| action.looks_up.contains(&total.source));
@@ -189,14 +192,15 @@ impl Desk {
             declared,
             key_prefix: declared.total.key_prefix(),
             source: sections(&declared.source),
-            lacks_closed: !copy.tables[&declared.source].closed_prefixes().is_empty(),
+            lacks_rows: lacks_rows(&copy.tables[&declared.source]),
             groups: OnceCell::new(),
         });
-        Ok(Some(Snapshot {
+        Ok(Snapshot {
             own: sections(&space.name),
             looked_up: action.looks_up.iter().flat_map(sections).collect(),
             totals: totals.collect(),
-        }))
+            cut_writers: cut_writers.collect(),
+        })
     }
 
     fn task_of(
@@ -218,41 +222,44 @@ impl Desk {
 
             let mut totals = snapshot.totals.iter();
             if let Some(total) = totals.find(|total| key.starts_with(total.key_prefix.as_bytes())) {
-                is_doubtful |= total.lacks_closed;
+                is_doubtful |= total.lacks_rows;
                 facts.add_total(key.clone(), total.value_of(&key[total.key_prefix.len()..]));
             } else {
-                facts.add_record(key.clone(), self.mirror.row(&key).as_deref());
+                facts.add_record(key.clone(), self.mirror.last_known_row(&key).as_deref());
             }
         };
 
         // A verdict lasts until the facts change, and not only for this second.
         facts.known.now = 0;
-        let writer = row.signers.first().and_then(|name| name.split('/').next());
         Some(Arc::new(Task {
             key: row.key.clone(),
             deadline,
             written_us: row.time_us,
-            writer: writer.unwrap_or_default().into(),
+            writer: row.writer().into(),
             doubt: is_doubtful.then(|| sha256(&[format!("{:?}", facts.known).as_bytes()])),
         }))
     }
 
-    /// Leaves out the doubtful tasks that the members have not confirmed.
+    /// Leaves out the doubtful tasks that the members do not confirm. If there are too many for one
+    /// request, the next one continues.
     async fn confirm_tasks(
         &self,
         mut tasks: Vec<Arc<Task>>,
+        current: Current,
         action: &Action,
         scan: &mut Scan,
-    ) -> Result<Found, Problem> {
+    ) -> Result<Vec<Arc<Task>>, Problem> {
         let doubts: HashSet<_> = tasks.iter().filter_map(|task| task.doubt).collect();
         scan.verdicts.retain(|doubt, _| doubts.contains(doubt));
 
-        // The newest records are the least likely to have been settled by a closed one.
-        let mut unasked = Vec::from_iter(tasks.iter().filter_map(|task| Some((task, task.doubt?))));
-        unasked.retain(|(_, doubt)| !scan.verdicts.contains_key(doubt));
-        unasked.sort_by_key(|(task, _)| Reverse(task.written_us));
-        for (task, doubt) in unasked.into_iter().take(CONFIRMATIONS_MAX) {
-            if let Some(row) = self.mirror.row(&task.key) {
+        for task in &tasks {
+            if let Some(doubt) = task.doubt
+                && !scan.verdicts.contains_key(&doubt)
+                && let Some(row) = self.mirror.last_known_row(&task.key)
+            {
+                if current.is_overdue() {
+                    return Err(not_current("the desk is still checking its tasks"));
+                }
                 let found = self.availability(action, &row, &scan.book).await?;
                 scan.verdicts
                     .insert(doubt, found != Availability::Unavailable);
@@ -263,9 +270,10 @@ impl Desk {
             task.doubt
                 .is_none_or(|doubt| scan.verdicts.get(&doubt) == Some(&true))
         });
-        Ok(Found {
-            tasks,
-            is_complete: scan.verdicts.len() == doubts.len(),
-        })
+        Ok(tasks)
     }
+}
+
+fn inputs_of(action: &Action) -> Vec<&str> {
+    action.inputs.keys().map(String::as_str).collect()
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_crypto::Digest;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::case::{RETENTION, awaits_approval_of, may};
@@ -34,6 +35,9 @@ struct Saved {
     sign_outs: BTreeMap<String, u64>,
     #[serde(default)]
     lapsed_people: BTreeSet<String>,
+    /// Present if an earlier release has stored the real names of those people.
+    #[serde(default, skip_serializing)]
+    lapsed: Option<IgnoredAny>,
 }
 
 impl Approvals {
@@ -83,6 +87,37 @@ impl Desk {
             by,
             lapsed: saved.lapsed_people,
         })
+    }
+
+    /// Deletes the approvals of erased people, because a subject can be a real name.
+    pub(crate) async fn remove_erased_approvers(&self) -> Result<(), Problem> {
+        for (id, mut saved) in self.store.all::<Saved>(Shelf::Approvals)? {
+            if !self.drop_erased(&mut saved)? {
+                continue;
+            }
+
+            let _turn = self.lock_case(&id).await;
+            if let Some(mut saved) = self.store.get(Shelf::Approvals, &id)? {
+                self.drop_erased(&mut saved)?;
+                self.store
+                    .put(Shelf::Approvals, &id, &saved, RETENTION)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether `saved` must be stored again.
+    fn drop_erased(&self, saved: &mut Saved) -> Result<bool, Problem> {
+        let count = saved.by.len();
+        for identity in std::mem::take(&mut saved.by) {
+            if self.files.is_erased(&identity)? {
+                saved.sign_outs.remove(&identity.subject);
+            } else {
+                saved.by.push(identity);
+            }
+        }
+        Ok(saved.by.len() < count || saved.lapsed.is_some())
     }
 
     pub(super) async fn save_approvals(&self, id: &Digest, all: Approvals) -> Result<(), Problem> {

@@ -24,6 +24,7 @@ use crate::access::caller::{Caller, Identity};
 use crate::access::rights::Right;
 use crate::api::AgreementState as State;
 use crate::desk::Desk;
+use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
@@ -80,15 +81,6 @@ pub(crate) struct Seen {
     fields: Vec<String>,
 }
 
-/// Whether a record has been erased since the desk noted it in a [`Seen`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Erasure {
-    RuledOut,
-    /// The draft is hidden, but it keeps its terms, because a partner can cause such doubts.
-    Possible,
-    Certain,
-}
-
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
     Waiting,
@@ -130,33 +122,24 @@ impl Draft {
 }
 
 impl Seen {
-    /// Returns whether `row` shows an erasure that the desk had not seen.
-    fn erasure_in(&self, row: &Row) -> Erasure {
+    /// Returns whether `row` may show an erasure that the desk had not seen.
+    fn may_be_erased_in(&self, row: &Row) -> bool {
         let has_become = |reason: Hidden| {
             let mut hidden = row.hidden_fields.iter();
             hidden.any(|field| field.reason == reason && self.fields.contains(&field.name))
         };
+        if row.erasure_count() > self.erasure_count || has_become(Hidden::Forgotten) {
+            return true;
+        }
 
         // The erased fields of a closed record are reported as unavailable, like a late upload.
         let is_unavailable = has_become(Hidden::Unavailable);
-        if row.erasure_count() > self.erasure_count
-            || has_become(Hidden::Forgotten)
-            || is_unavailable && row.follows_erasure
-        {
-            return Erasure::Certain;
+        if row.changed_at_us() <= self.time_us {
+            return is_unavailable;
         }
 
         // In a later version, a field that is still erased looks like one that was erased again.
-        let is_doubtful = if row.changed_at_us() > self.time_us {
-            row.has_erasure()
-        } else {
-            is_unavailable
-        };
-        if is_doubtful {
-            Erasure::Possible
-        } else {
-            Erasure::RuledOut
-        }
+        row.has_erasure() || is_unavailable && row.follows_erasure
     }
 
     /// Returns whether a record of `space` would still show the erasure of each field.
@@ -214,6 +197,8 @@ pub(super) fn awaits_approval_of(caller: &Caller, approved: &[Caller], needed: u
 impl Desk {
     /// Returns the agreement or the draft `id`, if the caller may see all fields of its spaces.
     pub(crate) async fn case(&self, caller: &Caller, id: Digest) -> Result<Case, Problem> {
+        // A copy that lags could miss the erasure of a value that the terms contain.
+        self.current().await?;
         let book = self.mirror.book();
         let found = self.load(id, &book).await?;
         let readable = found.filter(|case| may(caller, Right::ReadWhole, &book, &case.spaces));
@@ -303,7 +288,11 @@ impl Desk {
     fn erased_among(&self, agreement: &Agreement) -> BTreeSet<Digest> {
         let mut erased = BTreeSet::new();
         for (key, _) in &agreement.outline().changes {
-            if self.mirror.row(key).is_some_and(|row| row.has_erasure()) {
+            if self
+                .mirror
+                .last_known_row(key)
+                .is_some_and(|row| row.has_erasure())
+            {
                 erased.insert(sha256(&[key]));
             }
         }
@@ -336,11 +325,13 @@ impl Desk {
         }
         keys.retain(|(key, set)| is_erasable(key, *set));
 
-        let is_current = keys.is_empty() || self.mirror.catch_up(&self.client).await?;
-        for keys in keys.chunks(READS_AT_ONCE) {
-            let reads = keys.iter().map(|(key, _)| self.see(key, is_current, book));
-            let found = try_join_all(reads).await?;
-            draft.erasable.extend(found.into_iter().flatten());
+        if !keys.is_empty() {
+            let current = self.current().await?;
+            for keys in keys.chunks(READS_AT_ONCE) {
+                let reads = keys.iter().map(|(key, _)| self.see(key, current, book));
+                let found = try_join_all(reads).await?;
+                draft.erasable.extend(found.into_iter().flatten());
+            }
         }
 
         draft.erased = self.erased_among(&agreement);
@@ -350,20 +341,18 @@ impl Desk {
         Ok(())
     }
 
-    /// Returns the state of a record, if it exists. Only a copy that `is_current` and complete can
-    /// tell that it does not.
+    /// Returns the state of a record, if it exists.
     async fn see(
         &self,
         key: &[u8],
-        is_current: bool,
+        current: Current,
         book: &Book,
     ) -> Result<Option<Seen>, Problem> {
         let Some(space) = book.space_of(key) else {
             return Ok(None);
         };
-        let mut row = self.mirror.row(key);
-        let is_certain = is_current && self.mirror.covers(key);
-        if row.is_none() && !is_certain {
+        let mut row = self.mirror.last_known_row(key);
+        if row.is_none() && !self.mirror.covers(current, key) {
             let entry = self.read_existing(key).await?;
             row = entry.map(|entry| Arc::new(Row::of(entry, space)));
         }
@@ -388,8 +377,8 @@ impl Desk {
         };
 
         for seen in &draft.erasable {
-            let is_hidden = match self.erasure_since(seen, book).await {
-                Ok(erasure) => erasure != Erasure::RuledOut,
+            let is_hidden = match self.may_be_erased_since(seen, book).await {
+                Ok(may_be_erased) => may_be_erased,
                 Err(problem) if problem.code.is_inconclusive() => return Err(problem),
                 // A key that the desk cannot read must not keep people from rejecting the draft.
                 Err(_) => true,
@@ -402,39 +391,33 @@ impl Desk {
         Ok(())
     }
 
-    /// Returns whether the record has been erased since it was `seen`. If it has been deleted or
-    /// written again, only its history shows that.
-    pub(super) async fn erasure_since(&self, seen: &Seen, book: &Book) -> Result<Erasure, Problem> {
-        let Some(space) = book.space_of(&seen.key) else {
-            return Ok(Erasure::Possible);
-        };
-        let mut erasure = if seen.is_traceable_in(space) {
-            Erasure::RuledOut
-        } else {
-            Erasure::Possible
+    /// Returns whether the record may have been erased since it was `seen`. If it has been deleted
+    /// or written again, only its history shows that.
+    async fn may_be_erased_since(&self, seen: &Seen, book: &Book) -> Result<bool, Problem> {
+        let space = book.space_of(&seen.key);
+        let Some(space) = space.filter(|space| seen.is_traceable_in(space)) else {
+            return Ok(true);
         };
 
-        if let Some(row) = self.mirror.row(&seen.key) {
-            erasure = erasure.max(seen.erasure_in(&row));
-            if erasure == Erasure::Certain || row.changed_at_us() == seen.time_us {
-                return Ok(erasure);
+        if let Some(row) = self.mirror.last_known_row(&seen.key) {
+            if seen.may_be_erased_in(&row) {
+                return Ok(true);
+            }
+            if row.changed_at_us() == seen.time_us {
+                return Ok(false);
             }
         }
 
-        let mut versions = match self.versions(&seen.key, None, SEARCHED_VERSIONS_MAX).await {
-            Ok(versions) => versions,
-            Err(problem) if problem.code == Code::Closed => return Ok(Erasure::Possible),
-            Err(problem) => return Err(problem),
-        };
+        let mut versions = self
+            .versions(&seen.key, None, SEARCHED_VERSIONS_MAX)
+            .await?;
         if versions.iter().all(|entry| entry.time_us > seen.time_us) {
-            erasure = Erasure::Possible;
+            return Ok(true);
         }
 
         versions.retain(|entry| entry.time_us >= seen.time_us);
-        for entry in versions {
-            erasure = erasure.max(seen.erasure_in(&Row::of(entry, space)));
-        }
-        Ok(erasure)
+        let mut rows = versions.into_iter().map(|entry| Row::of(entry, space));
+        Ok(rows.any(|row| seen.may_be_erased_in(&row)))
     }
 
     pub(crate) fn draft(&self, id: &Digest) -> Result<Option<Draft>, Problem> {

@@ -24,11 +24,20 @@ use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 
-/// Finding the waiting closings lists all closings, so the inboxes share the result for this long.
+/// Finding the waiting closings lists all closings, so the inboxes share the result until the next
+/// transaction. A closing also advances without one, so they do that for at most this long.
 const LIST_AGE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(crate) struct Cache(Mutex<Option<(Instant, Vec<Waiting>)>>);
+pub(crate) struct Cache(Mutex<Option<Cached>>);
+
+#[derive(Clone)]
+struct Cached {
+    read_at: Instant,
+    /// The number of transactions that the desk's copy had before the read.
+    sequence: u64,
+    all: Vec<Waiting>,
+}
 
 #[derive(Clone)]
 struct Waiting {
@@ -162,7 +171,7 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<ClosingDecided, Problem> {
-        let _turn = self.lock(id).await;
+        let _turn = self.lock_case(&id).await;
         let book = self.mirror.book();
         let closing = self.find_closing(caller, &book, id).await?;
         let space = book.name_for(&closing.prefix);
@@ -219,7 +228,6 @@ impl Desk {
         book: &Book,
     ) -> Result<(), Problem> {
         self.sign_answer(answer, book).await?;
-        *self.waiting_closings.0.lock().await = None;
 
         // These operations have no room for a person on the ledger.
         tracing::info!(?answer, people = people_of(people), "answered a closing");
@@ -263,15 +271,18 @@ impl Desk {
         age_max: Duration,
     ) -> Result<Vec<Waiting>, Problem> {
         let cached = self.waiting_closings.0.lock().await.clone();
+        let sequence = self.mirror.last_known().next_sequence;
         let mut all = match cached {
-            Some((read_at, all)) if read_at.elapsed() < age_max => all,
-            Some(_) | None => Box::pin(self.read_closings()).await?,
+            Some(cached) if cached.sequence == sequence && cached.read_at.elapsed() < age_max => {
+                cached.all
+            }
+            Some(_) | None => Box::pin(self.read_closings(sequence)).await?,
         };
         all.retain(|closing| closing.is_for(caller, book));
         Ok(all)
     }
 
-    async fn read_closings(&self) -> Result<Vec<Waiting>, Problem> {
+    async fn read_closings(&self, sequence: u64) -> Result<Vec<Waiting>, Problem> {
         let mut all = Vec::new();
         if let Some(identity) = self.ledger.signers().await?.key_of(&self.company) {
             let own = [NamedMember::new(
@@ -282,7 +293,11 @@ impl Desk {
             all.extend(items.filter_map(|item| Waiting::of(item.matter)));
         }
 
-        *self.waiting_closings.0.lock().await = Some((Instant::now(), all.clone()));
+        *self.waiting_closings.0.lock().await = Some(Cached {
+            read_at: Instant::now(),
+            sequence,
+            all: all.clone(),
+        });
         Ok(all)
     }
 }

@@ -28,7 +28,7 @@ use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api::{self, AgreementSummary, Amount, Inbox, InboxItem, ItemKind, Signer};
 use crate::desk::Desk;
-use crate::inbox::{amount_of, tasks_performed_by};
+use crate::inbox::{amount_of, lasting, tasks_performed_by};
 use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::Book;
@@ -147,7 +147,7 @@ impl Desk {
         caller: &Caller,
         book: &Arc<Book>,
     ) -> Result<(Inbox, BTreeMap<Digest, Digest>), Problem> {
-        let open = self.open_agreements().await?;
+        let open = self.open_agreements().await.map_err(Problem::of_read)?;
         let known = self.gists.retain(&open, book);
 
         let gist_of = async |id: Digest| {
@@ -171,13 +171,13 @@ impl Desk {
         for (agreement, gist) in open.into_iter().zip(gists) {
             match gist {
                 Ok(gist) => listed.extend(gist.map(|gist| (agreement, gist))),
-                Err(problem) => drop(problems.insert(problem.message)),
+                Err(problem) => drop(problems.insert(lasting(problem)?)),
             }
         }
 
         for mut case in self.open_drafts(book)? {
             if let Err(problem) = Box::pin(self.hide_if_erased(&mut case, book)).await {
-                problems.insert(problem.message);
+                problems.insert(lasting(problem)?);
                 continue;
             }
 
@@ -211,20 +211,15 @@ impl Desk {
                 sent.push(summary);
             }
         }
-        let is_complete = problems.is_empty();
 
-        let mut tasks = Vec::new();
-        if caller.is_administrator() {
-            tasks = self.tasks(&mut problems).await;
-        }
         let inbox = Inbox {
             items,
             items_left_out: 0,
-            is_complete,
+            is_complete: true,
             agreements: waiting,
             sent,
             closings: Vec::new(),
-            tasks,
+            tasks: Vec::new(),
             problems,
         };
         Ok((inbox, proposals))
@@ -282,7 +277,7 @@ impl Desk {
         }
 
         let is_intact = |key: &Bytes| {
-            self.mirror.row(key).is_some_and(|row| {
+            self.mirror.last_known_row(key).is_some_and(|row| {
                 let is_older = row.changed_at_us() <= Some(agreement.proposer.time_us);
                 is_older && !row.has_erasure() && !row.follows_erasure
             })
@@ -335,7 +330,7 @@ impl Desk {
         if stated.is_some() || gist.state != api::AgreementState::Draft {
             return stated.clone();
         }
-        let row = self.mirror.row(key)?;
+        let row = self.mirror.last_known_row(key)?;
         amount_of(book.space_of(key)?, |name| row.fields()?.get(name))
     }
 }

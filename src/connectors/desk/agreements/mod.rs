@@ -43,7 +43,6 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<api::Agreement, Problem> {
-        self.mirror.include_own_writes().await;
         let book = self.mirror.book();
         let case = self.case(caller, id).await?;
         let terms = self.terms(&case, &book).await?;

@@ -83,7 +83,7 @@ impl Desk {
             }
         };
 
-        let sequence = self.mirror.read().next_sequence;
+        let sequence = self.mirror.last_known().next_sequence;
         let due = self.obstacles.take_turns(open, sequence);
         join_all(due.iter().map(|id| Box::pin(refresh(*id)))).await;
     }

@@ -1,7 +1,7 @@
 //! Finds the present state of the records that an agreement changes.
 //!
 //! A decision is bound to this state, so it must be current. It comes from the desk's copy if that
-//! has caught up and has the whole space, and otherwise from the members.
+//! has the whole space, and otherwise from the members.
 
 use std::collections::BTreeMap;
 
@@ -60,13 +60,13 @@ impl Desk {
         agreement: &Agreement,
         book: &Book,
     ) -> Result<BTreeMap<Bytes, Present>, Problem> {
-        let is_current = self.mirror.catch_up(&self.client).await?;
+        let current = self.current().await?;
 
         let mut records = BTreeMap::new();
         let mut unknown = Vec::new();
         for (key, _) in &agreement.outline().changes {
-            if is_current && self.mirror.covers(key) {
-                let found = self.mirror.row(key).map(|row| Present::of(&row));
+            if self.mirror.covers(current, key) {
+                let found = self.mirror.last_known_row(key).map(|row| Present::of(&row));
                 records.insert(key.clone(), found.unwrap_or_default());
             } else {
                 unknown.push(key.clone());

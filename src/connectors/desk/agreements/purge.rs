@@ -1,8 +1,8 @@
-//! Deletes the terms of the drafts whose records have been erased.
+//! Deletes the terms of the drafts whose records may have been erased.
 //!
 //! Hiding them would leave the values in the desk's store, and would depend on traces of the
-//! erasure that a closing, a new rulebook or a removal of data can take away. A deletion cannot
-//! be undone, so a draft stays merely hidden unless the erasure is certain.
+//! erasure that a closing, a new rulebook or a removal of data can take away. A doubt is
+//! enough, because nobody can approve such a draft, and its author can make another.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use consortium_application::records::{Operation, Transaction};
 use consortium_crypto::Digest;
 use tokio::time::sleep;
 
-use super::case::{Draft, Erasure, Stage};
+use super::case::{Draft, Stage};
 use crate::desk::Desk;
 use crate::problem::Problem;
 use crate::store::Shelf;
@@ -44,33 +44,49 @@ impl Desk {
         outcome
     }
 
+    /// Leaves only the name on the ledger of each author who has been erased.
+    pub(crate) async fn remove_erased_authors(&self) -> Result<(), Problem> {
+        let mut drafts = self.store.all::<Draft>(Shelf::Draft)?;
+        drafts.extend(self.store.all::<Draft>(Shelf::DecidedDraft)?);
+
+        for (id, draft) in drafts {
+            if draft.author.subject.is_empty() || !self.files.is_erased(&draft.author)? {
+                continue;
+            }
+
+            let _turn = self.lock_case(&id).await;
+            if let Some(mut draft) = self.draft(&id)? {
+                draft.author.subject.clear();
+                self.save_draft(&draft).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn purge_if_erased(&self, id: Digest) -> Result<(), Problem> {
         let _turn = self.lock_case(&id).await;
         let Some(mut draft) = self.draft(&id)? else {
             return Ok(());
         };
 
-        // A draft that may have been signed must keep its bytes, and a sent one has no terms.
-        if draft.is_purged || !matches!(draft.stage, Stage::Waiting | Stage::Rejected) {
+        if draft.is_purged || matches!(draft.stage, Stage::Sent { .. } | Stage::Unknown) {
             return Ok(());
         }
 
         let book = self.mirror.book();
-        let case = self.case_of_draft(draft.clone(), &book)?;
-        let mut is_erased = case.opened.is_err();
-        for seen in &draft.erasable {
-            if is_erased {
-                break;
-            }
-            match self.erasure_since(seen, &book).await {
-                Ok(erasure) => is_erased = erasure == Erasure::Certain,
-                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-                // The operator may still give the desk access, so the draft only stays hidden.
-                Err(_) => {}
-            }
-        }
-        if !is_erased {
+        let mut case = self.case_of_draft(draft.clone(), &book)?;
+        Box::pin(self.hide_if_erased(&mut case, &book)).await?;
+        if case.opened.is_ok() {
             return Ok(());
+        }
+
+        // A signed draft must keep its bytes until its result is known, which also drops its terms.
+        if self.is_on_its_way(&draft).await? {
+            Box::pin(self.send_draft(draft, &[], None, &book)).await?;
+            return Ok(());
+        }
+        if matches!(draft.stage, Stage::Sending { .. }) {
+            draft.stage = Stage::Waiting;
         }
 
         self.drop_terms(&mut draft)?;

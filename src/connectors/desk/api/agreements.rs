@@ -172,7 +172,7 @@ pub(crate) struct Inbox {
     pub(crate) items: Vec<InboxItem>,
     /// The less urgent tasks beyond 200 of one action on one company's records.
     pub(crate) items_left_out: usize,
-    /// It is false while items may be missing for the moment, so ask again soon.
+    /// It is always true, because an inbox that is not current is an error.
     pub(crate) is_complete: bool,
     /// Those that wait for our company, and that the caller may read.
     pub(crate) agreements: Vec<AgreementSummary>,
@@ -182,7 +182,8 @@ pub(crate) struct Inbox {
     pub(crate) closings: Vec<super::Closing>,
     /// Only administrators get these.
     pub(crate) tasks: Vec<Task>,
-    /// The sources that could not be read.
+    /// Lasting faults that hide some items, such as a partner whose records do not fit into the
+    /// desk's memory. They do not keep the desk from listing the other items.
     pub(crate) problems: BTreeSet<String>,
 }
 

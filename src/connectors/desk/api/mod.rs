@@ -7,6 +7,7 @@ mod actions;
 mod agreements;
 mod callers;
 mod closings;
+mod lists;
 mod records;
 mod rulebook;
 mod saved;
@@ -21,9 +22,10 @@ pub(crate) use self::callers::{
     EmailChoice, EmailSettings, Ledger, Link, Me, Session, Sessions, Status,
 };
 pub(crate) use self::closings::{Closing, ClosingDecided, ClosingEffect};
+pub(crate) use self::lists::{Gap, Group, Lack, PartialGroup, PartialRecords, PartialSum, Records};
 pub(crate) use self::records::{
-    Changes, Document, FeedItem, FeedKind, Group, HiddenField, HiddenReason, History, Record,
-    RecordState, Records, Signer, Total,
+    Changes, Dispute, Document, FeedItem, FeedKind, HiddenField, HiddenReason, History, Record,
+    RecordState, Signer, Total,
 };
 pub(crate) use self::rulebook::{
     Derivation, Field, FieldType, Mode, Relation, Rule, Rulebook, Space, SpaceAction, SpaceTotal,

@@ -1,7 +1,5 @@
 //! The types that describe records, their lists and their feed.
 
-use std::collections::BTreeMap;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -31,13 +29,33 @@ pub(crate) struct Record {
     pub(crate) signers: Vec<Signer>,
     pub(crate) hidden_fields: Vec<HiddenField>,
     /// The private rule that the record breaks. If the text begins with `not checked: `, the rule
-    /// needs a value that is closed, erased or missing, and may also be met.
+    /// needs a value that is closed, erased or missing. Either way, the record is `unreadable`
+    /// until a correction replaces it.
     pub(crate) breach: Option<String>,
+    /// The details of `breach`. Only a read of one record has them, and only if no hidden field is
+    /// involved.
+    pub(crate) dispute: Option<Dispute>,
     /// The rulebook's totals over the records that refer to this one, as far as the caller may read
     /// those. Only a read of one record has them.
     pub(crate) totals: Option<Vec<Total>>,
     /// The actions that are open to our company. Only a read of one record has them.
     pub(crate) actions: Option<Vec<OpenAction>>,
+}
+
+/// A record in breach. To correct it, `put` the whole record, or propose that to its parties.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Dispute {
+    /// The version that is at fault, which can be an earlier one than the record's.
+    pub(crate) version: Option<u64>,
+    /// Who has signed that version.
+    pub(crate) signers: Vec<Signer>,
+    /// When it was written. It is written as in RFC 3339.
+    pub(crate) time: Option<String>,
+    /// Whether the rule cannot be checked, and may also be met.
+    pub(crate) is_unchecked: bool,
+    /// What the record says now. Use it to prepare the correction, and never act on it.
+    pub(crate) fields: Option<Fields>,
 }
 
 /// A sum or a count of the records that refer to a record.
@@ -90,43 +108,6 @@ pub(crate) enum HiddenReason {
     Unreadable,
 }
 
-/// Some rows of a space, with figures for all rows that match.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Records {
-    pub(crate) records: Vec<Record>,
-    /// How many rows match.
-    pub(crate) count: usize,
-    /// It is false while the desk is still loading the space. The figures then cover only the first
-    /// keys, so ask again soon.
-    pub(crate) is_complete: bool,
-    /// The beginnings of keys whose books are closed. The list and its figures lack these records.
-    pub(crate) closed_prefixes: Vec<String>,
-    /// The exact sum of each numeric field. A sum that needs more than 38 digits is left out.
-    pub(crate) totals: BTreeMap<String, String>,
-    /// The fields whose sums are left out, because they have too many digits, a value is not a
-    /// number, a record is in breach, or the desk lacks a private value that its company may read.
-    pub(crate) totals_left_out: Vec<String>,
-    /// For such a field, the key of one record whose value cannot be added. A filter can skip it.
-    pub(crate) totals_blocked_by: BTreeMap<String, String>,
-    /// The 200 largest groups, if `group_by` is given.
-    pub(crate) groups: Vec<Group>,
-    pub(crate) groups_count: usize,
-    /// Pass it to `/v1/changes` to learn what changes after this list. If you read several pages,
-    /// use the cursor of the first.
-    pub(crate) cursor: String,
-}
-
-/// The rows that have one value in a field.
-#[skip_serializing_none]
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Group {
-    /// It is missing for the rows that lack the field.
-    pub(crate) value: Option<String>,
-    pub(crate) count: usize,
-    /// The exact sum of each numeric field.
-    pub(crate) totals: BTreeMap<String, String>,
-}
-
 /// Versions of a record, newest first.
 #[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
@@ -155,8 +136,8 @@ pub(crate) struct Document {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Changes {
     pub(crate) changes: Vec<FeedItem>,
-    /// Whether the response ends before the latest change, so that the caller should ask again at
-    /// once.
+    /// Whether the response ends before the changes that preceded the request, so that the caller
+    /// should ask again at once.
     pub(crate) has_more: bool,
     /// Pass it as `after` in the next request.
     pub(crate) cursor: String,

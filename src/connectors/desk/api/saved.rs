@@ -20,6 +20,6 @@ pub(crate) struct SavedItem {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SavedText {
-    /// At most 16 KiB, which the desk does not interpret.
+    /// At most 16 KiB. The desk deletes the item if it quotes a value that may have been erased.
     pub(crate) text: String,
 }

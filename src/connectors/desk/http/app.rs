@@ -34,7 +34,7 @@ pub(crate) struct App {
     pub(crate) desk: Arc<Desk>,
     pub(crate) health: Health,
     pub(crate) provider: Option<Provider>,
-    pub(crate) sign_in_failed: Notify,
+    pub(crate) provider_news: Notify,
     /// The scheme, host and port at which people reach the desk.
     pub(crate) origin: String,
     /// Bounds the files that are in memory at once.

@@ -85,8 +85,9 @@ pub(super) async fn metrics(State(app): Shared, _: Known) -> Metrics {
     Metrics(app.health.metrics(&app.desk))
 }
 
-pub(super) async fn rulebook(State(app): Shared, Known(caller): Known) -> Json<api::Rulebook> {
-    Json(app.desk.rulebook(&caller))
+pub(super) async fn rulebook(State(app): Shared, Known(caller): Known) -> Answer<api::Rulebook> {
+    app.desk.current().await?;
+    Ok(Json(app.desk.rulebook(&caller)))
 }
 
 pub(super) async fn genesis(State(app): Shared, _: Known) -> Result<Attachment, Problem> {
@@ -445,9 +446,10 @@ fn ticket(
 }
 
 pub(super) async fn inbox(State(app): Shared, Known(caller): Known) -> Answer<api::Inbox> {
+    let current = app.desk.current().await?;
     let inbox = app
         .desk
-        .on_thread(async move |desk| desk.inbox(&caller).await);
+        .on_thread(async move |desk| desk.inbox(&caller, current).await);
     inbox.await.map(Json)
 }
 

@@ -16,7 +16,8 @@ use super::parameters::{Parameter, SPACE, in_path, optional, required};
 use super::replies::{Answer, Attachment};
 use crate::api;
 use crate::listing::{ROWS_DEFAULT, Selection};
-use crate::problem::Problem;
+use crate::mirror::current::Current;
+use crate::problem::{Code, Problem};
 
 const FILTER: Parameter = optional(
     "filter",
@@ -28,6 +29,10 @@ const FILTER: Parameter = optional(
 const SEARCH: Parameter = optional(
     "search",
     "Words that must all occur in the key or the values, in any case.",
+);
+const ONLY: Parameter = optional(
+    "only",
+    "`open` leaves out the records that have been closed, or are being closed.",
 );
 const SORT: Parameter = optional(
     "sort",
@@ -58,17 +63,48 @@ const KIND: Parameter = in_path(
      all who may import into the space share.",
 );
 const NAME: Parameter = required("name", "At most 80 characters.");
+const OF_LIST: &[Parameter] = &[
+    SPACE, FILTER, SEARCH, ONLY, SORT, GROUP_BY, OFFSET, LIMIT, LOCALE,
+];
+const OF_WORKBOOK: &[Parameter] = &[SPACE, FILTER, SEARCH, ONLY, SORT, LOCALE, COLUMN];
 const SAVED: &str = "/v1/spaces/{space}/saved/{kind}";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/v1/spaces/{space}/records", records)
             .named("listRecords", "List, search and total records")
-            .parameters(&[SPACE, FILTER, SEARCH, SORT, GROUP_BY, OFFSET, LIMIT, LOCALE]),
+            .explained(
+                "The list is current, or else the response is 503 `not_current`. If it may lack a \
+                 record that the company could read, the response is 409 `incomplete`.",
+            )
+            .parameters(OF_LIST),
+        Route::new(
+            Method::GET,
+            "/v1/spaces/{space}/partial-records",
+            partial_records,
+        )
+        .named(
+            "listPartialRecords",
+            "List what the desk has, even if it is old or incomplete",
+        )
+        .parameters(OF_LIST),
         Route::new(Method::GET, "/v1/spaces/{space}/workbook", workbook)
             .named("exportRecords", "Download a list as an XLSX workbook")
-            .explained("It can have a million cells. Each field of lines gets a sheet of its own.")
-            .parameters(&[SPACE, FILTER, SEARCH, SORT, LOCALE, COLUMN]),
+            .explained(
+                "It can have a million cells. Each field of lines gets a sheet of its own. If it \
+                 would lack any value, the response is 409 `incomplete`.",
+            )
+            .parameters(OF_WORKBOOK),
+        Route::new(
+            Method::GET,
+            "/v1/spaces/{space}/partial-workbook",
+            partial_workbook,
+        )
+        .named(
+            "exportPartialRecords",
+            "Download a workbook whose first sheet says what it lacks",
+        )
+        .parameters(OF_WORKBOOK),
         Route::new(Method::GET, SAVED, saved)
             .named("listSaved", "List saved views or layouts")
             .parameters(&[SPACE, KIND]),
@@ -82,10 +118,18 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn selection(parameters: &Parameters) -> Result<Selection, Problem> {
+fn selection(uri: &Uri, described: &[Parameter]) -> Result<Selection, Problem> {
+    let in_query = described.iter().filter(|known| known.location == "query");
+    let parameters = Parameters::only(uri, &Vec::from_iter(in_query.map(|known| known.name)))?;
+
+    let only: Option<String> = parameters.optional("only")?;
+    if only.as_ref().is_some_and(|only| only != "open") {
+        return Err(Code::Invalid.because("the parameter 'only' must be 'open'"));
+    }
     Ok(Selection {
         filters: parameters.all("filter"),
         search: parameters.optional("search")?.unwrap_or_default(),
+        is_only_open: only.is_some(),
         sort: parameters.optional("sort")?.unwrap_or_default(),
         group_by: parameters.optional("group_by")?,
         locale: parameters.optional("locale")?,
@@ -94,21 +138,42 @@ fn selection(parameters: &Parameters) -> Result<Selection, Problem> {
     })
 }
 
+/// Lets a current copy finish loading `space`, so that no thread waits for that.
+async fn loaded(
+    app: &App,
+    current: Result<Current, Problem>,
+    space: &str,
+) -> Result<Current, Problem> {
+    let current = current?;
+    app.desk.mirror.await_spaces(current, &[space]).await;
+    Ok(current)
+}
+
 async fn records(
     State(app): State<Arc<App>>,
     Known(caller): Known,
     Path(space): Path<String>,
     uri: Uri,
 ) -> Answer<api::Records> {
-    let known = [
-        "filter", "search", "sort", "group_by", "offset", "limit", "locale",
-    ];
-    let selection = selection(&Parameters::only(&uri, &known)?)?;
-
-    app.desk.mirror.include_own_writes_and_load(&space).await;
+    let selection = selection(&uri, OF_LIST)?;
+    let current = loaded(&app, app.desk.current().await, &space).await?;
     let list = app
         .desk
-        .search(move |desk| desk.list(&caller, &space, &selection));
+        .search(move |desk| desk.list(&caller, current, &space, &selection));
+    list.await.map(Json)
+}
+
+async fn partial_records(
+    State(app): State<Arc<App>>,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+) -> Answer<api::PartialRecords> {
+    let selection = selection(&uri, OF_LIST)?;
+    let current = loaded(&app, app.desk.current_soon().await, &space).await;
+    let list = app
+        .desk
+        .search(move |desk| desk.partial_list(&caller, current, &space, &selection));
     list.await.map(Json)
 }
 
@@ -118,16 +183,33 @@ async fn workbook(
     Path(space): Path<String>,
     uri: Uri,
 ) -> Result<Attachment, Problem> {
-    let parameters = Parameters::only(&uri, &["filter", "search", "sort", "locale", "column"])?;
-    let selection = selection(&parameters)?;
-    let columns = parameters.all("column");
+    let selection = selection(&uri, OF_WORKBOOK)?;
+    let columns = Parameters::of(&uri).all("column");
+    let current = loaded(&app, app.desk.current().await, &space).await?;
 
-    app.desk.mirror.include_own_writes_and_load(&space).await;
     let name = format!("{space}.xlsx");
     let reader = caller.clone();
     let file = app
         .desk
-        .search(move |desk| desk.workbook(&reader, &space, selection, &columns));
+        .search(move |desk| desk.workbook(&reader, current, &space, selection, &columns));
+    send_file(&app, &caller, &name, file).await
+}
+
+async fn partial_workbook(
+    State(app): State<Arc<App>>,
+    Known(caller): Known,
+    Path(space): Path<String>,
+    uri: Uri,
+) -> Result<Attachment, Problem> {
+    let selection = selection(&uri, OF_WORKBOOK)?;
+    let columns = Parameters::of(&uri).all("column");
+    let current = loaded(&app, app.desk.current_soon().await, &space).await;
+
+    let name = format!("{space}-partial.xlsx");
+    let reader = caller.clone();
+    let file = app
+        .desk
+        .search(move |desk| desk.partial_workbook(&reader, current, &space, selection, &columns));
     send_file(&app, &caller, &name, file).await
 }
 
@@ -136,10 +218,12 @@ async fn saved(
     Known(caller): Known,
     Path((space, kind)): Path<(String, String)>,
 ) -> Answer<api::SavedItems> {
-    app.desk
-        .saved(&caller, &space, kind.parse()?)?
-        .items()
-        .map(Json)
+    let items = app.desk.on_thread(async move |desk| {
+        let saved = desk.saved(&caller, &space, kind.parse()?)?;
+        desk.await_erasures(&space).await?;
+        saved.items()
+    });
+    items.await.map(Json)
 }
 
 async fn save(

@@ -49,7 +49,8 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 const TRANSFERS_MAX: usize = 4;
 /// How often the certificate is read again, and the provider is checked.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// A failed sign-in brings the next check forward, but strangers can cause one, so only this far.
+/// A failed sign-in or a logout brings the next check forward. Strangers can cause these, so only
+/// this far.
 const UPKEEP_INTERVAL_MIN: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -90,7 +91,7 @@ impl Server {
             desk: Arc::new(desk),
             health: Health::new(),
             origin,
-            sign_in_failed: Notify::new(),
+            provider_news: Notify::new(),
             transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
         };
         Ok(Self {
@@ -124,6 +125,7 @@ impl Server {
             never = self.app.health.keep_reviewing(&self.app.desk) => never,
             never = self.app.desk.keep_confirming_writes() => never,
             never = self.app.desk.keep_purging_drafts() => never,
+            never = self.app.desk.keep_erasing() => never,
             never = self.app.desk.keep_settling_drafts() => never,
             never = mail::keep_sending(&self.app.desk, &self.app.health, self.url()) => never,
             never = self.keep_up() => never,
@@ -175,10 +177,6 @@ impl Server {
                 .map(|tls| tls.info().renewal_time());
             app.health.readings().certificate_renewal = renewal;
 
-            if let Err(error) = app.desk.files.remove_erased_memberships() {
-                tracing::warn!(%error, "cannot delete the groups of erased people");
-            }
-
             if let Some(provider) = &app.provider {
                 let outcome = provider.check().await;
                 if let Err(reason) = &outcome {
@@ -189,7 +187,7 @@ impl Server {
 
             sleep(UPKEEP_INTERVAL_MIN).await;
             let rest = UPKEEP_INTERVAL - UPKEEP_INTERVAL_MIN;
-            timeout(rest, app.sign_in_failed.notified()).await.ok();
+            timeout(rest, app.provider_news.notified()).await.ok();
         }
     }
 }

@@ -275,7 +275,7 @@ async fn start(
 
 fn failed(app: &App, reason: &str, details: &str) -> Response {
     tracing::warn!(reason, details, "a sign-in has failed");
-    app.sign_in_failed.notify_one();
+    app.provider_news.notify_one();
     to_page(app, &format!("sign-in-failed={reason}")).into_response()
 }
 

@@ -79,7 +79,9 @@ pub(crate) async fn end_for_provider(
     let form = Parameters::of_form(&read_body(body, LOGOUT_BYTES_MAX).await?);
     let token: String = form.required("logout_token")?;
 
-    match provider.verify_logout(&token).await {
+    let verified = provider.verify_logout(&token).await;
+    app.provider_news.notify_one();
+    match verified {
         Ok(logout) => app.desk.sessions().end_for(&logout).await,
         Err(reason) => {
             tracing::warn!(reason, "refused a logout in the provider's name");

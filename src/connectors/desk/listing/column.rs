@@ -8,6 +8,7 @@ use unicode_normalization::{UnicodeNormalization, is_nfc};
 
 use super::language::Language;
 use crate::access::view::{View, Visible};
+use crate::api::Lack;
 use crate::decimal::Decimal;
 use crate::json::{Json, is_numeric};
 use crate::problem::{Code, Problem};
@@ -97,6 +98,14 @@ impl<'a> Column<'a> {
             day_of(text).is_some()
         } else {
             !self.is_measured()
+        }
+    }
+
+    /// Returns why the desk does not know this column's value in `row`.
+    pub(super) fn lack_in(self, row: Visible<'_>) -> Option<Lack> {
+        match self {
+            Self::Key | Self::Time => None,
+            Self::Field(field) => row.lack_of(field),
         }
     }
 

@@ -1,7 +1,11 @@
 //! Parses the filters of a list, and decides which rows belong to it.
+//!
+//! A filter on a value that the desk lacks neither holds nor fails, so such a row stays undecided
+//! unless another filter rules it out. A search looks only at what the list shows.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
@@ -11,6 +15,8 @@ use super::column::{Cell, Column, DAY_US, day_of};
 use super::language::Language;
 use super::search::Word;
 use crate::access::view::{View, Visible};
+use crate::api::Lack;
+use crate::mirror::row::Row;
 use crate::mirror::table::{KeyRange, Table};
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, whole_key};
@@ -28,11 +34,21 @@ enum Test<'a> {
     IsEmpty(bool),
 }
 
+/// Whether a row belongs to a list.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Included,
+    Excluded,
+    Undecided(Lack),
+}
+
 /// The conditions of a list.
 pub(super) struct Conditions<'a> {
     pub(super) range: KeyRange,
     pub(super) language: Language<'a>,
     pub(super) view: &'a View<'a>,
+    /// The prefixes whose rows the caller has asked to leave out. They do not overlap.
+    skipped_prefixes: BTreeSet<Bytes>,
     /// The filters that `range` does not stand for.
     filters: Vec<(Column<'a>, Test<'a>)>,
     words: Vec<Word>,
@@ -60,6 +76,7 @@ impl<'a> Conditions<'a> {
             words: Word::all_in(&selection.search, &language),
             language,
             view,
+            skipped_prefixes: BTreeSet::new(),
             filters: Vec::new(),
             terms: vec![&selection.search],
         };
@@ -81,9 +98,23 @@ impl<'a> Conditions<'a> {
         Ok(conditions)
     }
 
+    /// Leaves out the rows under these prefixes.
+    pub(super) fn skip(&mut self, prefixes: impl Iterator<Item = Bytes>) {
+        for prefix in BTreeSet::from_iter(prefixes) {
+            if !self.skips(&prefix) {
+                self.skipped_prefixes.insert(prefix);
+            }
+        }
+    }
+
+    pub(super) fn skips(&self, key: &Bytes) -> bool {
+        let nearest = self.skipped_prefixes.range::<Bytes, _>(..=key).next_back();
+        nearest.is_some_and(|prefix| key.starts_with(prefix))
+    }
+
     /// Returns whether every row in the range belongs to the list.
     pub(super) fn are_only_a_range(&self) -> bool {
-        self.filters.is_empty() && self.words.is_empty()
+        self.filters.is_empty() && self.words.is_empty() && self.skipped_prefixes.is_empty()
     }
 
     /// Returns a digest of all that decides which rows match, and their order by `column`.
@@ -94,6 +125,7 @@ impl<'a> Conditions<'a> {
             .map(|field| (&field.name, &field.kind, &field.choice_labels));
         let inputs = (
             &self.terms,
+            &self.skipped_prefixes,
             column.name(),
             Vec::from_iter(shown),
             self.language.fingerprint(),
@@ -101,15 +133,40 @@ impl<'a> Conditions<'a> {
         sha256(&[format!("{inputs:?}").as_bytes()])
     }
 
-    /// Returns whether a row in the range meets the other conditions.
-    pub(super) fn hold(&self, row: Visible<'_>) -> bool {
+    /// Decides whether a row in the range meets the other conditions.
+    pub(super) fn judge(&self, row: &Row) -> Verdict {
+        if self.skips(&row.key) {
+            return Verdict::Excluded;
+        }
+
+        let visible = self.view.of(row);
+        let mut lacks = Vec::new();
+        for (column, test) in &self.filters {
+            match column.lack_in(visible) {
+                Some(lack) => lacks.push(lack),
+                None if test.holds(*column, visible, &self.language) => {}
+                None => return Verdict::Excluded,
+            }
+        }
+
         let declared = &self.view.space().fields;
-        let mut filters = self.filters.iter();
-        filters.all(|(column, test)| test.holds(*column, row, &self.language))
-            && self
-                .words
-                .iter()
-                .all(|word| word.is_in(row, declared, &self.language))
+        let mut words = self.words.iter();
+        if !words.all(|word| word.is_in(visible, declared, &self.language)) {
+            return Verdict::Excluded;
+        }
+        match lacks.into_iter().min() {
+            None => Verdict::Included,
+            Some(_) if self.rule_out(row) => Verdict::Excluded,
+            Some(lack) => Verdict::Undecided(lack),
+        }
+    }
+
+    /// Returns whether a filter fails on the outline of `row`.
+    pub(super) fn rule_out(&self, row: &Row) -> bool {
+        self.filters.iter().any(|(column, test)| {
+            let outline = self.view.of(row).outline_with(column.name());
+            outline.is_some_and(|outline| !test.holds(*column, outline, &self.language))
+        })
     }
 }
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use super::Selection;
 use super::column::Column;
-use super::conditions::Conditions;
+use super::conditions::{Conditions, Verdict};
 use super::language::Language;
 use crate::access::view::View;
 use crate::mirror::row::Row;
 use crate::mirror::section::{Matches, SectionRows};
-use crate::totals::Totals;
+use crate::totals::{Lacks, Totals};
 
 /// The rows that meet the conditions of a list, sorted by `column` within each section.
 pub(super) struct Found<'a> {
@@ -38,16 +38,28 @@ impl<'a> Found<'a> {
         let scan = |rows: &[Arc<Row>]| {
             // The index keeps rows with equal cells in the order of their keys.
             let mut cells = Vec::new();
+            let mut undecided = Vec::new();
             let mut totals = Totals::of([], view.space());
             for (row, index) in rows.iter().zip(0..) {
-                if conditions.hold(view.of(row)) {
-                    cells.push((column.sort_cell(view.of(row), &conditions.language), index));
-                    totals.add(row, view.space());
+                match conditions.judge(row) {
+                    Verdict::Included => {
+                        cells.push((column.sort_cell(view.of(row), &conditions.language), index));
+                        totals.add(row, view.space());
+                    }
+                    Verdict::Undecided(lack) => {
+                        undecided.push((index, lack));
+                        totals.add_doubt(lack, Some(&row.key));
+                    }
+                    Verdict::Excluded => {}
                 }
             }
             cells.sort_unstable();
             let order = cells.into_iter().map(|(_, index)| index).collect();
-            Matches { order, totals }
+            Matches {
+                order,
+                undecided: undecided.into(),
+                totals,
+            }
         };
 
         let matches = sections.iter().map(|section| section.matches(list, scan));
@@ -102,28 +114,49 @@ impl<'a> Found<'a> {
         page.cloned().collect()
     }
 
-    /// Returns the totals for each value of `column`, with the largest group first.
-    pub(super) fn groups(&self, column: Column<'_>) -> Vec<Group> {
+    /// Returns the totals for each value of `column`, with the largest group first, and the reasons
+    /// why some rows are in none of them.
+    pub(super) fn groups(&self, column: Column<'_>) -> (Vec<Group>, Lacks) {
         let space = self.view.space();
         let mut groups = BTreeMap::new();
+        let mut ungrouped = Lacks::new();
         for (section, matches) in self.sections.iter().zip(&self.matches) {
             // A group is named as its first row spells the value, whatever the list's order.
-            let mut indexes = matches.order.clone();
+            let mut indexes = Vec::from_iter(matches.order.iter().map(|index| (*index, None)));
+            indexes.extend(
+                matches
+                    .undecided
+                    .iter()
+                    .map(|(index, lack)| (*index, Some(*lack))),
+            );
             indexes.sort_unstable();
 
-            for index in indexes {
+            for (index, doubt) in indexes {
                 let row = &section.rows[usize::from(index)];
-                let visible = self.view.of(row);
+                let mut visible = self.view.of(row);
+                if let Some(lack) = column.lack_in(visible) {
+                    let Some(outline) = visible.outline_with(column.name()) else {
+                        ungrouped
+                            .entry(lack)
+                            .or_insert_with(|| Some(row.key.clone()));
+                        continue;
+                    };
+                    visible = outline;
+                }
+
                 let (_, totals) = groups.entry(column.cell(visible)).or_insert_with(|| {
                     let value = column.text(visible).map(Cow::into_owned);
                     (value, Totals::of([], space))
                 });
-                totals.add(row, space);
+                match doubt {
+                    Some(lack) => totals.add_doubt(lack, Some(&row.key)),
+                    None => totals.add(row, space),
+                }
             }
         }
 
         let mut groups = Vec::from_iter(groups.into_values());
-        groups.sort_by_key(|(_, totals)| Reverse(totals.count));
-        groups
+        groups.sort_by_key(|(_, totals)| Reverse(totals.known_count));
+        (groups, ungrouped)
     }
 }

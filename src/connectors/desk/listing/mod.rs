@@ -3,30 +3,40 @@
 //! Comparisons with `_key` select a range of the table. If nothing else is asked for, a page takes
 //! only its own rows and the table's totals. Any other list filters and sorts each section of the
 //! table, unless that section remembers the result, and then merges the sections.
+//!
+//! Invariants:
+//! - Every list and workbook takes its rows from `select`, together with what they lack. Only a
+//!   caller who has asked for a partial answer gets one. Enforced by `Listed`.
 
 mod column;
 mod conditions;
 mod found;
+mod gaps;
 mod language;
 mod search;
 #[cfg(test)]
 mod tests;
 mod workbook;
 
-use std::sync::Arc;
+use std::sync::{Arc, RwLockReadGuard};
 
 use icu_locale_core::Locale;
 
 use self::column::Column;
 use self::conditions::Conditions;
-use self::found::Found;
+use self::found::{Found, Group};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
-use crate::api;
+use crate::access::view::View;
+use crate::api::{self, Gap, Lack};
 use crate::desk::Desk;
+use crate::mirror::copy::LocalCopy;
+use crate::mirror::current::Current;
+use crate::mirror::row::Row;
 use crate::mirror::table::Table;
 use crate::problem::{Code, Problem};
-use crate::spaces::short_key;
+use crate::spaces::overlap;
+use crate::totals::{Lacks, Totals};
 
 pub(crate) const ROWS_DEFAULT: usize = 100;
 const ROWS_MAX: usize = 1000;
@@ -35,9 +45,12 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 const GROUPS_MAX: usize = 200;
 
 /// The parameters of a list, as `http::parameters` describes them.
+#[derive(Default)]
 pub(crate) struct Selection {
     pub(crate) filters: Vec<String>,
     pub(crate) search: String,
+    /// Whether the records that a closing has frozen are left out.
+    pub(crate) is_only_open: bool,
     pub(crate) sort: String,
     pub(crate) group_by: Option<String>,
     /// The locale of the person who reads the list.
@@ -46,92 +59,215 @@ pub(crate) struct Selection {
     pub(crate) limit: usize,
 }
 
+/// The copy from which a list is made.
+struct Source<'a> {
+    copy: RwLockReadGuard<'a, LocalCopy>,
+    /// Why it may be out of date.
+    gap: Option<Gap>,
+}
+
+/// The result of a selection.
+struct Listed {
+    rows: Vec<Arc<Row>>,
+    totals: Totals,
+    groups: Vec<Group>,
+    /// Why rows may be old or missing.
+    gaps: Vec<Gap>,
+    /// Why some rows are in no group.
+    group_gaps: Vec<Gap>,
+    /// The first transaction that the rows may lack.
+    sequence: u64,
+}
+
 impl Desk {
     pub(crate) fn list(
         &self,
         caller: &Caller,
+        current: Current,
         space: &str,
         selection: &Selection,
     ) -> Result<api::Records, Problem> {
-        let copy = self.mirror.read();
-        let book = Arc::clone(&copy.book);
+        let source = self.current_source(current, space)?;
+        let book = Arc::clone(&source.copy.book);
         let view = &caller.view(Right::Read, &book, space)?;
+        let mut listed = select_page(source, view, selection)?;
 
-        if selection.limit > ROWS_MAX {
-            return Err(Code::Invalid.because(format!("a list can have at most {ROWS_MAX} rows")));
+        listed.gaps.retain(Gap::is_avoidable);
+        listed.gaps.append(&mut listed.group_gaps);
+        gaps::refuse(&listed.gaps, "partial-records")?;
+
+        let totals = listed.totals.show(view);
+        let mut left_out = listed.totals.show_partly(view);
+        left_out.retain(|name, _| !totals.contains_key(name));
+        let blockers = left_out
+            .iter()
+            .filter_map(|(name, sum)| Some((name.clone(), sum.key.clone()?)));
+
+        let groups = listed.groups.iter().take(GROUPS_MAX);
+        let groups = groups.map(|(value, totals)| api::Group {
+            value: value.clone(),
+            count: totals.count(),
+            totals: totals.show(view),
+        });
+        Ok(api::Records {
+            records: self.show_page(&listed.rows, view),
+            count: listed.totals.count(),
+            is_complete: true,
+            totals,
+            totals_left_out: left_out.keys().cloned().collect(),
+            totals_blocked_by: blockers.collect(),
+            groups: groups.collect(),
+            groups_count: listed.groups.len(),
+            cursor: self.cursor(listed.sequence),
+        })
+    }
+
+    pub(crate) fn partial_list(
+        &self,
+        caller: &Caller,
+        current: Result<Current, Problem>,
+        space: &str,
+        selection: &Selection,
+    ) -> Result<api::PartialRecords, Problem> {
+        let source = self.any_source(current, space);
+        let book = Arc::clone(&source.copy.book);
+        let view = &caller.view(Right::Read, &book, space)?;
+        let listed = select_page(source, view, selection)?;
+
+        let groups = listed.groups.iter().take(GROUPS_MAX);
+        let groups = groups.map(|(value, totals)| api::PartialGroup {
+            value: value.clone(),
+            known_count: totals.known_count,
+            known_totals: totals.show_partly(view),
+        });
+        Ok(api::PartialRecords {
+            known_records: self.show_page(&listed.rows, view),
+            known_count: listed.totals.known_count,
+            known_totals: listed.totals.show_partly(view),
+            known_groups: groups.collect(),
+            known_groups_count: listed.groups.len(),
+            cursor: self.cursor(listed.sequence),
+            gaps: [listed.gaps, listed.group_gaps].concat(),
+        })
+    }
+
+    /// Returns whether a row is known to belong to `selection`.
+    pub(crate) fn finds_any(
+        &self,
+        current: Current,
+        view: &View<'_>,
+        selection: &Selection,
+    ) -> Result<bool, Problem> {
+        let source = self.current_source(current, &view.space().name)?;
+        let listed = select(source, view, selection);
+        Ok(listed.is_ok_and(|listed| listed.totals.known_count > 0))
+    }
+
+    fn current_source(&self, current: Current, space: &str) -> Result<Source<'_>, Problem> {
+        let copy = self.mirror.read_current(current, &[space])?;
+        Ok(Source { copy, gap: None })
+    }
+
+    fn any_source(&self, current: Result<Current, Problem>, space: &str) -> Source<'_> {
+        match current.and_then(|current| self.current_source(current, space)) {
+            Ok(source) => source,
+            Err(problem) => Source {
+                copy: self.mirror.last_known(),
+                gap: Some(Gap::new(Lack::NotCurrent, problem.message)),
+            },
         }
+    }
 
-        let empty = Table::default();
-        let table = copy.tables.get(space).unwrap_or(&empty);
-        let is_complete = table.is_complete();
-        let cursor = self.cursor(copy.cursor_for(space, 0));
-        let closed = table.closed_prefixes().into_iter();
-        let closed_prefixes = Vec::from_iter(closed.map(|key| short_key(view.space(), key)));
-
-        let conditions = Conditions::of(selection, &book, view, table)?;
-        let is_range = conditions.are_only_a_range()
-            && selection.locale.is_none()
-            && selection.group_by.is_none()
-            && matches!(selection.sort.as_str(), "" | "_key")
-            && table.has_plain_keys();
-
-        let rows;
-        let totals;
-        let mut groups = Vec::new();
-        if is_range {
-            let in_range = table.rows(conditions.range.clone());
-            rows = Vec::from_iter(
-                in_range
-                    .skip(selection.offset)
-                    .take(selection.limit)
-                    .cloned(),
-            );
-            totals = table.totals(&conditions.range, view.space());
-            drop(copy);
-        } else {
-            // A long search must not hold up the task that keeps the copy current.
-            let sections = table.sections(&conditions.range);
-            drop(copy);
-
-            let column = Column::of_order(&selection.sort, view)?;
-            let found = Found::in_sections(sections, conditions, column);
-            rows = found.page(selection);
-            totals = found.totals();
-            if let Some(name) = &selection.group_by {
-                groups = found.groups(Column::named(name, view)?);
-            }
-        }
-
+    fn show_page(&self, rows: &[Arc<Row>], view: &View<'_>) -> Vec<api::Record> {
         let mut records = Vec::new();
         let mut bytes = 0;
-        for row in &rows {
+        for row in rows {
             if bytes > PAGE_BYTES_MAX {
                 break;
             }
             bytes += row.bytes();
             records.push(self.show_row(view.of(row)));
         }
-
-        let groups_count = groups.len();
-        let shown = groups
-            .into_iter()
-            .take(GROUPS_MAX)
-            .map(|(value, totals)| api::Group {
-                value,
-                count: totals.count,
-                totals: totals.show(view),
-            });
-        Ok(api::Records {
-            records,
-            count: totals.count,
-            is_complete,
-            closed_prefixes,
-            totals: totals.show(view),
-            totals_left_out: totals.left_out(view),
-            totals_blocked_by: totals.blocked_by(view),
-            groups: shown.collect(),
-            groups_count,
-            cursor,
-        })
+        records
     }
+}
+
+fn select_page(
+    source: Source<'_>,
+    view: &View<'_>,
+    selection: &Selection,
+) -> Result<Listed, Problem> {
+    if selection.limit > ROWS_MAX {
+        return Err(Code::Invalid.because(format!("a list can have at most {ROWS_MAX} rows")));
+    }
+    select(source, view, selection)
+}
+
+fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<Listed, Problem> {
+    let Source { copy, gap } = source;
+    let book = Arc::clone(&copy.book);
+    let space = view.space();
+    let empty = Table::default();
+    let table = copy.tables.get(&space.name).unwrap_or(&empty);
+    let sequence = copy.cursor_for(&space.name, 0);
+
+    let mut conditions = Conditions::of(selection, &book, view, table)?;
+    if selection.is_only_open {
+        let closed = copy.frozen_prefixes().iter().chain(table.closed_prefixes());
+        conditions.skip(closed.filter_map(|prefix| overlap(space, prefix)));
+    }
+    let mut gaps = Vec::from_iter(gap);
+    gaps.extend(gaps::of_table(table, &conditions));
+
+    let is_range = conditions.are_only_a_range()
+        && selection.locale.is_none()
+        && selection.group_by.is_none()
+        && matches!(selection.sort.as_str(), "" | "_key")
+        && table.has_plain_keys();
+
+    let rows;
+    let mut totals;
+    let mut groups = Vec::new();
+    let mut ungrouped = Lacks::new();
+    if is_range {
+        let in_range = table.rows(conditions.range.clone()).skip(selection.offset);
+        rows = Vec::from_iter(in_range.take(selection.limit).cloned());
+        totals = table.totals(&conditions.range, space);
+        drop(copy);
+    } else {
+        // A long search must not hold up the task that keeps the copy current.
+        let sections = table.sections(&conditions.range);
+        drop(copy);
+
+        let column = Column::of_order(&selection.sort, view)?;
+        let found = Found::in_sections(sections, conditions, column);
+        rows = found.page(selection);
+        totals = found.totals();
+        if let Some(name) = &selection.group_by {
+            (groups, ungrouped) = found.groups(Column::named(name, view)?);
+        }
+    }
+
+    // A record that the desk lacks, or cannot place, may belong to any group.
+    for (_, group) in &mut groups {
+        for gap in &gaps {
+            group.add_doubt(gap.reason, None);
+        }
+        for (lack, key) in &ungrouped {
+            group.add_doubt(*lack, key.as_ref());
+        }
+    }
+    for gap in &gaps {
+        totals.add_doubt(gap.reason, None);
+    }
+
+    gaps.extend(gaps::of_rows(&totals.doubts, space));
+    Ok(Listed {
+        rows,
+        totals,
+        groups,
+        gaps,
+        group_gaps: gaps::of_rows(&ungrouped, space),
+        sequence,
+    })
 }

@@ -8,13 +8,12 @@ use consortium_client::entries::{Hidden, HiddenField};
 use consortium_rulebook::Rulebook;
 
 use super::column::time_of;
+use super::conditions::Verdict;
 use super::*;
-use crate::access::view::View;
 use crate::json::Json;
-use crate::mirror::row::{Body, Row};
+use crate::mirror::row::Body;
 use crate::mirror::section::Matches;
-use crate::spaces::Book;
-use crate::totals::Totals;
+use crate::spaces::{Book, short_key};
 
 const RULEBOOK: &str = r#"
 [spaces.bills]
@@ -36,12 +35,10 @@ fn whole(book: &Book) -> View<'_> {
 fn select(filters: &str, sort: &str, offset: usize, limit: usize) -> Selection {
     Selection {
         filters: filters.split_whitespace().map(Into::into).collect(),
-        search: String::new(),
         sort: sort.into(),
-        group_by: None,
-        locale: None,
         offset,
         limit,
+        ..Selection::default()
     }
 }
 
@@ -84,30 +81,63 @@ fn a_filter_compares_only_with_a_value_of_its_fields_type() {
     }
 }
 
-#[test]
-fn a_sum_is_left_out_if_it_would_lack_one_of_the_companys_own_values() {
+/// Returns the rulebook with a private amount, and a table in which only bill 1 has a readable one.
+fn beside(other: Row) -> (Book, Table) {
     let text = format!("{RULEBOOK}net = {{ type = 'integer', readers = ['alice'] }}");
     let book = Book::new(Rulebook::parse(&text).unwrap(), text.into());
-    let view = &whole(&book);
-    let readable = Row::with_fields(Json::parse(br#"{"net":5}"#).unwrap());
+    let fields = Json::parse(br#"{"status":"due","net":5}"#).unwrap();
 
-    for (reason, expected) in [
-        (Hidden::NotParty, Some("10")),
-        (Hidden::Forgotten, Some("10")),
-        (Hidden::NoKey, None),
-        (Hidden::Unavailable, None),
-        (Hidden::Unreadable, None),
+    let mut table = Table::default();
+    for row in [Row::new("bills/1".into(), Body::Fields(fields)), other] {
+        table.insert(Arc::new(row), usize::MAX);
+    }
+    (book, table)
+}
+
+#[test]
+fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
+    let paid = r#"{"status":"paid"}"#;
+    let hiding = |reason| {
+        let fields = Json::parse(paid.as_bytes()).unwrap();
+        let mut row = Row::new("bills/7".into(), Body::Fields(fields));
+        row.hidden_fields.push(HiddenField::new("net", reason));
+        row
+    };
+
+    for (other, lack) in [
+        (hiding(Hidden::NotParty), Lack::Private),
+        (hiding(Hidden::Forgotten), Lack::Erased),
+        (hiding(Hidden::NoKey), Lack::Unavailable),
+        (hiding(Hidden::Unavailable), Lack::Unavailable),
+        (Row::in_breach("bills/7", paid), Lack::Breach),
     ] {
-        let mut other = Row::with_fields(Json::parse(b"{}").unwrap());
-        other.hidden_fields.push(HiddenField::new("net", reason));
-        other.key = "bills/7".into();
-        let mut totals = Totals::of([&readable], view.space());
-        totals.merge(&Totals::of([&other, &readable], view.space()));
+        let (book, table) = beside(other);
+        let view = &whole(&book);
+        for (filters, count, known_count, sum) in [
+            ("", Some(2), 2, None),
+            ("net:empty", None, 0, None),
+            ("net:ne:9", None, 1, None),
+            ("net:gt:1 status:eq:due", Some(1), 1, Some("5")),
+        ] {
+            let selection = select(filters, "", 0, 9);
+            let totals = find(&table, &selection, &book, view).totals();
+            let shown = totals.show(view).remove("net");
+            let figures = (totals.count(), totals.known_count, shown.as_deref());
+            assert_eq!(figures, (count, known_count, sum), "{lack:?} {filters}");
+        }
 
-        let blocker = totals.blocked_by(view).remove("net");
-        assert_eq!(blocker.as_deref(), expected.is_none().then_some("7"));
-        let sums = totals.show(view);
-        assert_eq!(sums.get("net").map(String::as_str), expected, "{reason}");
+        let all = select("", "", 0, 9);
+        let found = find(&table, &all, &book, view);
+        let (groups, ungrouped) = found.groups(Column::named("status", view).unwrap());
+        assert!(ungrouped.is_empty());
+        assert_eq!(groups[0].1.show(view)["net"], "5");
+        let partial = &groups[1].1.show_partly(view)["net"];
+        assert_eq!((&partial.known, partial.lacks), (&None, Some(lack)));
+        assert_eq!(partial.key.as_deref(), Some("7"));
+
+        let (groups, ungrouped) = found.groups(Column::named("net", view).unwrap());
+        assert_eq!(groups.len(), 1);
+        assert!(ungrouped.contains_key(&lack));
     }
 }
 
@@ -169,7 +199,7 @@ fn a_further_page_examines_only_the_sections_that_have_changed() {
             .into_iter()
             .map(|row| row.key.clone());
         assert!(keys.eq(expected.iter().skip(offset).take(150).copied().map(key)));
-        assert_eq!(found.totals().count, expected.len());
+        assert_eq!(found.totals().known_count, expected.len());
 
         let mut count = 0;
         for (section, matches) in found.sections.iter().zip(&found.matches) {
@@ -199,8 +229,11 @@ fn a_further_page_examines_only_the_sections_that_have_changed() {
         search: "due".into(),
         ..select("", "", 0, 1)
     };
-    assert_eq!(find(&table, &search, &book, view).totals().count, due.len());
-    assert_eq!(find(&table, &search, &book, narrow).totals().count, 0);
+    assert_eq!(
+        find(&table, &search, &book, view).totals().known_count,
+        due.len()
+    );
+    assert_eq!(find(&table, &search, &book, narrow).totals().known_count, 0);
 }
 
 #[test]
@@ -224,7 +257,11 @@ fn a_filter_finds_old_times_whole_days_and_other_spellings() {
     ] {
         let selection = select(filter, "", 0, 1);
         let conditions = Conditions::of(&selection, &book, view, &Table::default()).unwrap();
-        assert_eq!(conditions.hold(view.of(&row)), holds, "{filter}");
+        assert_eq!(
+            conditions.judge(&row) == Verdict::Included,
+            holds,
+            "{filter}"
+        );
     }
     assert_eq!(time_of("1969-12-31T23:59:59Z"), Some(-1_000_000));
 }
@@ -313,13 +350,19 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
     }
 
     let all = select("", "", 0, 9);
-    let groups = find(&table, &all, &book, view).groups(Column::named("town", view).unwrap());
-    assert!(groups.iter().map(|(_, totals)| totals.count).eq([2, 1]));
+    let (groups, _) = find(&table, &all, &book, view).groups(Column::named("town", view).unwrap());
+    assert!(
+        groups
+            .iter()
+            .map(|(_, totals)| totals.known_count)
+            .eq([2, 1])
+    );
 }
 
 fn export(book: &Book, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
     let rows = Vec::from_iter(table.rows(Default::default()).cloned());
-    let file = workbook::write(book, view, &[], &rows, &["2026/".into()]).unwrap();
+    let gaps = [Gap::new(Lack::Closed, "2026 is closed".into())];
+    let file = workbook::write(book, view, &Vec::from_iter(view.fields()), &rows, &gaps).unwrap();
     let sheets = Xlsx::new(Cursor::new(file)).unwrap().worksheets();
     let cells = sheets
         .iter()
@@ -347,11 +390,12 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
     ]);
     let mut doubtful = Row::clone(table.get(b"bills/2").unwrap());
     doubtful.hidden_fields = vec![HiddenField::new("net", Hidden::Forgotten)];
-    doubtful.breach = Some("too much".into());
-    table.insert(Arc::new(doubtful), usize::MAX);
+    for row in [doubtful, Row::in_breach("bills/4", r#"{"town":"Ystad"}"#)] {
+        table.insert(Arc::new(row), usize::MAX);
+    }
 
     let sheets = export(&book, &table, &whole(&book));
-    let [bills, items, closed] = &sheets[..] else {
+    let [gaps, bills, items] = &sheets[..] else {
         panic!("there are {} sheets", sheets.len());
     };
     assert_eq!(
@@ -368,10 +412,11 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
         ["<r>&</r>", "12345678901234567.5", "1899-01-01"]
     );
     assert_eq!(bills[3][3], "(erased)");
-    assert_eq!(bills[3][5], "too much");
+    assert_eq!(bills[5][2], "(in breach)");
+    assert_eq!(bills[5][5], "the sum is too high");
     assert!(bills[4][2].to_string().ends_with("(cut off)"));
     assert_eq!(items[1], ["2", "1e3", "a.pdf"]);
-    assert_eq!(closed[1], ["2026/"]);
+    assert_eq!(gaps[1], ["2026 is closed"]);
 
     let grant = toml::from_str("read = ['*']\nhide = ['bills.net', 'bills.items']").unwrap();
     let narrow = export(
@@ -380,5 +425,5 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
         &View::new(&grant, Right::Read, &book, "bills").unwrap(),
     );
     assert_eq!(narrow.len(), 2);
-    assert_eq!(narrow[0][0], ["Key", "Payee", "Town", "Day"]);
+    assert_eq!(narrow[1][0], ["Key", "Payee", "Town", "Day", "Warning"]);
 }

@@ -6,24 +6,23 @@
 
 use std::sync::Arc;
 
-use consortium_client::entries::Hidden;
 use consortium_rulebook::{Field, Form, Kind};
 use rust_xlsxwriter::{ExcelDateTime, Format, Workbook, Worksheet, XlsxError};
 
-use super::Selection;
 use super::column::{Column, DAY_US, day_of, text_of_value, time_of};
-use super::conditions::Conditions;
-use super::found::Found;
+use super::{Selection, Source, gaps, select};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::access::view::{View, Visible};
-use crate::api::RecordState;
+use crate::api::{Gap, Lack, RecordState};
 use crate::decimal::Decimal;
 use crate::desk::Desk;
 use crate::json::Json;
+use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, short_key, text_of};
+use crate::spaces::{Book, text_of};
+use crate::totals::Lacks;
 
 /// These two limits bound the memory of an export, which is built as a whole.
 const CELLS_MAX: usize = 1_000_000;
@@ -55,39 +54,64 @@ impl Desk {
     pub(crate) fn workbook(
         &self,
         caller: &Caller,
+        current: Current,
         space: &str,
-        mut selection: Selection,
+        selection: Selection,
         columns: &[String],
     ) -> Result<Vec<u8>, Problem> {
-        let copy = self.mirror.read();
-        let book = Arc::clone(&copy.book);
-        let view = &caller.view(Right::Read, &book, space)?;
-        let Some(table) = copy.tables.get(space).filter(|table| table.is_complete()) else {
-            let message = format!("the desk has not loaded all records of '{space}'");
-            return Err(Code::Unavailable.because(message));
-        };
+        let source = self.current_source(current, space)?;
+        let refuse = |gaps: &[Gap]| gaps::refuse(gaps, "partial-workbook");
+        export(source, caller, space, selection, columns, refuse)
+    }
 
-        // With its headings, a list of this length already has too many cells.
-        selection.limit = CELLS_MAX;
-        let conditions = Conditions::of(&selection, &book, view, table)?;
-        let sections = table.sections(&conditions.range);
-        let closed = table.closed_prefixes().into_iter();
-        let closed = Vec::from_iter(closed.map(|key| short_key(view.space(), key)));
-        drop(copy);
-
-        let order = Column::of_order(&selection.sort, view)?;
-        let rows = Found::in_sections(sections, conditions, order).page(&selection);
-        write(&book, view, columns, &rows, &closed)
+    /// Like [`Desk::workbook`], but the first sheet says what the others lack.
+    pub(crate) fn partial_workbook(
+        &self,
+        caller: &Caller,
+        current: Result<Current, Problem>,
+        space: &str,
+        selection: Selection,
+        columns: &[String],
+    ) -> Result<Vec<u8>, Problem> {
+        let source = self.any_source(current, space);
+        export(source, caller, space, selection, columns, |_| Ok(()))
     }
 }
 
-pub(super) fn write(
-    book: &Book,
-    view: &View<'_>,
+fn export(
+    source: Source<'_>,
+    caller: &Caller,
+    space: &str,
+    mut selection: Selection,
     columns: &[String],
-    rows: &[Arc<Row>],
-    closed_prefixes: &[String],
+    admit: impl Fn(&[Gap]) -> Result<(), Problem>,
 ) -> Result<Vec<u8>, Problem> {
+    let book = Arc::clone(&source.copy.book);
+    let view = &caller.view(Right::Read, &book, space)?;
+    let fields = fields_named(columns, view)?;
+
+    // With its headings, a list of this length already has too many cells.
+    selection.limit = CELLS_MAX;
+    let mut listed = select(source, view, &selection)?;
+
+    let mut lacks = Lacks::new();
+    for row in &listed.rows {
+        let of_fields = fields.iter().filter_map(|field| row.lack_of(&field.name));
+        for lack in of_fields.chain(row.lack()) {
+            lacks.entry(lack).or_insert_with(|| Some(row.key.clone()));
+        }
+    }
+    listed.gaps.extend(gaps::of_rows(&lacks, view.space()));
+
+    admit(&listed.gaps)?;
+    write(&book, view, &fields, &listed.rows, &listed.gaps)
+}
+
+fn fields_named<'b>(columns: &[String], view: &View<'b>) -> Result<Vec<&'b Field>, Problem> {
+    if columns.is_empty() {
+        return Ok(view.fields().collect());
+    }
+
     let mut fields = Vec::new();
     for name in columns {
         if let Column::Field(field) = Column::named(name, view)?
@@ -96,10 +120,16 @@ pub(super) fn write(
             fields.push(field);
         }
     }
-    if columns.is_empty() {
-        fields.extend(view.fields());
-    }
+    Ok(fields)
+}
 
+pub(super) fn write(
+    book: &Book,
+    view: &View<'_>,
+    fields: &[&Field],
+    rows: &[Arc<Row>],
+    gaps: &[Gap],
+) -> Result<Vec<u8>, Problem> {
     let rows = Vec::from_iter(rows.iter().map(|row| view.of(row)));
     let mut writer = Writer {
         book,
@@ -110,7 +140,15 @@ pub(super) fn write(
         cells_count: 0,
         text_bytes: 0,
     };
-    writer.write_records(&rows, &fields)?;
+    if !gaps.is_empty() {
+        writer.write_heading("This workbook is incomplete, so its sums can be wrong")?;
+        for gap in gaps {
+            writer.begin_row(&gap.message)?;
+        }
+        writer.end_sheet("Incomplete")?;
+    }
+
+    writer.write_records(&rows, fields)?;
     writer.end_sheet(&view.space().title())?;
 
     for field in fields {
@@ -120,13 +158,6 @@ pub(super) fn write(
         }
     }
 
-    if !closed_prefixes.is_empty() {
-        writer.write_heading("Keys that begin as follows are closed, and were left out")?;
-        for prefix in closed_prefixes {
-            writer.begin_row(prefix)?;
-        }
-        writer.end_sheet("Closed")?;
-    }
     Ok(writer.workbook.save_to_buffer()?)
 }
 
@@ -276,20 +307,22 @@ fn heading_of(field: &Field) -> String {
     }
 }
 
-/// Returns the text for a private value that the desk lacks, which must not look like no value.
+/// Returns the text for a value that the desk lacks, which must not look like no value.
 fn placeholder_for(row: Visible<'_>, field: &Field) -> Option<&'static str> {
-    let hidden = row
-        .unreadable_fields()
-        .find(|hidden| hidden.name == field.name)?;
-    if hidden.reason == Hidden::Forgotten {
-        return Some("(erased)");
-    }
-    Some("(private)")
+    Some(match row.lack_of(field)? {
+        Lack::Erased => "(erased)",
+        Lack::Private => "(private)",
+        Lack::Breach => "(in breach)",
+        Lack::NotCurrent | Lack::Closed | Lack::Memory | Lack::Unavailable | Lack::NotANumber => {
+            "(not available)"
+        }
+    })
 }
 
 fn warning_about(row: Visible<'_>) -> Option<&str> {
     match row.state() {
-        RecordState::Present => row.breach().map(String::as_str),
+        _ if let Some(breach) = row.breach() => Some(breach),
+        RecordState::Present => None,
         RecordState::Forgotten => Some("the record has been erased"),
         RecordState::Absent
         | RecordState::Unreadable

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use consortium_crypto::sha256;
 use lettre::Message;
-use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::message::Letter;
@@ -99,22 +98,17 @@ impl Mailer<'_> {
         }
 
         // The inboxes are read even during an outage, because an item can leave and return.
-        let mut ids = BTreeSet::new();
         let mut refused = 0;
         for (_, subscription) in self.desk.files.all::<Subscription>(SUBSCRIPTIONS)? {
-            ids.insert(subscription.history_id());
             match self.notify(&subscription).await {
                 Ok(history) => refused += u64::from(history.refusal.is_some()),
+                Err(problem) if problem.code == Code::NotCurrent => return Err(problem),
                 Err(problem) => outcome = Err(problem),
             }
         }
         self.health.readings().mail_refused = refused;
 
-        for (id, _) in self.desk.store.all::<IgnoredAny>(Shelf::Mail)? {
-            if !ids.contains(&id) {
-                self.desk.store.remove(Shelf::Mail, &id).await?;
-            }
-        }
+        self.desk.remove_unused_histories().await?;
         outcome
     }
 
@@ -152,9 +146,10 @@ impl Mailer<'_> {
             return Err(Code::Unavailable.because("the desk cannot write to its disk"));
         }
 
+        let current = desk.current().await?;
         let start = Instant::now();
         let reader = caller.clone();
-        let inbox = desk.on_thread(async move |desk| desk.inbox(&reader).await);
+        let inbox = desk.on_thread(async move |desk| desk.inbox(&reader, current).await);
         let inbox = inbox.await?;
         self.reading_time += start.elapsed();
         let waiting = waiting_in(&inbox);
@@ -164,8 +159,7 @@ impl Mailer<'_> {
         let mut history = saved.clone();
         let mut present = BTreeSet::from_iter(inbox.items.iter().map(|item| item.id));
         present.extend(waiting.iter().map(|item| item.id));
-        let lacks_items = inbox.items_left_out > 0 || !inbox.problems.is_empty();
-        let is_complete = inbox.is_complete && !lacks_items;
+        let is_complete = inbox.items_left_out == 0 && inbox.problems.is_empty();
         history.retain(&present, is_complete);
         for item in &inbox.items {
             let written = item.since.as_deref().unwrap_or_default();

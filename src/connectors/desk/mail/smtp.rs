@@ -26,9 +26,10 @@ pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
 /// the time that RFC 5321 allows.
 const ACCEPT_TIME_MAX: Duration = Duration::from_mins(10);
 const QUIT_TIME_MAX: Duration = Duration::from_secs(2);
-/// The enhanced status codes for an unknown, a disabled and a full mailbox (RFC 3463), which
-/// `lettre` leaves in the text.
-const MAILBOX_CODES: [&str; 4] = ["): 5.1.1", "): 5.2.1 ", "): 5.2.2 ", "): 4.2.2 "];
+/// The enhanced status codes for an unknown recipient, and for a disabled or full mailbox
+/// (RFC 3463). `lettre` leaves them in the text.
+const UNKNOWN_RECIPIENT_CODE: &str = "): 5.1.1";
+const MAILBOX_CODES: [&str; 3] = ["): 5.2.1 ", "): 5.2.2 ", "): 4.2.2 "];
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -85,38 +86,31 @@ impl<'a> Server<'a> {
         };
 
         // The library itself refuses an address whose letters the server does not support.
-        let reason = error.to_string();
-        if error.is_client() {
-            return Err(Refusal::Address(reason));
+        let recipient = &envelope.to()[0];
+        if error.is_client() && !recipient.to_string().is_ascii() {
+            return Err(Refusal::Address(error.to_string()));
         }
 
         // The error may answer any command, and even a full mailbox can be the sender's.
-        let probe = Box::pin(self.refuses_only(&envelope.to()[0]));
-        match timeout(RESPONSE_TIME_MAX, probe).await {
-            Ok(Ok(true)) => Err(Refusal::Address(reason)),
-            Ok(_) | Err(_) => Err(Refusal::Server(format!("{}: {reason}", self.address))),
+        match timeout(RESPONSE_TIME_MAX, Box::pin(self.objection_to(recipient))).await {
+            Ok(Ok(Some(reason))) => Err(Refusal::Address(reason)),
+            Ok(_) | Err(_) => Err(Refusal::Server(format!("{}: {error}", self.address))),
         }
     }
 
-    /// Returns whether the server's response to RCPT blames `address`. Nothing is sent.
+    /// Returns the server's response to RCPT, if that blames `address`. Nothing is sent.
     ///
-    /// Servers use the same codes for a wrong address and for a refusal to relay, so it also tries
-    /// the postmaster, whom every domain must have (RFC 5321).
-    async fn refuses_only(&self, address: &Address) -> Result<bool, Failure> {
+    /// Servers use the same codes for a wrong address and for a fault of the sender, so it also
+    /// tries the postmaster, whom every domain must have (RFC 5321).
+    async fn objection_to(&self, address: &Address) -> Result<Option<String>, Failure> {
         let postmaster = Address::new("postmaster", address.domain())?;
-        let sender = self.config.from.email.clone();
-        let mut smtp = self.sign_in().await?;
-        smtp.command(Mail::new(Some(sender), Vec::new())).await?;
+        let mut connection = Connection(self.sign_in().await?);
+        let sender = &self.config.from.email;
+        let other = connection.refusal_of(sender, &postmaster).await?;
+        let own = connection.refusal_of(sender, address).await?;
+        connection.close().await;
 
-        let other = smtp.command(Rcpt::new(postmaster, Vec::new())).await;
-        let own = smtp.command(Rcpt::new(address.clone(), Vec::new())).await;
-        Connection(smtp).close().await;
-
-        let Err(refusal) = own else {
-            return Ok(false);
-        };
-        let reason = refusal.to_string();
-        Ok(other.is_ok() || MAILBOX_CODES.iter().any(|code| reason.contains(code)))
+        Ok(own.filter(|own| is_about_recipient(own, other.as_deref())))
     }
 
     async fn sign_in(&self) -> Result<AsyncSmtpConnection, Failure> {
@@ -164,7 +158,33 @@ impl<'a> Server<'a> {
     }
 }
 
+/// Returns whether the refusal of a recipient says something that is not true of the postmaster.
+fn is_about_recipient(refusal: &str, of_postmaster: Option<&str>) -> bool {
+    let Some(other) = of_postmaster else {
+        return true;
+    };
+    let is_own = |code: &&str| refusal.contains(code) && !other.contains(code);
+    refusal.contains(UNKNOWN_RECIPIENT_CODE) || MAILBOX_CODES.iter().any(is_own)
+}
+
 impl Connection {
+    /// Returns the server's refusal of `recipient`. Each try is a transaction of its own, because a
+    /// server can limit the recipients of one.
+    async fn refusal_of(
+        &mut self,
+        sender: &Address,
+        recipient: &Address,
+    ) -> Result<Option<String>, Failure> {
+        let smtp = &mut self.0;
+        smtp.command(Mail::new(Some(sender.clone()), Vec::new()))
+            .await?;
+        let response = smtp.command(Rcpt::new(recipient.clone(), Vec::new())).await;
+
+        // This fails if the server has hung up, which says nothing about the recipient.
+        smtp.command(Rset).await?;
+        Ok(response.err().map(|error| error.to_string()))
+    }
+
     pub(super) async fn close(mut self) {
         timeout(QUIT_TIME_MAX, self.0.abort()).await.ok();
     }
@@ -176,5 +196,27 @@ impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Stream for T {}
 impl AsyncTokioStream for Box<dyn Stream> {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recipient_is_blamed_only_for_what_is_not_also_said_of_the_postmaster() {
+        let full = "permanent error (554): 5.2.2 mailbox full";
+        let unknown = "permanent error (550): 5.1.1 no such user";
+        let relay = "permanent error (550): 5.7.1 relaying denied";
+        for (refusal, of_postmaster, is_blamed) in [
+            (relay, None, true),
+            (relay, Some(relay), false),
+            (unknown, Some(unknown), true),
+            (full, Some(unknown), true),
+            (full, Some(full), false),
+        ] {
+            let verdict = is_about_recipient(refusal, of_postmaster);
+            assert_eq!(verdict, is_blamed, "{refusal} beside {of_postmaster:?}");
+        }
     }
 }

@@ -1,10 +1,12 @@
 //! Reads and changes a person's settings for email.
 
 use consortium_crypto::sha256;
+use serde::de::IgnoredAny;
 
 use super::schedule::History;
 use super::settings::Subscription;
 use crate::access::caller::Caller;
+use crate::access::files::SUBSCRIPTIONS;
 use crate::api::{EmailChoice, EmailSettings};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
@@ -33,6 +35,21 @@ impl Desk {
             settings.choice = saved.choice;
         }
         Ok(settings)
+    }
+
+    /// Deletes what the desk remembers of the subscriptions that have ended.
+    pub(crate) async fn remove_unused_histories(&self) -> Result<(), Problem> {
+        // A subscription is saved before its history, so this order spares a new one.
+        let mut unused = self.store.all::<IgnoredAny>(Shelf::Mail)?;
+        for (_, subscription) in self.files.all::<Subscription>(SUBSCRIPTIONS)? {
+            let used = subscription.history_id();
+            unused.retain(|(id, _)| *id != used);
+        }
+
+        for (id, _) in unused {
+            self.store.remove(Shelf::Mail, &id).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn choose_email(

@@ -14,6 +14,7 @@ use consortium_client::unstable::{Meaning, News, meaning};
 use tokio::time::{Instant, sleep};
 
 use super::Mirror;
+use super::copy::LocalCopy;
 use crate::problem::Problem;
 
 /// The pause between two reviews while transactions arrive, and while none do.
@@ -38,6 +39,13 @@ impl Mirror {
         let copy = self.read();
         let nearest = copy.frozen.range::<Bytes, _>(..=key).next_back();
         nearest.is_some_and(|prefix| key.starts_with(prefix))
+    }
+}
+
+impl LocalCopy {
+    /// Returns the prefixes that closings had frozen at the last review.
+    pub(crate) fn frozen_prefixes(&self) -> &BTreeSet<Bytes> {
+        &self.frozen
     }
 }
 
@@ -94,7 +102,11 @@ impl Closings {
     /// Makes the next review ask for one of the books that no member has served. They take turns.
     fn retry_book(&mut self, round: usize, mirror: &Mirror) {
         let mut lacking = Vec::from_iter(self.phases.keys().cloned());
-        lacking.retain(|prefix| mirror.row(prefix).is_some_and(|row| row.is_closed_prefix()));
+        lacking.retain(|prefix| {
+            mirror
+                .last_known_row(prefix)
+                .is_some_and(|row| row.is_closed_prefix())
+        });
         if !lacking.is_empty() {
             self.phases.remove(&lacking[round % lacking.len()]);
         }

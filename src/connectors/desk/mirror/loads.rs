@@ -149,7 +149,7 @@ impl LocalCopy {
         (running.id == load.id).then_some((table, &running.changed_keys))
     }
 
-    /// Stores a listed `row`, takes it out of `outdated`, and returns whether to list further ones.
+    /// Stores a listed `row`, takes it out of `outdated`, and returns whether `load` still counts.
     fn store_listed(
         &mut self,
         load: &Load,
@@ -172,7 +172,7 @@ impl LocalCopy {
             table.remove(&row.key);
             table.insert(Arc::new(row), bytes_max);
         }
-        !table.is_cut
+        true
     }
 
     fn remove_unlisted(&mut self, load: &Load, outdated: &BTreeSet<Bytes>) {
@@ -243,10 +243,13 @@ impl Mirror {
         // The old rows stay visible meanwhile. Those that the listing lacks are removed at the end.
         let mut outdated = {
             let mut copy = self.write();
-            let Some((table, _)) = copy.target_of(load) else {
+            let Some((table, changed_keys)) = copy.target_of(load) else {
                 return Ok(());
             };
-            table.is_cut &= *prefix != space.prefix;
+            // A listing skips the changed keys, so it would not notice that they were left out.
+            if *prefix == space.prefix && changed_keys.is_empty() {
+                table.begin_refill();
+            }
             table.keys_under(prefix)
         };
 

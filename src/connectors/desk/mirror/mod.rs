@@ -7,10 +7,13 @@
 //! Invariants:
 //! - Each space has an equal share of the memory, so a partner that fills one leaves the others
 //!   complete. Enforced by `share`.
+//! - The rows are read either through `current`, or by a method whose name says that they may be
+//!   old. Enforced by `read`, which is private.
 //! - An erased value leaves the tables and the recent changes. Enforced by `apply`.
 
 mod closings;
 pub(crate) mod copy;
+pub(crate) mod current;
 mod late;
 mod loads;
 mod resume;
@@ -19,9 +22,10 @@ mod saved;
 pub(crate) mod section;
 pub(crate) mod steps;
 pub(crate) mod table;
+mod writers;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,10 +36,11 @@ use consortium_client::{Client, Page};
 use consortium_committee::Height;
 use consortium_rulebook::Rulebook;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 
 use self::closings::Closings;
 use self::copy::LocalCopy;
+use self::current::SharedReads;
 use self::row::Row;
 use self::saved::Restored;
 use self::steps::{Step, Steps};
@@ -44,10 +49,6 @@ use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// How long after the desk's own write a list waits for the copy to have it.
-const OWN_WRITE_WAIT: Duration = Duration::from_secs(2);
-/// How long a decision waits for the copy to catch up, before it asks the members instead.
-const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Mirror {
     copy: RwLock<LocalCopy>,
@@ -64,8 +65,7 @@ pub(crate) struct Mirror {
     height: watch::Sender<u64>,
     /// The number of applied transactions and reloads that may have erased something.
     erasures: watch::Sender<u64>,
-    /// The height of the desk's latest write, and when lists stop waiting for it.
-    own_write: Mutex<(u64, Instant)>,
+    shared_reads: SharedReads,
 }
 
 impl Mirror {
@@ -86,11 +86,11 @@ impl Mirror {
             load_requests: Notify::new(),
             height: watch::Sender::new(0),
             erasures: watch::Sender::new(0),
-            own_write: Mutex::new((0, Instant::now())),
+            shared_reads: SharedReads::default(),
         })
     }
 
-    pub(crate) fn read(&self) -> RwLockReadGuard<'_, LocalCopy> {
+    fn read(&self) -> RwLockReadGuard<'_, LocalCopy> {
         self.copy.read().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -102,7 +102,12 @@ impl Mirror {
         Arc::clone(&self.read().book)
     }
 
-    pub(crate) fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
+    /// Returns the copy as it is, which may be old or still loading.
+    pub(crate) fn last_known(&self) -> RwLockReadGuard<'_, LocalCopy> {
+        self.read()
+    }
+
+    pub(crate) fn last_known_row(&self, key: &[u8]) -> Option<Arc<Row>> {
         let copy = self.read();
         copy.tables.get(copy.book.name_for(key))?.get(key).cloned()
     }
@@ -115,68 +120,11 @@ impl Mirror {
         self.erasures.subscribe()
     }
 
-    pub(crate) fn note_own_write(&self, height: u64) {
-        let mut own = self
-            .own_write
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        *own = (own.0.max(height), Instant::now() + OWN_WRITE_WAIT);
-    }
-
-    /// Waits briefly for the desk's own writes, so that a person sees what they have just saved.
-    pub(crate) async fn include_own_writes(&self) {
-        let (height, deadline) = self.own_write();
-        let mut applied = self.subscribe();
-        let arrival = applied.wait_for(|applied| *applied >= height);
-        timeout_at(deadline, arrival).await.ok();
-    }
-
-    /// Like [`Mirror::include_own_writes`], but also waits for a load of the space `name`.
-    pub(crate) async fn include_own_writes_and_load(&self, name: &str) {
-        self.include_own_writes().await;
-
-        let (_, deadline) = self.own_write();
-        let load = self.until(|copy| copy.is_loaded(name) || !copy.loads.contains_key(name));
-        timeout_at(deadline, load).await.ok();
-    }
-
-    fn own_write(&self) -> (u64, Instant) {
-        *self
-            .own_write
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits briefly for all that the members have executed so far, and returns whether the copy is
-    /// known to have it.
-    pub(crate) async fn catch_up(&self, client: &Client) -> Result<bool, Problem> {
-        let page = client.query(Query::Get(RULEBOOK.into(), None)).await?;
-
-        let deadline = Instant::now() + CATCH_UP_WAIT;
-        let mut progress = self.subscribe();
-        loop {
-            let applied = self.read().next_sequence;
-            if applied >= page.sequence {
-                return Ok(true);
-            }
-            if timeout_at(deadline, progress.changed()).await.is_err() {
-                return Ok(false);
-            }
-        }
-    }
-
     /// Returns whether every space has been listed, without which the position means nothing.
     pub(crate) fn is_loaded(&self) -> bool {
         let copy = self.read();
         let mut spaces = copy.book.spaces().iter();
         spaces.all(|space| copy.is_loaded(&space.name))
-    }
-
-    /// Returns whether the copy has all rows of the space of `key`.
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        let copy = self.read();
-        let name = copy.book.name_for(key);
-        copy.is_loaded(name) && copy.tables[name].is_complete()
     }
 
     pub(crate) async fn keep_current(&self, desk: &Arc<Desk>) -> ! {

@@ -67,7 +67,7 @@ pub(super) async fn restore(desk: &Arc<Desk>, start: u64, closings: &Closings) -
         restored.outdated.extend(step.erased);
     }
 
-    restored.tables.retain(|_, table| !table.is_cut);
+    restored.tables.retain(|_, table| !table.is_cut());
     Some(restored)
 }
 

@@ -1,16 +1,18 @@
 //! A version of a record, parsed once so that lists can filter and sort it quickly.
 
 use bytes::Bytes;
-use consortium_client::entries::{Content, Entry, Hidden, HiddenField, Unreadable};
+use consortium_client::entries::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
 use consortium_client::unstable::has_erasable_value;
 use consortium_rulebook::Space;
 
-use crate::api::RecordState;
+use crate::api::{Lack, RecordState};
 use crate::json::Json;
 
 /// The memory that a row and each of its values take, besides their text.
 const ROW_BYTES: usize = 384;
 const VALUE_BYTES: usize = 96;
+/// The longest value in an outline, which is enough for a company's name or a reference.
+const OUTLINE_VALUE_BYTES_MAX: usize = 128;
 
 #[derive(Clone)]
 pub(crate) struct Row {
@@ -38,6 +40,9 @@ pub(crate) enum Body {
     Fields(Json),
     /// The value of a space without fields, or one that is not a JSON object.
     Text(Bytes),
+    /// The record is in breach, so it has no value. This object has its short, ordinary fields,
+    /// which serve only to rule it out of the lists and sums that concern other records.
+    Outline(Json),
     /// There is no value.
     Lacking(RecordState),
 }
@@ -49,22 +54,10 @@ const FORGOTTEN: RecordState = RecordState::Forgotten;
 impl Row {
     pub(crate) fn of(entry: Entry, space: &Space) -> Self {
         let has_erasable_value = has_erasable_value(&entry);
-        let mut is_unchecked = entry
-            .breach
-            .as_ref()
-            .is_some_and(|breach| breach.is_unchecked);
-        let mut breach = entry.breach.map(|breach| breach.message);
+        let dispute = dispute_of(&entry, space);
         let body = match &entry.content {
-            Content::Value(value) => {
-                // The members cannot see such a value, so a partner can store anything.
-                if !space.is_enforced()
-                    && let Err(mismatch) = space.check_value(&entry.key, value)
-                {
-                    breach = Some(mismatch.message);
-                    is_unchecked = false;
-                }
-                Body::of(value, space)
-            }
+            _ if let Some(dispute) = &dispute => Body::outline(dispute, space),
+            Content::Value(value) => Body::of(value, space),
             Content::Absent => Body::Lacking(ABSENT),
             Content::Forgotten => Body::Lacking(FORGOTTEN),
             Content::Closed => Body::Lacking(CLOSED),
@@ -88,8 +81,8 @@ impl Row {
             signers: entry.signers,
             people: entry.people,
             hidden_fields: entry.hidden_fields,
-            breach,
-            is_unchecked,
+            is_unchecked: dispute.as_ref().is_some_and(|breach| breach.is_unchecked),
+            breach: dispute.map(|breach| breach.message),
             missing_uploads,
             has_erasable_value,
         }
@@ -98,6 +91,15 @@ impl Row {
     #[cfg(test)]
     pub(crate) fn with_fields(fields: Json) -> Self {
         Self::new(Bytes::new(), Body::Fields(fields))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn in_breach(key: &'static str, outline: &str) -> Self {
+        let outline = Json::parse(outline.as_bytes()).expect("an outline should be JSON");
+        Self {
+            breach: Some("the sum is too high".into()),
+            ..Self::new(key.into(), Body::Outline(outline))
+        }
     }
 
     /// Returns a row about whose write nothing is known.
@@ -149,9 +151,55 @@ impl Row {
         matches!(self.body, Body::Lacking(ABSENT))
     }
 
-    /// Returns whether the record is known to break a rule, so that nothing may rely on its values.
+    /// Returns whether the record breaks a rule or cannot be checked, so that it has no values.
     pub(crate) fn is_in_breach(&self) -> bool {
-        self.breach.is_some() && !self.is_unchecked
+        matches!(self.body, Body::Outline(_))
+    }
+
+    /// Returns the company that has written this version.
+    pub(crate) fn writer(&self) -> &str {
+        let signer = self.signers.first().map_or("", String::as_str);
+        signer.split('/').next().unwrap_or_default()
+    }
+
+    /// Returns why the desk has none of the record's values.
+    pub(crate) fn lack(&self) -> Option<Lack> {
+        match self.body {
+            Body::Fields(_) | Body::Text(_) => None,
+            Body::Outline(_) => Some(Lack::Breach),
+            Body::Lacking(RecordState::Present | RecordState::Absent) => None,
+            Body::Lacking(RecordState::Forgotten) => Some(Lack::Erased),
+            Body::Lacking(RecordState::Closed) => Some(Lack::Closed),
+            Body::Lacking(RecordState::Unreadable) if self.missing_uploads == 0 => {
+                Some(Lack::Private)
+            }
+            Body::Lacking(RecordState::Unreadable | RecordState::Withheld) => {
+                Some(Lack::Unavailable)
+            }
+        }
+    }
+
+    /// Returns why the desk does not know the field `name`, which may have any value or none.
+    pub(crate) fn lack_of(&self, name: &str) -> Option<Lack> {
+        if let Some(lack) = self.lack() {
+            return Some(lack);
+        }
+
+        let hidden = self.hidden_fields.iter().find(|field| field.name == name)?;
+        Some(match hidden.reason {
+            Hidden::NotParty => Lack::Private,
+            Hidden::Forgotten => Lack::Erased,
+            Hidden::Unreadable => Lack::Breach,
+            Hidden::NoKey | Hidden::Withheld | Hidden::Unavailable | _ => Lack::Unavailable,
+        })
+    }
+
+    /// Returns the values by which the row can be ruled out, even if it is in breach.
+    pub(crate) fn outline(&self) -> Option<&Json> {
+        match &self.body {
+            Body::Fields(fields) | Body::Outline(fields) => Some(fields),
+            Body::Text(_) | Body::Lacking(_) => None,
+        }
     }
 
     /// Returns whether this stands for all records under a prefix that the members have dropped.
@@ -180,9 +228,9 @@ impl Row {
 
     /// Estimates the memory that the row takes.
     pub(crate) fn bytes(&self) -> usize {
-        let mut bytes = ROW_BYTES + self.key.len();
+        let mut bytes = ROW_BYTES + self.key.len() + self.breach.as_ref().map_or(0, String::len);
         match &self.body {
-            Body::Fields(fields) => fields.walk(&mut |value| {
+            Body::Fields(fields) | Body::Outline(fields) => fields.walk(&mut |value| {
                 let names = value.fields().iter().map(|(name, _)| name.len());
                 bytes += VALUE_BYTES + value.text().map_or(0, str::len) + names.sum::<usize>();
             }),
@@ -193,7 +241,46 @@ impl Row {
     }
 }
 
+/// Returns why nobody may act on `entry`.
+pub(crate) fn dispute_of(entry: &Entry, space: &Space) -> Option<Breach> {
+    if entry.breach.is_some() || space.is_enforced() {
+        return entry.breach.clone();
+    }
+
+    // The members cannot see the values of such a space, so a partner can store anything.
+    let Content::Value(value) = &entry.content else {
+        return None;
+    };
+    let mismatch = space.check_value(&entry.key, value).err()?;
+    let mut breach = Breach::new(entry.version, mismatch.message);
+    breach.signers.clone_from(&entry.signers);
+    breach.time_us = entry.time_us;
+    breach.disputed = Some(value.clone());
+    Some(breach)
+}
+
+/// Returns whether `value` is small enough for an outline.
+pub(super) fn is_short(value: &Json) -> bool {
+    let length = value.text().map(str::len);
+    *value == Json::Null || length.is_some_and(|length| length <= OUTLINE_VALUE_BYTES_MAX)
+}
+
 impl Body {
+    fn outline(breach: &Breach, space: &Space) -> Self {
+        let Some(record) = breach.disputed.as_deref().and_then(Json::parse_object) else {
+            return Self::Outline(Json::Object(Vec::new()));
+        };
+
+        let mut outline = Vec::new();
+        for field in space.fields.iter().filter(|field| !field.is_private()) {
+            let value = record.get(&field.name).unwrap_or(&Json::Null);
+            if is_short(value) {
+                outline.push((field.name.as_str().into(), value.clone()));
+            }
+        }
+        Self::Outline(Json::Object(outline))
+    }
+
     fn of(value: &[u8], space: &Space) -> Self {
         match Json::parse_object(value) {
             Some(fields) if !space.fields.is_empty() => Self::Fields(fields),

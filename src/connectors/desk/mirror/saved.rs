@@ -222,14 +222,13 @@ fn is_final(row: &Row) -> bool {
     let is_text = match &row.body {
         Body::Fields(_) => true,
         Body::Text(text) => str::from_utf8(text).is_ok(),
-        Body::Lacking(_) => false,
+        Body::Outline(_) | Body::Lacking(_) => false,
     };
     let mut hidden = row.hidden_fields.iter();
 
     is_text
         && str::from_utf8(&row.key).is_ok()
         && !row.has_erasable_value
-        && row.breach.is_none()
         && hidden.all(|field| field.reason == Hidden::NotParty)
 }
 
@@ -238,7 +237,7 @@ impl SavedRow {
         let value = match &row.body {
             Body::Fields(fields) => RawValue::from_string(fields.to_string()),
             Body::Text(text) => to_raw_value(&text_of(text)),
-            Body::Lacking(_) => unreachable!("only a row with a value is saved"),
+            Body::Outline(_) | Body::Lacking(_) => unreachable!("only a row with a value is saved"),
         };
 
         let hidden = row.hidden_fields.iter();

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use consortium_crypto::Digest;
 
 use super::row::Row;
+use crate::api::Lack;
 use crate::totals::Totals;
 
 /// The number of lists that a section remembers. Each takes two bytes for a matching row.
@@ -29,6 +30,8 @@ pub(crate) struct SectionRows {
 pub(crate) struct Matches {
     /// Their indexes, in the ascending order of the list.
     pub(crate) order: Box<[u16]>,
+    /// The indexes of the rows that might match, if the desk had a value that it lacks.
+    pub(crate) undecided: Box<[(u16, Lack)]>,
     pub(crate) totals: Totals,
 }
 

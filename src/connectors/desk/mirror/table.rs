@@ -17,6 +17,8 @@ use consortium_rulebook::Space;
 
 use super::row::Row;
 use super::section::SectionRows;
+use super::writers::Writers;
+use crate::json::Json;
 use crate::totals::Totals;
 
 /// A longer section is split in two. A page adds up the rows of two sections and the totals of all
@@ -53,10 +55,8 @@ pub(crate) struct Table {
     closed: BTreeSet<Bytes>,
     /// The number of keys that are not UTF-8, and are therefore shown with escapes.
     escaped_keys_count: usize,
-    bytes: usize,
+    writers: Writers,
     pub(crate) is_loaded: bool,
-    /// Whether rows were left out for lack of memory.
-    pub(crate) is_cut: bool,
 }
 
 impl KeyRange {
@@ -66,6 +66,12 @@ impl KeyRange {
             from: Ord::max(&self.from, &other.from).clone(),
             until: self.until.iter().chain(&other.until).min().cloned(),
         }
+    }
+
+    /// Returns whether a key that begins with `prefix` can be in this range.
+    pub(crate) fn overlaps(&self, prefix: &Bytes) -> bool {
+        let first = Ord::max(&self.from, prefix);
+        first.starts_with(prefix) && self.ends_after(first)
     }
 
     fn ends_after(&self, key: &Bytes) -> bool {
@@ -170,12 +176,28 @@ impl Table {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.is_loaded && !self.is_cut
+        self.is_loaded && !self.is_cut()
+    }
+
+    /// Returns whether rows were left out for lack of memory.
+    pub(crate) fn is_cut(&self) -> bool {
+        !self.left_out().is_empty()
+    }
+
+    /// Returns the writers of those rows, each with the values that all its rows have in common.
+    pub(crate) fn left_out(&self) -> &BTreeMap<String, Json> {
+        &self.writers.left_out
+    }
+
+    /// Prepares for a listing of the whole space, which may find room for all rows.
+    pub(super) fn begin_refill(&mut self) {
+        self.is_loaded &= !self.is_cut();
+        self.writers.left_out.clear();
     }
 
     /// Returns whether the table has all its rows within a share of `bytes_max`.
     pub(super) fn fits(&self, bytes_max: usize) -> bool {
-        self.is_complete() && self.bytes <= bytes_max
+        self.is_complete() && self.writers.bytes() <= bytes_max
     }
 
     /// Stores `row`, unless a listing has already brought a later version.
@@ -189,13 +211,17 @@ impl Table {
             return;
         }
 
-        let bytes = row.bytes();
-        if self.bytes + bytes > bytes_max {
-            self.is_cut = true;
-            return;
+        self.add(row);
+        while self.writers.bytes() > bytes_max
+            && let Some(key) = self.writers.next_to_leave().cloned()
+        {
+            self.writers.note_left_out(&self.rows[&key]);
+            self.remove(&key);
         }
+    }
 
-        self.bytes += bytes;
+    fn add(&mut self, row: Arc<Row>) {
+        self.writers.add(&row);
         self.escaped_keys_count += usize::from(str::from_utf8(&row.key).is_err());
         if row.is_closed_prefix() {
             self.closed.insert(row.key.clone());
@@ -240,7 +266,7 @@ impl Table {
         let Some(old) = self.rows.remove(key) else {
             return;
         };
-        self.bytes -= old.bytes();
+        self.writers.remove(&old);
         self.escaped_keys_count -= usize::from(str::from_utf8(key).is_err());
         if self.closed.remove(key) {
             self.forget_all_results();
@@ -284,7 +310,6 @@ mod tests {
     use crate::access::rights::Right;
     use crate::access::view::View;
     use crate::api::RecordState;
-    use crate::json::Json;
     use crate::mirror::row::Body;
     use crate::spaces::Book;
 
@@ -307,6 +332,31 @@ mod tests {
     }
 
     #[test]
+    fn a_full_table_leaves_out_only_the_rows_of_its_largest_writer() {
+        let row = |writer: &str, number: usize| {
+            let fields = format!(r#"{{"payee":"{writer}","number":{number}}}"#);
+            let mut row = Row::with_fields(Json::parse(fields.as_bytes()).unwrap());
+            row.key = format!("bills/{writer}/{number}").into();
+            row.signers = vec![format!("{writer}/desk")];
+            Arc::new(row)
+        };
+
+        let bytes_max = 10 * row("sparks", 10).bytes();
+        let mut table = Table::default();
+        for (writer, numbers) in [("volt", 0..2), ("sparks", 0..50), ("volt", 2..4)] {
+            numbers.for_each(|number| table.insert(row(writer, number), bytes_max));
+        }
+
+        assert_eq!(table.len(), 10);
+        assert_eq!(table.keys_under(&"bills/volt/".into()).len(), 4);
+        let common = Json::parse(br#"{"payee":"sparks"}"#).unwrap();
+        assert_eq!(
+            *table.left_out(),
+            BTreeMap::from([("sparks".into(), common)])
+        );
+    }
+
+    #[test]
     fn the_totals_of_any_range_follow_all_changes() {
         let text = "[spaces.a]\nowner = 'alice'\nfields = { n = 'integer', secret = 'integer' }";
         let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
@@ -324,7 +374,7 @@ mod tests {
                 let wanted = model.iter().filter(|(key, _)| (from..until).contains(*key));
                 let values = Vec::from_iter(wanted.map(|(_, value)| *value));
 
-                assert_eq!(totals.count, values.len());
+                assert_eq!(totals.count(), Some(values.len()));
                 assert_eq!(table.rows(range).count(), values.len());
                 let sum = values.iter().sum::<usize>().to_string();
                 assert_eq!(totals.show(&view), BTreeMap::from([("n".into(), sum)]));

@@ -49,7 +49,7 @@ impl Desk {
             };
             let stated = Json::parse(stated).unwrap_or(Json::Null);
             let is_set = of_sets.contains(&record.given_key);
-            let old = self.mirror.row(&record.key);
+            let old = self.mirror.last_known_row(&record.key);
             let old = old.as_ref().and_then(|row| row.fields());
 
             let mut fields = Json::parse(&record.json)

@@ -8,6 +8,7 @@ use consortium_application::records::{Code as LedgerCode, Update};
 use consortium_client::entries::Error;
 use consortium_client::unstable::rejection_of;
 use consortium_membership::register::LimitRefusal;
+use consortium_rulebook::Space;
 
 use crate::json::Json;
 use crate::problem::{Code, Problem};
@@ -99,7 +100,9 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             is_private,
             ..
         } => {
-            let value = if is_private {
+            // The journal keeps the message, which no erasure would reach.
+            let is_public = book.space_of(&key).is_some_and(Space::is_enforced);
+            let value = if is_private || !is_public {
                 "its computed value"
             } else {
                 expected.as_str()

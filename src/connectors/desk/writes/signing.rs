@@ -78,10 +78,7 @@ impl Desk {
             written.map_err(|error| failure_of(error, terms, book))
         };
 
-        let written = self.resolve_conflict(attempt, send).await?;
-        self.mirror
-            .note_own_write(written.height.map_or(0, |height| height.0));
-        Ok(written)
+        self.resolve_conflict(attempt, send).await
     }
 
     /// Returns the agreement's id.
@@ -193,11 +190,7 @@ impl Desk {
         let terms = terms_of(opened);
         let submitted = Box::pin(acceptance.submit(Some(people))).await;
         let submitted = submitted.map_err(|error| rejection::of_error(error, &terms, book))?;
-        let state = state_after_acceptance(&result_of(&submitted, &terms, book)?)?;
-        if state == AgreementState::Executed {
-            self.mirror.note_own_write(submitted.height.0);
-        }
-        Ok(state)
+        state_after_acceptance(&result_of(&submitted, &terms, book)?)
     }
 
     /// Consents to a closing, or declines it.

@@ -183,7 +183,7 @@ impl Desk {
             let given = Json::parse(set.fields.as_bytes())?;
             for key in &set.keys {
                 if let Some(space) = book.space_of(key)
-                    && let Some(row) = self.mirror.row(key)
+                    && let Some(row) = self.mirror.last_known_row(key)
                     && let Some(old) = row.fields()
                 {
                     for (name, _) in old.fields() {
@@ -279,7 +279,10 @@ impl Desk {
             keys.insert(key);
         }
 
-        for row in keys.iter().filter_map(|key| self.mirror.row(key)) {
+        for row in keys
+            .iter()
+            .filter_map(|key| self.mirror.last_known_row(key))
+        {
             texts.extend(row.fields().map(Json::to_string));
         }
         for space in spaces.into_iter().filter_map(|name| book.named(name)) {

@@ -97,8 +97,16 @@ pub(crate) struct Provider {
     is_client_refused: AtomicBool,
     /// Whether an exchange has failed in a way that [`Self::check`] must look into.
     is_exchange_in_doubt: AtomicBool,
-    /// Whether the last ID token was not valid at the time when the provider sent it.
-    is_clock_wrong: AtomicBool,
+    refusals: Mutex<Refusals>,
+}
+
+/// The provider's own tokens that the desk has refused. Only a valid one shows that this is over.
+#[derive(Default)]
+struct Refusals {
+    sign_in: Option<String>,
+    logout: Option<String>,
+    /// When the newest valid logout token was issued. An expired one from before may be a replay.
+    logout_issued_s: u64,
 }
 
 impl Provider {
@@ -112,20 +120,23 @@ impl Provider {
             metadata: Mutex::default(),
             is_client_refused: AtomicBool::new(false),
             is_exchange_in_doubt: AtomicBool::new(false),
-            is_clock_wrong: AtomicBool::new(false),
+            refusals: Mutex::default(),
         };
         provider.secret()?;
         Ok(provider)
     }
 
-    /// Fails if people cannot sign in, as far as the desk can tell without one of them.
+    /// Fails if people cannot sign in or be signed out, as far as the desk can tell.
     pub(crate) async fn check(&self) -> Result<(), String> {
         if self.is_client_refused.load(Ordering::Relaxed) {
             return Err("it refused the desk's client id or secret at the last sign-in".into());
         }
-        if self.is_clock_wrong.load(Ordering::Relaxed) {
-            return Err(Invalid::Time.to_string());
+        let refusals = self.refusals.lock().await;
+        if let Some(reason) = refusals.sign_in.as_ref().or(refusals.logout.as_ref()) {
+            return Err(reason.clone());
         }
+        drop(refusals);
+
         self.secret().map_err(causes)?;
         let (_, attempt) = self.begin(false).await?;
         if !self.is_exchange_in_doubt.load(Ordering::Relaxed) {
@@ -195,8 +206,13 @@ impl Provider {
         }
         let age_max_s = u64::from(self.config.max_age_s) + ATTEMPT_LIFETIME.as_secs();
         let token = verifier.id_token(&tokens.id_token, &attempt.nonce, age_max_s);
-        let is_clock_wrong = matches!(token, Err(Invalid::Time));
-        self.is_clock_wrong.store(is_clock_wrong, Ordering::Relaxed);
+        match &token {
+            Ok(_) => self.refusals.lock().await.sign_in = None,
+            Err(fault) if fault.is_general() => {
+                self.refusals.lock().await.sign_in = Some(fault.to_string());
+            }
+            Err(_) => {}
+        }
         let token = token.map_err(causes)?;
 
         let session = ProviderSession {
@@ -220,7 +236,22 @@ impl Provider {
     /// Verifies a logout token, and returns its request with the desk's form of the subject.
     pub(crate) async fn verify_logout(&self, token: &str) -> Result<Logout, String> {
         let verifier = self.verifier(LOGOUT_METADATA_AGE_MAX).await?;
-        let mut logout = verifier.logout_token(token).map_err(causes)?;
+        let logout = verifier.logout_token(token);
+
+        let mut refusals = self.refusals.lock().await;
+        if let Some(issued_s) = verifier.genuine_logout_time(token) {
+            match &logout {
+                Ok(_) => {
+                    refusals.logout = None;
+                    refusals.logout_issued_s = issued_s.max(refusals.logout_issued_s);
+                }
+                Err(Invalid::Time) if issued_s <= refusals.logout_issued_s => {}
+                Err(fault) => refusals.logout = Some(format!("it cannot sign people out: {fault}")),
+            }
+        }
+        drop(refusals);
+
+        let mut logout = logout.map_err(causes)?;
         if let Some(subject) = &mut logout.subject {
             subject.insert_str(0, &self.subject_start);
         }

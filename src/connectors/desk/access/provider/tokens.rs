@@ -40,6 +40,17 @@ pub(super) enum Invalid {
     Claim { name: &'static str },
 }
 
+impl Invalid {
+    /// Returns whether this fault of an ID token would keep anybody from signing in. A person can
+    /// cause the others, for example with the code of another attempt.
+    pub(super) fn is_general(&self) -> bool {
+        !matches!(
+            self,
+            Self::OldAuthentication | Self::Claim { name: "nonce" }
+        )
+    }
+}
+
 /// A verified ID token.
 pub(super) struct IdToken {
     pub(super) subject: String,
@@ -128,30 +139,32 @@ impl Verifier {
         Ok(logout)
     }
 
+    /// Returns the `iat` of a token that the provider has signed as a logout for this desk,
+    /// whatever else is wrong with it. A person can get an ID token, but not such a token.
+    pub(super) fn genuine_logout_time(&self, token: &str) -> Option<u64> {
+        let (_, claims) = self.signed_parts(token).ok()?;
+        let is_logout = !claims["events"][LOGOUT_EVENT].is_null();
+        let issued_s = time(&claims, "iat").unwrap_or(self.now_s);
+        (is_logout && self.is_audience_of(&claims)).then_some(issued_s)
+    }
+
     /// Returns the claims of an ordinary token that the provider has signed for the desk.
     pub(super) fn claims(&self, token: &str) -> Result<Value, Invalid> {
         self.claims_of_type(token, &["jwt", "jose"])
     }
 
     fn claims_of_type(&self, token: &str, types: &[&str]) -> Result<Value, Invalid> {
-        let (signed, signature) = token.rsplit_once('.').ok_or(Invalid::Format)?;
-        let (header, payload) = signed.split_once('.').ok_or(Invalid::Format)?;
-        let header: Header = parse(header)?;
-
+        let (header, claims) = self.signed_parts(token)?;
         let media_type = header.typ.as_deref().unwrap_or("jwt").to_lowercase();
         let is_expected = types.contains(&media_type.trim_start_matches("application/"));
         if !is_expected || header.cty.is_some() || header.crit.is_some() {
             return Err(Invalid::Format);
         }
-        self.check_signature(&header, signed.as_bytes(), &decode(signature)?)?;
 
-        let claims: Value = parse(payload)?;
         if claims["iss"] != self.metadata.issuer().as_str() {
             return Err(Invalid::Claim { name: "iss" });
         }
-        let own = Value::from(self.client_id.as_str());
-        let audience = &claims["aud"];
-        if *audience != own && !audience.as_array().is_some_and(|all| all.contains(&own)) {
+        if !self.is_audience_of(&claims) {
             return Err(Invalid::Client);
         }
 
@@ -161,6 +174,20 @@ impl Verifier {
             return Err(Invalid::Time);
         }
         Ok(claims)
+    }
+
+    fn signed_parts(&self, token: &str) -> Result<(Header, Value), Invalid> {
+        let (signed, signature) = token.rsplit_once('.').ok_or(Invalid::Format)?;
+        let (header, payload) = signed.split_once('.').ok_or(Invalid::Format)?;
+        let header = parse(header)?;
+        self.check_signature(&header, signed.as_bytes(), &decode(signature)?)?;
+        Ok((header, parse(payload)?))
+    }
+
+    fn is_audience_of(&self, claims: &Value) -> bool {
+        let own = Value::from(self.client_id.as_str());
+        let audience = &claims["aud"];
+        *audience == own || audience.as_array().is_some_and(|all| all.contains(&own))
     }
 
     fn check_signature(

@@ -1,0 +1,237 @@
+//! A desk's answer is current and complete, or else it is an error or has another form.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::join_all;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::world::{Caller, World, problem, put, set, text};
+use crate::client::liar::Liar;
+
+const RULEBOOK: &str = r#"
+edition = 2
+
+[spaces.bills]
+owner = "alice"
+writers = ["alice", "bob"]
+fields.site = "text"
+fields.status = { one_of = ["new", "approved", "paid"] }
+fields.total = { type = "integer", readers = ["alice"] }
+rules."only small bills are approved" = 'new.status != "approved" || new.total <= 1000'
+actions.pay = { by = ["alice"], when = 'status == "approved"', sets.status = "paid" }
+
+[spaces.offers]
+owner = "alice"
+writers = ["alice", "bob"]
+fields.seller = "member"
+fields.price = { type = "integer", readers = ["seller"] }
+
+[spaces.visits]
+owner = "alice"
+fields = { host = "member", guest = { type = "text", erasable = true, readers = ["host"] } }
+"#;
+
+const VIEWS: &str = "/v1/spaces/visits/saved/views";
+
+async fn save_view(caller: &Caller, name: &str, options: &str) {
+    let saving = caller.request(Method::PUT, &format!("{VIEWS}?name={name}"));
+    let response = saving.json(&json!({"text": options})).send().await.unwrap();
+    assert_eq!(response.status(), 204);
+}
+
+async fn status_of(caller: &Caller, path: &str) -> u16 {
+    let response = caller.request(Method::GET, path).send().await.unwrap();
+    response.status().as_u16()
+}
+
+#[tokio::test]
+async fn no_answer_passes_off_a_breach_a_gap_or_an_old_state_as_the_truth() {
+    let world = &World::with_rulebook(RULEBOOK);
+    let is_cut_off = Arc::new(AtomicBool::new(false));
+    let fronts = world.member_urls().map(|url| {
+        let is_cut_off = Arc::clone(&is_cut_off);
+        let tell = move |_: &str, line: &str| {
+            if is_cut_off.load(Ordering::Relaxed) {
+                return "{}".to_owned();
+            }
+            line.to_owned()
+        };
+        Liar::new(&url, str::to_owned, tell)
+    });
+    let mut desk = world.desk("alice", "");
+    let leaver = desk.person("Leaver --group readers").await;
+    save_view(&leaver, "own", "sort=host").await;
+    let me = leaver.get("/v1/me").await.unwrap();
+    let file = format!("alice/desk/people/{}.json", text(&me["person"]));
+    fs::remove_file(world.place.path(&file)).unwrap();
+
+    desk.restart_behind(&fronts);
+    let erp = &desk.program("erp --write *");
+    let site = &desk.program("site --read * --hide bills.total");
+
+    a_breach_gives_no_value_until_it_is_corrected(world, erp, site).await;
+    a_competitors_values_are_neither_zero_nor_empty(world, erp).await;
+    an_erased_value_leaves_the_saved_views(world, erp).await;
+
+    // The desk has looked for erased people when it started.
+    let returner = desk.person("Leaver --group readers").await;
+    assert_eq!(returner.get(VIEWS).await.unwrap()["items"], json!([]));
+
+    is_cut_off.store(true, Ordering::Relaxed);
+    let reads = [
+        "/v1/spaces/bills/records",
+        "/v1/spaces/bills/records?search=north&group_by=site",
+        "/v1/spaces/bills/workbook",
+        "/v1/spaces/bills/record?key=1",
+        "/v1/spaces/bills/history?key=1",
+        VIEWS,
+        "/v1/inbox",
+        "/v1/changes",
+        "/v1/rulebook",
+    ];
+    let answers = join_all(reads.map(|path| erp.get(path))).await;
+    for (path, answer) in reads.iter().zip(answers) {
+        assert_eq!(problem(answer), "not_current", "{path}");
+    }
+
+    let old = erp.get("/v1/spaces/bills/partial-records").await.unwrap();
+    assert_eq!(old["gaps"][0]["reason"], "not_current");
+    assert_eq!(old["known_count"], 2);
+    assert_eq!(
+        old["known_totals"]["total"],
+        json!({"known": "1000", "lacks": "not_current"})
+    );
+}
+
+async fn a_breach_gives_no_value_until_it_is_corrected(world: &World, erp: &Caller, site: &Caller) {
+    let bill = |site, status, total| json!({"site": site, "status": status, "total": total});
+    let bills = [
+        put("bills", "1", 0, bill("north", "approved", 100)),
+        put("bills", "2", 0, bill("south", "new", 73_737)),
+    ];
+    erp.write(&bills).await.unwrap();
+    let cursor = erp.get("/v1/changes").await.unwrap()["cursor"].take();
+
+    // Bob cannot read the total. No read below waits for his write, because each must have it.
+    world.run("bob", "submit set bills/2 status=approved --as bob");
+    let inbox = erp.get("/v1/inbox").await.unwrap();
+    let items = inbox["items"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(items.iter().map(|item| &item["key"])), ["1"]);
+
+    let records = "/v1/spaces/bills/records";
+    let feed = format!("/v1/changes?after={}", text(&cursor));
+    for (path, pointer) in [(records, "/records/1"), (&feed, "/changes/0/record")] {
+        let answer = erp.get(path).await.unwrap();
+        let record = answer.pointer(pointer).unwrap();
+        assert_eq!(record["state"], "unreadable", "{answer}");
+        assert!(text(&record["breach"]).contains("only small bills"));
+        assert!(!answer.to_string().contains("7373"), "{answer}");
+    }
+
+    for (query, count, sum, export) in [
+        ("", json!(2), Value::Null, 409),
+        ("filter=status:eq:approved", Value::Null, Value::Null, 409),
+        ("filter=site:eq:north", json!(1), json!("100"), 200),
+    ] {
+        let list = erp.get(&format!("{records}?{query}")).await.unwrap();
+        assert_eq!(
+            [&list["count"], &list["totals"]["total"]],
+            [&count, &sum],
+            "{query}"
+        );
+        let workbook = format!("/v1/spaces/bills/workbook?{query}");
+        assert_eq!(status_of(erp, &workbook).await, export, "{query}");
+    }
+    assert_eq!(
+        status_of(erp, "/v1/spaces/bills/partial-workbook").await,
+        200
+    );
+
+    let path = "/v1/spaces/bills/record?key=2";
+    let record = erp.get(path).await.unwrap();
+    assert_eq!(
+        [&record["fields"], &record["actions"]],
+        [&Value::Null, &json!([])]
+    );
+    assert_eq!(record["dispute"]["signers"][0]["name"], "bob");
+    assert_eq!(record["dispute"]["fields"]["total"], "73737");
+    let narrow = site.get(path).await.unwrap();
+    assert_eq!([&narrow["fields"], &narrow["dispute"]], [&Value::Null; 2]);
+    assert!(!text(&narrow["breach"]).contains("small"), "{narrow}");
+
+    let mut payment = set("bills", &["2"], json!({"status": "paid"}));
+    payment["version"] = 2.into();
+    erp.write(&[payment]).await.unwrap_err();
+    let correction = put("bills", "2", 2, bill("south", "approved", 900));
+    erp.write(&[correction]).await.unwrap();
+    assert_eq!(erp.get(records).await.unwrap()["totals"]["total"], "1000");
+    assert_eq!(erp.get("/v1/inbox").await.unwrap()["items"][1]["key"], "2");
+}
+
+async fn a_competitors_values_are_neither_zero_nor_empty(world: &World, erp: &Caller) {
+    let own = put("offers", "1", 0, json!({"seller": "alice", "price": 5}));
+    erp.write(&[own]).await.unwrap();
+    world.run(
+        "bob",
+        r#"submit put offers/2 {"seller":"bob","price":7} --as bob"#,
+    );
+
+    let records = "/v1/spaces/offers/records";
+    let grouped = erp
+        .get(&format!("{records}?group_by=seller"))
+        .await
+        .unwrap();
+    let groups = json!([
+        {"value": "alice", "count": 1, "totals": {"price": "5"}},
+        {"value": "bob", "count": 1, "totals": {}},
+    ]);
+    assert_eq!(
+        [&grouped["groups"], &grouped["totals"]],
+        [&groups, &json!({})]
+    );
+
+    let empty = erp
+        .get(&format!("{records}?filter=price:empty"))
+        .await
+        .unwrap();
+    assert_eq!(
+        [&empty["records"], &empty["count"]],
+        [&json!([]), &Value::Null]
+    );
+    assert_eq!(
+        problem(erp.get(&format!("{records}?group_by=price")).await),
+        "incomplete"
+    );
+    assert_eq!(status_of(erp, "/v1/spaces/offers/workbook").await, 409);
+    assert_eq!(
+        status_of(erp, "/v1/spaces/offers/workbook?column=seller").await,
+        200
+    );
+}
+
+async fn an_erased_value_leaves_the_saved_views(world: &World, erp: &Caller) {
+    let visit = |key, guest| put("visits", key, 0, json!({"host": "alice", "guest": guest}));
+    erp.write(&[visit("1", "Ada Lovelace"), visit("2", "Grace")])
+        .await
+        .unwrap();
+
+    for (name, options) in [
+        ("a", "search=lovelace"),
+        ("b", "sort=host&filter=guest%3Ane%3AAda+Lovelace"),
+        ("c", "search=grace"),
+        ("d", "filter=host%3Aeq%3Abob"),
+    ] {
+        save_view(erp, name, options).await;
+    }
+
+    world.run("alice", "forget visits/1 --as alice");
+    let kept = erp.get(VIEWS).await.unwrap();
+    let items = kept["items"].as_array().unwrap();
+    assert_eq!(
+        Vec::from_iter(items.iter().map(|item| &item["name"])),
+        ["c", "d"]
+    );
+}
