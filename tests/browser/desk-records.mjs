@@ -41,6 +41,7 @@ stops = { lines = { place = "text", at = "time", load = "decimal" } }
 owner = "alice"
 forgettable = true
 writers = ["alice", "bob"]
+readers = ["alice/desk", "bob"]
 
 [spaces.bills]
 owner = "alice"
@@ -91,10 +92,11 @@ before(async () => {
     Ledger.start("--names", "alice,bob", "--members", "2"),
     user.start(),
   ]);
-  write("rulebook.toml", RULEBOOK);
-  for (const company of ["alice", "bob"])
-    await runAs(company, "rulebook", "propose", "rulebook.toml");
+  // The owner of the notes needs the reading keys of the desk and of Bob.
   desk = await startDesk(ledger, "alice", "desk", SETTINGS);
+  write("rulebook.toml", RULEBOOK);
+  for (const company of ["bob", "alice"])
+    await runAs(company, "rulebook", "propose", "rulebook.toml");
   await user.screen(1280, 800);
 });
 
@@ -142,7 +144,7 @@ test("an edit changes only what was typed, and a record can be deleted", async (
     /Version 2.*Dispatcher[^]*?\d:\d\d [AP]M\s+Status\s+open\s+→\s+shipped\s+Version 1/s,
   );
 
-  await runAs("alice", "submit", "put", "notes/old", "obsolete");
+  await runAs("alice", "submit", "put", "_private/alice/notes/old", "obsolete");
   await user.visit("record/notes/old", /obsolete/);
   await user.click("Edit");
   await user.fill({ Value: "still obsolete" });
@@ -315,7 +317,7 @@ test("two different people approve, and an administrator sees a rulebook's comma
     "--title",
     "Terms",
     "put",
-    "notes/1",
+    "_private/alice/notes/1",
     "net 30",
   );
   const returns = '[spaces.returns]\nowner = "bob"\nfields.reason = "text"';
@@ -539,7 +541,7 @@ test("a review closes when another person signs in from another tab", async () =
     await request("POST", "v1/session", { body: { code } });
   };
   await user.run(replaceCookie, /sign-in=(\S+)/.exec(link)[1]);
-  await runAs("alice", "submit", "put", "notes/wake", "the feed");
+  await runAs("alice", "submit", "put", "_private/alice/notes/wake", "the feed");
 
   // A script fails if it runs while the page reloads.
   const person = () => user.texts(".person").catch(() => []);
