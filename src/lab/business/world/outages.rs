@@ -272,7 +272,7 @@ impl World {
 
     /// Returns the answer as text, or `None` if the read is refused.
     async fn ask(&self, company: Company, key: &str, read: &Read) -> Result<Option<String>> {
-        let options = format!("--as {company} --timeout {}s", READ_TIME_MAX.as_secs());
+        let options = format!("--as {company} --timeout {}", READ_TIME_MAX.as_secs());
         let own_member = Members::new(
             [self.ledger.apis()?.remove(company as usize)],
             READ_TIME_MAX,
