@@ -169,6 +169,17 @@ const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
+        name: "lost-input-locks-a-record",
+        symptoms: &[Uncheckable, CopyLacks, ValidRefused, Stuck],
+        when: &[&[LostInput]],
+        reason: Reason::Fault {
+            cause: "An honest record has no value and no task if its private rule needs a value \
+                    that was never uploaded, was removed by a vote, or is in an unserved book.",
+            remedy: "Erasable values are stored before they are committed, a vote spares the \
+                     records that other companies hold, and members always serve their books.",
+        },
+    },
+    Exception {
         name: "closing-blocks-other-records",
         symptoms: &[ValidRefused],
         when: &[&[Closing]],

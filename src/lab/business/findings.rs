@@ -159,6 +159,8 @@ pub(crate) enum Fact {
     Burst,
     /// The record's history is limited.
     HistoryLimited,
+    /// A private rule needs a value that was never uploaded, was removed, or is in an unserved book.
+    LostInput,
     Erased,
 
     Closing,

@@ -78,6 +78,8 @@ pub(crate) struct Bills {
     pub(crate) stored: BTreeMap<String, Object>,
     /// The prefixes of the closings, whose bills can no longer change.
     pub(crate) frozen: Vec<String>,
+    /// Whether a vote has removed data, or no member serves a book, so that a cost may be lost.
+    pub(crate) may_lack_costs: bool,
     /// The agreements that no acceptance has failed for, oldest first.
     pub(crate) proposed: Vec<ProposedBill>,
 }
@@ -92,7 +94,7 @@ pub(crate) struct ProposedBill {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sums {
     Exact,
-    /// The list has no sum of the private costs, or none at all because bills are closed.
+    /// The list has no sum of the private costs, or none at all because it lacks whole bills.
     LeftOut,
     Wrong,
     /// Even the public amounts differ, as they do until the desk has caught up.
@@ -258,7 +260,8 @@ impl Bills {
     /// Judges the sums in the `list` of a party's desk. Each must include the closed bills.
     pub(crate) fn judge_sums(&self, list: &Value) -> Sums {
         let sum = |name: &str| cents(list["totals"][name].as_str()?.parse().ok().as_ref());
-        if !self.frozen.is_empty() && sum("gross").is_none() && sum("cost").is_none() {
+        let may_lack_bills = self.may_lack_costs || !self.frozen.is_empty();
+        if may_lack_bills && sum("gross").is_none() && sum("cost").is_none() {
             return Sums::LeftOut;
         }
 

@@ -69,6 +69,7 @@ pub(crate) struct Invoice {
     pub(crate) amount: u64,
     /// It is `None` after a correction.
     pub(crate) discount: Option<u64>,
+    /// Whether its discount was erased, which a correction without a discount does not change.
     pub(crate) is_erased: bool,
     pub(crate) is_in_breach: bool,
 }
@@ -168,7 +169,7 @@ impl Invoices {
             amount += invoice.amount;
             discount += invoice.discount.unwrap_or(0);
             is_in_breach |= invoice.is_in_breach;
-            is_erased |= invoice.is_erased && invoice.discount.is_some();
+            is_erased |= invoice.is_erased;
         }
 
         Sums {

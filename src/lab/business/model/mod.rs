@@ -296,7 +296,7 @@ impl Model {
         for (index, event) in self.events.iter().enumerate() {
             let is_lasting = matches!(
                 event.fact,
-                Fact::Closing | Fact::OwnerRemoved | Fact::HistoryLimited
+                Fact::Closing | Fact::OwnerRemoved | Fact::HistoryLimited | Fact::LostInput
             );
             let concerns_key = key == event.key || (event.is_prefix && key.starts_with(&event.key));
             if concerns_key && (is_lasting || index >= origin.first_event) {

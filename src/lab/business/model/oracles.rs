@@ -125,6 +125,16 @@ impl Model {
         }
     }
 
+    /// Reports that a reader gets no value, because it cannot check a private rule.
+    pub(crate) fn report_unchecked(&mut self, key: &str, detail: &str) {
+        let mut values = self.values.iter().filter(|value| value.key == key);
+        let was_missing = values.any(|value| value.origin.facts.contains(&Fact::WasMissing));
+        if was_missing || self.has_happened(key, Fact::DataRemoved) {
+            self.note_at(key, Fact::LostInput);
+        }
+        self.report(Symptom::Uncheckable, key, &Origin::default(), detail);
+    }
+
     pub(crate) fn check_history(
         &mut self,
         company: Company,

@@ -276,11 +276,22 @@ impl World {
             if tasks == expected {
                 return Ok(());
             }
-            if !patience.pause().await {
-                let detail = format!("{company} has the tasks {tasks:?} instead of {expected:?}");
-                self.report_bills(Symptom::CopyDiffers, &detail);
-                return Ok(());
+            if patience.pause().await {
+                continue;
             }
+
+            let mut origin = Origin::default();
+            if self.model.bills.may_lack_costs {
+                origin.facts.insert(Fact::LostInput);
+            }
+            let symptom = if tasks.iter().all(|task| expected.contains(task)) {
+                Symptom::CopyLacks
+            } else {
+                Symptom::CopyDiffers
+            };
+            let detail = format!("{company} has the tasks {tasks:?} instead of {expected:?}");
+            self.model.report(symptom, ORDER, &origin, &detail);
+            return Ok(());
         }
     }
 
@@ -308,6 +319,8 @@ impl World {
             }
         }
         self.model.bills.frozen = self.closings_under(BILLS).await?;
+        self.model.bills.may_lack_costs =
+            is_unserved || self.model.has_happened(ORDER, Fact::DataRemoved);
         let mut faults = self.model.bills.observe(stored);
 
         if self.has_order().await? {

@@ -144,7 +144,7 @@ impl World {
     }
 
     async fn forget_invoice(&mut self, step: &Step, mut invoice: Invoice) -> Result<Outcome> {
-        if invoice.is_erased {
+        if invoice.is_erased || invoice.discount.is_none() {
             return Ok(Outcome::Skipped);
         }
 

@@ -149,13 +149,16 @@ impl World {
             return;
         }
 
-        self.model.check_read(company, key, &view);
-        self.office(company).seen.extend(view.markers());
+        let Some(breach) = &entry.breach else {
+            self.model.check_read(company, key, &view);
+            self.office(company).seen.extend(view.markers());
+            return;
+        };
 
-        if let Some(breach) = &entry.breach
-            && !breach.is_unchecked
-        {
-            let detail = format!("{company} sees the breach: {breach}");
+        let detail = format!("{company} sees the breach: {breach}");
+        if breach.is_unchecked {
+            self.model.report_unchecked(key, &detail);
+        } else {
             self.model
                 .report(Symptom::FalseBreach, key, &Origin::default(), &detail);
         }
