@@ -159,7 +159,7 @@ pub(crate) enum Fact {
     Burst,
     /// The record's history is limited.
     HistoryLimited,
-    /// A private rule needs a value that was never uploaded, was removed, or is in an unserved book.
+    /// A private rule needs a value that was never uploaded, or is removed or in an unserved book.
     LostInput,
     Erased,
 

@@ -28,7 +28,8 @@ impl Limit {
                  reader, a thief of its key, and a company that a rejected write names."
             }
             Self::SecretInPublicPlace => {
-                "No program can tell that the text in an ordinary field, a key or a title is secret."
+                "No program can tell that the text in an ordinary field, a key or a title is \
+                 secret."
             }
             Self::VisibleTraffic => {
                 "Members order all writes, so they see who trades with whom, when, and roughly how \

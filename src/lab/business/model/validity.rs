@@ -43,7 +43,7 @@ impl Model {
         }
     }
 
-    /// Returns whether the record is declared and not closed, and is in the state that `write` needs.
+    /// Returns whether the record is declared, not closed, and in the state that `write` needs.
     fn is_open(&self, write: &Write) -> bool {
         // People mean `1/x` to be closed with `1`, but not `10`.
         let key = format!("{}/", write.key);
