@@ -175,7 +175,7 @@ test("words beside a proof are not shown; a changed or other proof is refused", 
   await visit(placeOf(paid), /for another transaction/);
 });
 
-test("who may write stands below the block of its own proof", async () => {
+test("a repeated answer about who may write is not shown", async () => {
   let old;
   front.meddle = (path, forward) => {
     if (!path.startsWith("/v1/spaces")) return forward();
@@ -183,13 +183,14 @@ test("who may write stands below the block of its own proof", async () => {
     return old;
   };
   await visit("key/late/1", /in no space/);
-  const { height } = JSON.parse((await old).body).proof.header;
   const made = await billing.createSpace("late/", { writers: ["alice"] });
   await shown(made);
-  const text = await visit("key/late/1", /in no space/);
+  assert.doesNotMatch(await visit("key/late/1", /No current answer/), /in no space/);
+
+  front.meddle = null;
+  const text = await visit("key/late/1", /Who may write/);
   const [, history, space] = /in block (\d+).*Who may write.*in block (\d+)/s.exec(text);
-  assert.ok(Number(history) >= made.height);
-  assert.equal(Number(space), height);
+  assert.ok(Math.min(history, space) >= made.height);
 });
 
 test("a value that no quorum has confirmed is not shown", async () => {

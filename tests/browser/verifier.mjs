@@ -60,7 +60,9 @@ rules.small = 'new.amount < get("invoices/" + new.invoice).total'
 [spaces.people]
 owner = "alice"
 forgettable = true
-fields = { name = "text", size = "integer", sha256 = "text" }
+fields.name = { type = "text", optional = true }
+fields.size = { type = "integer", optional = true }
+fields.sha256 = { type = "text", optional = true }
 
 [spaces.deals]
 owner = "alice"
