@@ -39,10 +39,10 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
 
         let line = space.rule_lines[written];
         let mut notes = Analysis::notes(book, space, term);
-        notes.mistakes.extend(uncheckable);
         if has_private_key(book, space, term) {
             notes.mistakes.push(PRIVATE_KEY.into());
         }
+        notes.mistakes.extend(uncheckable);
         if rule.divides_amount() {
             notes.mistakes.push(warnings::DROPS_REMAINDER.into());
         }
