@@ -32,7 +32,7 @@ impl Desk {
         name: &str,
         file: &[u8],
     ) -> Result<api::Document, Problem> {
-        let book = self.mirror.book();
+        let book = self.book_with(space).await?;
         let space = caller.view(Right::Write, &book, space)?.space();
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(Code::Invalid.because(format!(
@@ -63,7 +63,7 @@ impl Desk {
         name: Option<&str>,
         version: Option<u64>,
     ) -> Result<Document, Problem> {
-        let book = self.mirror.book();
+        let book = self.book_with(space).await?;
         let view = caller.view(Right::Read, &book, space)?;
         let key = whole_key(view.space(), key);
 

@@ -30,7 +30,7 @@ impl Desk {
         space: &str,
         key: &str,
     ) -> Result<api::Record, Problem> {
-        let book = self.mirror.book();
+        let book = self.book_with(space).await?;
         let view = caller.view(Right::Read, &book, space)?;
         let key = whole_key(view.space(), key);
 
@@ -95,7 +95,7 @@ impl Desk {
         key: &str,
         from: Option<u64>,
     ) -> Result<api::History, Problem> {
-        let book = self.mirror.book();
+        let book = self.book_with(space).await?;
         let view = caller.view(Right::Read, &book, space)?;
 
         let key = whole_key(view.space(), key);
@@ -158,7 +158,7 @@ impl Desk {
         space: &str,
         key: &str,
     ) -> Result<String, Problem> {
-        let book = self.mirror.book();
+        let book = self.book_with(space).await?;
         let space = caller.view(Right::Prove, &book, space)?.space();
         let key = whole_key(space, key);
 

@@ -136,7 +136,9 @@ impl Desk {
         caller: &Caller,
         call: &Call,
     ) -> Result<api::Trial, Problem> {
-        let book = self.mirror.book();
+        let book = self
+            .book_for(|book| prepare(call, caller, book).is_ok())
+            .await?;
         let prepared = prepare(call, caller, &book)?;
 
         let key = whole_key(prepared.space, &call.request.key);
@@ -185,7 +187,10 @@ impl Desk {
         if let Some(outcome) = self.saved_outcome(ticket).await? {
             return Ok(outcome);
         }
-        let changes = match prepare(call, caller, &self.mirror.book()) {
+        let book = self
+            .book_for(|book| prepare(call, caller, book).is_ok())
+            .await?;
+        let changes = match prepare(call, caller, &book) {
             Ok(prepared) => prepared.changes,
             Err(problem) => return self.refuse(ticket, problem).await,
         };

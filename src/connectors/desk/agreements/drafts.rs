@@ -21,7 +21,7 @@ use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 use crate::store::Shelf;
 use crate::writes::journal::{Failure, Ticket, outcome_unknown};
-use crate::writes::plan::{encode, proposal_of, proposed_terms};
+use crate::writes::plan::{Plan, encode, proposal_of, proposed_terms};
 
 const LIFETIME_DEFAULT_S: u32 = 7 * 86_400;
 /// The most drafts of one person or token that wait for approval.
@@ -36,7 +36,9 @@ impl Desk {
         ticket: Ticket,
         request: api::Proposal,
     ) -> Result<Decided, Problem> {
-        let book = self.mirror.book();
+        let book = self
+            .book_for(|book| Plan::of(&request.changes, caller, book).is_ok())
+            .await?;
         let allowed = async {
             let terms = self.plan(&request.changes, caller, &book).await?.terms;
             // A malformed request must not use up its idempotency key.

@@ -308,7 +308,8 @@ async fn receive(
     body: Body,
     bytes_max: usize,
 ) -> Result<(Bytes, Permit), Problem> {
-    caller.view(Right::Write, &app.desk.mirror.book(), space)?;
+    let book = app.desk.book_with(space).await?;
+    caller.view(Right::Write, &book, space)?;
 
     // The envelope of a form would be taken for a part of the file.
     let media_type = text(headers, "content-type").unwrap_or_default();

@@ -9,8 +9,8 @@
 //!   Enforced by `Current`, which only this module creates.
 //! - A request never shares a read that began before it arrived. Enforced by `confirmed_sequence`.
 
-use std::sync::RwLockReadGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, RwLockReadGuard};
 use std::time::Duration;
 
 use consortium_application::records::{Query, RULEBOOK};
@@ -22,6 +22,7 @@ use super::Mirror;
 use super::copy::LocalCopy;
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
+use crate::spaces::Book;
 
 /// This outlasts a change of the leader, and stays below the timeouts of usual clients and proxies.
 const WAIT: Duration = Duration::from_secs(20);
@@ -94,6 +95,26 @@ impl Desk {
     /// Like [`Desk::current`], but gives up soon.
     pub(crate) async fn current_soon(&self) -> Result<Current, Problem> {
         self.current_within(BRIEF_WAIT).await
+    }
+
+    /// Returns the rulebook for a request that goes to the members anyway. It waits for a current
+    /// one only if the last known one does not `admit` the request, so that an old rulebook refuses
+    /// nothing, and an ordinary write needs no further round trip.
+    pub(crate) async fn book_for(
+        &self,
+        admit: impl FnOnce(&Book) -> bool,
+    ) -> Result<Arc<Book>, Problem> {
+        let book = self.mirror.book();
+        if admit(&book) {
+            return Ok(book);
+        }
+        self.current().await?;
+        Ok(self.mirror.book())
+    }
+
+    /// Like [`Desk::book_for`], for a request that needs the space `name`.
+    pub(crate) async fn book_with(&self, name: &str) -> Result<Arc<Book>, Problem> {
+        self.book_for(|book| book.named(name).is_some()).await
     }
 
     async fn current_within(&self, wait: Duration) -> Result<Current, Problem> {

@@ -30,7 +30,9 @@ impl Desk {
         caller: &Caller,
         changes: &[Change],
     ) -> Result<Trial, Problem> {
-        let book = self.mirror.book();
+        let book = self
+            .book_for(|book| Plan::of(changes, caller, book).is_ok())
+            .await?;
         let mut tried = Plan::default();
         let trial = async {
             tried = self.plan(changes, caller, &book).await?;
@@ -87,7 +89,9 @@ impl Desk {
         ticket: Ticket,
         changes: &[Change],
     ) -> Result<Written, Problem> {
-        let book = self.mirror.book();
+        let book = self
+            .book_for(|book| Plan::of(changes, caller, book).is_ok())
+            .await?;
         let allowed = async {
             let mut plan = self.plan(changes, caller, &book).await?;
             plan.terms = self.with_filled_amounts(plan.terms, &book).await?;
