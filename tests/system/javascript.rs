@@ -42,7 +42,7 @@ fn it_signs_concurrent_puts_together() {
 }
 
 #[test]
-fn its_reads_are_current_or_say_so() {
+fn its_reads_are_current_or_fail() {
     if has_node("current reads in the JavaScript client") {
         run(&[], "clients/javascript/test/current.js");
     }

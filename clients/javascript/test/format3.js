@@ -438,13 +438,10 @@ test("a lying member cannot make a writer use an old epoch or a wrong reader's k
   await advised.put(key, "1");
   assert.ok(!epochs().includes(1));
   assert.equal(readHeader((await advised.record(key)).entry.envelope).epoch, 2);
-  // Alone, the member must show a state that is newer than an empty transaction.
-  const alone = await meddled(MAKER, (path, forward) => {
-    const lies = front.seen.filter(({ url }) => url.startsWith("/v1/confidential")).length < 4;
-    return lies ? replay(path, forward) : forward();
-  });
-  await alone.put(key, "2");
-  assert.deepEqual([...new Set(epochs())], [2]);
+  // Alone, the member cannot have its old answer confirmed.
+  const alone = await meddled(MAKER, replay);
+  await assert.rejects(alone.put(key, "2"), { code: "not_current" });
+  assert.ok(!epochs().includes(1));
 
   // It holds a write back until the space has a new epoch.
   let held;

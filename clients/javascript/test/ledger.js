@@ -111,7 +111,7 @@ test("a space keeps others out, and says whose it is", async () => {
   await billing.put("in/1", "paid");
   const refusal = await client.put("in/1", "void").catch((error) => error);
   assert.match(refusal.message, /^denied: space in\/ of alice\/billing/);
-  await verify(refusal.proved);
+  await assert.rejects(verify(refusal.proved), { code: 1, message: /the proof is valid/ });
   await billing.changeSpace("in/", { removeWriters: ["bob"], mode: "once", keepVersions: 0 });
   await assert.rejects(billing.put("in/1", "void"), { code: "fixed" });
   const [{ spaces }] = await all(billing.spaces("in/1"));

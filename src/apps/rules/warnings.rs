@@ -14,9 +14,9 @@ pub struct Protection {
 }
 
 /// The rest of a sentence about a rule or a formula for which [`Rule::divides_amount`] holds.
-pub const DROPS_REMAINDER: &str = "divides with / alone, which drops the remainder even for 13.00 / 2. \
-    Write round(a / b, 2) for a quotient with two decimal places, or int(a) / int(b) if the \
-    remainder is to be dropped";
+pub const DROPS_REMAINDER: &str = "divides with / alone, which drops the remainder even for \
+    13.00 / 2. Write round(a / b, 2) for a quotient with two decimal places, or int(a) / int(b) \
+    if the remainder is to be dropped";
 
 /// Returns the warning for a rule that would silently drop the cents of an amount such as `13.00`.
 pub fn division(rule: &Rule) -> String {
