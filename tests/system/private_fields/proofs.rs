@@ -96,7 +96,7 @@ fn the_previous_version_is_disclosed_on_request(shell: &Shell) {
     shell.says("verify --proof inputs", 0, &expected);
 
     // A missing part affects only the rules that use its fields.
-    shell.run(&format!("{line} --fields total"), 0);
+    shell.run(&format!("{line} --fields total,terms"), 0);
     assert_lacks(&shell.read("inputs"), &[&hex::encode("\"Ada\"")]);
     let shown = shell.says("verify --proof inputs", 0, &["does not show contact"]);
     let rule = shown

@@ -59,8 +59,8 @@ pub(super) fn why_uncheckable(
     }
     if let Some(field) = erasable_field(book, space, private) {
         return Some(format!(
-            "uses the erasable field {field}, so an erasure would hide its breach. Use a field that \
-             is not erasable, or say what you need with the field's type"
+            "uses the erasable field {field}, so an erasure would hide its breach. Use a field \
+             that is not erasable, or say what you need with the field's type"
         ));
     }
     if lacks_common_reader(book, space, private) {

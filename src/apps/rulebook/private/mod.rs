@@ -129,8 +129,9 @@ impl PrivateRule {
 
     /// Returns the names of the fields that the rule may use in other records under `prefix`.
     pub fn fields_under(&self, prefix: &[u8]) -> impl Iterator<Item = &str> {
-        let uses = self.uses.iter().filter(move |(record, _)| {
-            matches!(record, Record::Other(own) if own.starts_with(prefix) || prefix.starts_with(own))
+        let uses = self.uses.iter().filter(move |(record, _)| match record {
+            Record::Other(own) => own.starts_with(prefix) || prefix.starts_with(own),
+            Record::Old | Record::New | Record::Changed => false,
         });
         uses.map(|(_, field)| field.as_str())
     }

@@ -388,7 +388,7 @@ fn is_checked_for(total: &PrivateTotal<'_>, version: &Version) -> bool {
         && belongs_to(total, &version.entry.key, &version.seen)
 }
 
-/// Returns the stored versions under `prefix` and the time of their state, unless they are too many.
+/// Returns the stored versions under `prefix` and their state's time, unless they are too many.
 async fn list_versions(
     entries: &Entries,
     prefix: &Bytes,
