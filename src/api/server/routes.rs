@@ -47,7 +47,9 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/status", Credential, NoState, || get(status::status)),
     route("/v1/health", Monitor, NoState, || get(status::health)),
     route("/v1/blocks/{height}", Credential, Past, || get(reads::block)),
-    route("/v1/transactions/{client}/{sequence}", SomeKeysOrWrite, Past, || get(reads::transaction)),
+    route(
+        "/v1/transactions/{client}/{sequence}", SomeKeysOrWrite, Past, || get(reads::transaction),
+    ),
     route("/v1/kv", SomeKeys, Newest, || get(reads::value_of_query)),
     route("/v1/kv/{key}", SomeKeys, Newest, || get(reads::value_of_path)),
     route("/v1/proofs", SomeKeys, Newest, || get(proofs::keys)),

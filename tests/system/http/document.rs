@@ -246,7 +246,7 @@ fn a_member_answers_as_its_document_says() {
     assert_eq!(found["sequence_text"], sequence);
 
     // A rejected write is an error when it is sent, when it is repeated and when it is looked up.
-    let deletion = json!({"delete": {"key": "a/never"}});
+    let deletion = json!({"del": {"key": "a/never"}});
     let rejected = door.operation("rejected", &deletion);
     let number = rejected["sequence_text"].as_str().expect("text");
     for told in [
