@@ -1,9 +1,10 @@
 //! Reads what comes without a proof, such as the membership list, by comparing several members.
 //!
 //! A member answers only after a quorum has confirmed its state, and a response is accepted if
-//! f + 1 members give it. Members execute a block at slightly different times, so they can disagree
-//! briefly. The request is therefore repeated for a moment if no response is accepted, or if some
-//! member has a newer one.
+//! f + 1 members give it. If several members may answer, at least two must agree, even if f is 0.
+//! Members execute a block at slightly different times, so they can disagree briefly. The request
+//! is therefore repeated for a moment if no response is accepted, or if some member has a newer
+//! one.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -77,12 +78,18 @@ impl Ledger {
         let listed = self.apis.len().max(1);
         let genesis = self.genesis.as_ref();
         let founders = genesis.map_or(0, |genesis| genesis.founders.len());
-        let faults = Sizes::of(listed.max(founders)).f.min(listed - 1);
+        let tolerated = Sizes::of(listed.max(founders)).f.min(listed - 1);
 
         let start = Instant::now();
         let mut first_newest = None;
         loop {
-            let mut answers = self.responses(self.every(ask).await)?;
+            let responses = self.every(ask).await;
+            let candidates = responses
+                .iter()
+                .filter(|response| matches!(response, Ok(_) | Err(AskError::Silent)));
+            let faults = tolerated.max(usize::from(candidates.count() > 1));
+
+            let mut answers = self.responses(responses)?;
             answers.sort_by_key(|answer| Reverse(height(answer)));
             let newest = *first_newest.get_or_insert(height(&answers[0]));
 
