@@ -27,6 +27,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "reveal" => true,
         // A variable for one export must not let every other command succeed with less.
         "partial" => true,
+        "allow-missing-values" => command == "restore",
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
         "client" => command == "desk setup",

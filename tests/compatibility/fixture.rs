@@ -60,7 +60,9 @@ pub(crate) fn verifies(place: &Place) {
     for member in founders(place) {
         verify(place, "--dir", &format!("ledger/{member}"));
     }
-    verify(place, "--archive", "archive");
+    // The stored ledgers have forgettable values that their writers never uploaded.
+    let archive = "verify --genesis ledger/genesis.json --archive archive --partial";
+    place.done(&Vec::from_iter(archive.split(' ')));
     for proof in ["submit.proof", "get.proof", "absent.proof"] {
         verify(place, "--proof", proof);
     }

@@ -49,11 +49,23 @@ pub(crate) fn resume(place: &Place) -> (Dev, Value) {
     place.agree(&["--dir", "ledger"], founders(place).len());
     for (command, output) in reads(&expected) {
         match output {
-            Some(output) => assert_eq!(run(place, command).trim_end(), output, "{command}"),
+            Some(output) => assert_eq!(read(place, command).trim_end(), output, "{command}"),
             None => fails(place, command, ""),
         }
     }
     (dev, expected)
+}
+
+/// Runs a stored command. Its release printed what was left of a partly erased record unasked.
+fn read(place: &Place, command: &str) -> String {
+    run(place, &accepting_partial(command))
+}
+
+pub(crate) fn accepting_partial(command: &str) -> String {
+    match command.split(' ').next() {
+        Some("get" | "list" | "history" | "diff") => format!("{command} --partial"),
+        Some(_) | None => command.to_owned(),
+    }
 }
 
 /// Returns the stored commands that only read, each with its output unless it fails.
@@ -75,7 +87,8 @@ fn read_all(place: &Place, expected: &Value) -> Vec<(String, i32, Vec<u8>)> {
 
     let mut results = Vec::new();
     for (command, _) in reads(expected) {
-        let output = place.run(&words(&format!("{command} --dir ledger")));
+        let line = format!("{} --dir ledger", accepting_partial(command));
+        let output = place.run(&words(&line));
         results.push((command.to_owned(), code(&output), output.stdout));
     }
     results
@@ -151,7 +164,7 @@ pub(crate) fn kind(operation: &Value) -> &str {
 /// Restores a successor from the archive, and returns the keys of the rows in its state file.
 pub(crate) fn row_keys(place: &Place) -> Vec<Vec<u8>> {
     let restore = "restore --archive archive --genesis ledger/genesis.json --dir successor";
-    place.done(&words(restore));
+    place.done(&words(&format!("{restore} --allow-missing-values")));
     let state = fs::read(place.path("successor/genesis.state")).expect("a state file");
     let mut rest = &state[..];
     if let Some(ids) = state.strip_prefix(b"consortium ids 1\n") {

@@ -90,6 +90,7 @@ fn a_ledger_of_format_2_is_upgraded_with_its_names_spaces_history_and_proofs() {
 fn repeats_its_answers(place: &Place) {
     let said = told(place, "said");
     for (line, before) in said.as_object().expect("answers by their words") {
+        let line = crate::recorded::accepting_partial(line);
         for dir in ["ledger/member-0", "ledger/member-3"] {
             let words: Vec<&str> = line.split(' ').chain(["--dir", dir]).collect();
             let now = place.json(&words);

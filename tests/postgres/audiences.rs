@@ -273,7 +273,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     let last = rig.json(&["submit", "--dir=dave", "--as=dave", "put", "t/last", "word"]);
     let height = last["height"].as_u64().expect("a height");
     let as_dave = [&["--dir", "dave", "-o", "json"][..], &via_dave].concat();
-    for words in [&["list"][..], &["tail", "--from", "0"]] {
+    for words in [&["list", "--partial"][..], &["tail", "--from", "0"]] {
         let words = [words, &as_dave].concat();
         rig.until("the last write", |rig| {
             run(&mut rig.command(&words)).is_ok_and(|printed| printed.contains("\"word\""))

@@ -175,7 +175,7 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
     let questions = [
         "get invoices/17",
         "list invoices/",
-        "list -o csv",
+        "list -o csv --partial",
         "history invoices/17 -o csv --separator semicolon",
         "tail -o json",
         "tail --from 0 --prefix people/ -o json",

@@ -328,8 +328,8 @@ fn closed_values_can_be_decrypted_and_erased() {
     ends(
         place,
         &offline("verify", "books"),
-        0,
-        "lack 1 of their forgettable values",
+        1,
+        "incomplete: lacks 1 of the forgettable values",
     );
 
     // Both commands erase what has been forgotten since, and nothing else.

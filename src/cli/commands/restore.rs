@@ -56,7 +56,8 @@ fn advice_for_damage(damage: &Damage, source: StoredLedger<'_>) -> &'static str 
     if damage.is_of_value() {
         return "nothing was created, because too many forgettable values are damaged. Restore from \
                 another archive or member. If you have none, move the values that `consortium \
-                verify` names elsewhere, and repeat this command. Only those values are lost";
+                verify` names elsewhere, and repeat this command with \
+                --allow-missing-values. Only those values are lost";
     }
 
     match source {

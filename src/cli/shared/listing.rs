@@ -256,12 +256,15 @@ impl Listing {
     }
 }
 
-fn remarks_on<'a>(entry: Option<&Entry>, remarks: &'a PageRemarks) -> Option<&'a Remarks> {
+pub(crate) fn remarks_on<'a>(
+    entry: Option<&Entry>,
+    remarks: &'a PageRemarks,
+) -> Option<&'a Remarks> {
     let entry = entry?;
     remarks.get(&(entry.key.clone(), entry.version.as_ref()?.number))
 }
 
-fn is_in_breach(remarks: &Remarks) -> bool {
+pub(crate) fn is_in_breach(remarks: &Remarks) -> bool {
     remarks.failure(&[]).is_some()
 }
 

@@ -19,7 +19,7 @@ use crate::cli::shared::verification::Report;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::target::Targets;
 use crate::cli::tests::words;
-use crate::client::{Api, Client, ClientError, Options, Shown, TrustRoot, check_proof};
+use crate::client::{Api, Client, ClientError, LastKnown, Options, Shown, TrustRoot, check_proof};
 use crate::committee::{Height, ViewId};
 use consortium_replica::Record;
 
@@ -130,12 +130,13 @@ async fn the_api_serves_the_view_chain_in_pages() {
 async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks() {
     let served = Served::start().await;
     let genesis = &served.world.genesis;
-    let value = served
-        .api()
-        .value(b"key 1", true, LIMIT)
-        .await
-        .expect("an answer");
-    let state = value.proof.expect("it is certified");
+    // No other member runs, so none can confirm that this state is current.
+    let url = format!("{}/v1/kv/key%201?certified=true&stale=true", served.url);
+    let http = reqwest::Client::builder().no_proxy().build();
+    let response = http.expect("a client").get(url).send().await;
+    let value = response.expect("an answer").json().await;
+    let value: LastKnown<api::Value> = value.expect("a value");
+    let state = value.stale.proof.expect("it is certified");
     let client = crate::crypto::SecretKey::from_seed([1; 32]).public();
     // The first transaction of the last block that holds any.
     let mut last = Height(0);

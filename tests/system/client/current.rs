@@ -147,7 +147,7 @@ impl Readers<'_> {
         })
     }
 
-    /// Makes all `reads` at once, and returns those that were refused. The others must show `cents`.
+    /// Makes all `reads` at once, and returns the refused ones. The others must show `cents`.
     fn refused(&self, reads: &[Read], cents: u64) -> Vec<Read> {
         thread::scope(|scope| {
             let start = |read: &Read| {

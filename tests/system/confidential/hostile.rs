@@ -1,7 +1,6 @@
 //! Changing readers, and what lying members and hostile writers can do to a confidential space.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use consortium::api::Wait;
 use consortium::application::kv;
@@ -52,8 +51,6 @@ impl Ledger {
 #[test]
 fn readers_change_safely_although_members_lie_and_a_writer_is_hostile() {
     let (four, runtime) = (Ledger::start(&FOUR), Runtime::new().expect("a runtime"));
-    // Its old state must age for five seconds, which the other checks use.
-    let sole = SoleLiar::start();
     let shell = four.shell();
     shell.done(&format!(
         "space create {DEALS} --readers bob --writers alice,bob --as alice"
@@ -69,14 +66,13 @@ fn readers_change_safely_although_members_lie_and_a_writer_is_hostile() {
         &four,
     ));
     erasing::erasure_reaches_proposals_a_stopped_member_and_its_old_data(&four);
-    sole.cannot_make_a_writer_use_an_old_epoch();
+    SoleLiar::start().cannot_make_a_writer_use_an_old_epoch();
 }
 
 /// The member of a ledger that tolerates no fault, which has kept the answers of the first epoch.
 struct SoleLiar {
     ledger: Ledger,
     front: Front,
-    kept: Instant,
 }
 
 impl SoleLiar {
@@ -86,37 +82,23 @@ impl SoleLiar {
         shell.done(&format!(
             "space create {DEALS} --readers alice --writers alice --as alice"
         ));
-        // It lies until the writer submits something, which spares the test a timeout.
-        let (mut first, mut has_submitted) = (BTreeMap::new(), false);
+        let mut first = BTreeMap::new();
         front.rewrite(move |path, text| {
-            has_submitted |= path.starts_with("/v1/transactions");
-            if has_submitted {
-                return text;
-            }
             first.entry(without_challenge(path)).or_insert(text).clone()
         });
         let get = format!("get {DEAL} --as alice");
         ledger.through(&[&front]).run(&get, "");
         assert!(contains(&front.traffic(), "/v1/confidential"));
-        let kept = Instant::now();
         shell.done(&format!("space change {DEALS} --new-epoch --as alice"));
         fs::remove_dir_all(ledger.place.path("home/confidential")).expect("the pins");
-        Self {
-            ledger,
-            front,
-            kept,
-        }
+        Self { ledger, front }
     }
 
     fn cannot_make_a_writer_use_an_old_epoch(&self) {
-        // A writer rightly believes a state that is less than five seconds old.
-        self.ledger.place.until("an old state", || {
-            self.ledger.place.agree(&["--dir", "ledger"], 1);
-            (self.kept.elapsed() > Duration::from_secs(5)).then_some(())
-        });
         let put = format!("submit --as alice put {DEAL} x");
-        self.ledger.through(&[&self.front]).done(&put);
-        assert_eq!(self.ledger.epochs_through(&self.front), [2]);
+        let (code, _, said) = self.ledger.through(&[&self.front]).run(&put, "");
+        assert!(code == 3 && said.contains("not_current"), "{said}");
+        assert!(self.ledger.epochs_through(&self.front).is_empty());
     }
 }
 

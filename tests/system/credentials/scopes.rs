@@ -182,7 +182,7 @@ fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
         let proved = done(place, &format!("{VERIFIED} audit.json {line}"));
         assert_eq!(billing(line), proved, "{line}");
     }
-    assert!(billing("list bills/ -o json").contains(r#""certified": false"#));
+    assert!(billing("list bills/ -o json --partial").contains(r#""certified": false"#));
 
     let propose = "agreement propose --with member-0/seller --key buyer put wages/2 7";
     let id = done(place, &format!("--dir ledger {propose}"));

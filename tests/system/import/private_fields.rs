@@ -107,7 +107,7 @@ fn private_columns_are_imported_once_and_never_reach_a_member() {
 fn an_update_changes_only_the_columns_of_its_file() {
     let ledger = invoices();
     let record = |key: &str| -> Value {
-        serde_json::from_str(&ledger.done(&format!("get {key}"))).expect("JSON")
+        serde_json::from_str(&ledger.done(&format!("get {key} --partial"))).expect("JSON")
     };
     let update = |space: &str, file: &str| {
         ledger.write("update.csv", file);

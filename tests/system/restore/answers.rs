@@ -58,7 +58,9 @@ fn genesis_in(shell: &Shell, dir: &str) -> Genesis {
 
 /// Returns the kind and the subject of each loss of a restore from the archive to `dir`.
 fn losses(shell: &Shell, dir: &str) -> Value {
-    let restored = shell.json(&format!("{FROM_ARCHIVE} --dir {dir}"));
+    let restored = shell.json(&format!(
+        "{FROM_ARCHIVE} --dir {dir} --allow-missing-values"
+    ));
     let losses = restored["losses"].as_array().expect("a list").iter();
     Value::from_iter(losses.map(|loss| json!([loss["kind"], loss["subject"]])))
 }
@@ -293,6 +295,8 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
         .expect("inside");
 
     shell.keep_identity("alice", "partial");
+    shell.says(&format!("{FROM_ARCHIVE} --dir partial"), 1, "incomplete");
+    assert!(!shell.0.path("partial/genesis.json").exists());
     let want = json!([
         ["agreement", agreement],
         ["rule", "bids/"],

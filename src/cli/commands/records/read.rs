@@ -20,7 +20,7 @@ use crate::application::records::{
 };
 use crate::cli::commands::records::Reading;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
-use crate::cli::shared::listing::{Listing, PageRemarks};
+use crate::cli::shared::listing::{Listing, PageRemarks, is_in_breach, remarks_on};
 use crate::cli::shared::private_fields::{NOT_OPENED, leave_out_field_spaces};
 use crate::cli::shared::reads::gaps::Gaps;
 use crate::cli::shared::reads::reader::Reader;
@@ -76,10 +76,14 @@ async fn print_all(
     if has_columns {
         // The headings come first, so the same state is read twice instead of being kept in memory.
         let mut fields = Fields::default();
-        let learn = |_: &Query, answer: &Answer, _: &PageRemarks| {
-            let versions = answer.entries.iter().flat_map(|entry| &entry.version);
-            for value in versions.flat_map(|version| &version.value) {
-                fields.learn(value);
+        let learn = |_: &Query, answer: &Answer, remarks: &PageRemarks| {
+            for entry in &answer.entries {
+                if let Some(version) = &entry.version
+                    && let Some(value) = &version.value
+                    && !remarks_on(Some(entry), remarks).is_some_and(is_in_breach)
+                {
+                    fields.learn(value);
+                }
             }
             Ok(())
         };

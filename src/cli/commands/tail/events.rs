@@ -143,11 +143,8 @@ fn csv_rows(event: &Event, explainer: &Explainer) -> Vec<Vec<Vec<u8>>> {
         return vec![row(name, subject.into(), Vec::new())];
     }
     let rows = keys.into_iter().map(|key_use| {
-        row(
-            &key_use.action,
-            key_use.key,
-            key_use.value.filter(|_| is_written).unwrap_or_default(),
-        )
+        let value = if is_written { key_use.value } else { None };
+        row(&key_use.action, key_use.key, value.unwrap_or_default())
     });
     rows.collect()
 }

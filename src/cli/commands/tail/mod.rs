@@ -317,7 +317,7 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
         ));
     }
 
-    let end = end.filter(|_| !args.follow);
+    let end = if args.follow { None } else { end };
     changes::print(&targets, follower, end, Output::new(common), args.separator).await
 }
 

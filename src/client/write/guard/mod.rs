@@ -9,7 +9,7 @@
 //! - After [`Client::expire_spaces`], operations are checked only against spaces that were read
 //!   later. Concurrent operations share those requests. Enforced by `serves`.
 //! - No operation passes on an answer about its space that too few members have confirmed. Enforced
-//!   by `freshness::read`.
+//!   by `has_quorum`.
 //! - Queued operations are checked by the session's task, so that they keep their order. Enforced
 //!   by `screen`.
 //! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.

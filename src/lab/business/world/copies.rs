@@ -263,7 +263,7 @@ impl World {
 
     async fn check_archive(&self, company: Company, height: u64) -> Result<Option<Difference>> {
         let line = format!(
-            "verify --genesis {} --archive {}",
+            "verify --partial --genesis {} --archive {}",
             self.ledger.genesis_file(),
             archive(company)
         );

@@ -30,7 +30,7 @@ fn write_histories(scene: &mut Scene<'_>) {
         scene.run(&format!("submit put {key} v"));
     }
     scene.run("space close c/2/ --archive books");
-    scene.run("history --prefix c/ --proof closed.proof");
+    scene.run("history --prefix c/ --proof closed.proof --partial");
 }
 
 fn proof_of(scene: &Scene<'_>, path: &str) -> (StateProof, Value) {
