@@ -4,6 +4,7 @@ use consortium::tables::{LargeRow, Row, Schema};
 use serde_json::json;
 
 use super::destination::{put, schema};
+use super::postgres::run;
 use super::tables::MEMBERS;
 use super::{Rig, alone, assert_says, destination_of, pair, rig_of, servers, with_ledger};
 
@@ -309,14 +310,13 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
         rig.kill(name);
     }
     let check = ["apply", &rig.bob.url("bob"), "--dir", "bob", "--check"];
-    rig.until("a note on the state's age", |rig| {
-        let output = rig.command(&check).output().expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        said.contains("may be out of date") && said.contains("too few members")
+    let not_current = "no quorum has confirmed";
+    rig.until("a check that is refused", |rig| {
+        run(&mut rig.command(&check)).is_err_and(|said| said.contains(not_current))
     });
     rig.bob.sql("bob", move_ahead);
     rig.apply(&["--again"]);
-    rig.wait_for_log("apply", refusal);
+    rig.wait_for_log("apply", not_current);
     assert_eq!(rig.bob.sql("bob", is_ahead), "t");
 }
 

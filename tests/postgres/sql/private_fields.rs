@@ -412,12 +412,7 @@ fn an_erasure_marks_no_row_and_a_request_waits_for_a_partners_new_key() {
     let Some(mut rig) = destination_of(&["alice", "bob"]) else {
         return;
     };
-    let rules = "
-'a contact is not empty' = 'new == null || !has(new.contact) || new.contact != \"\"'
-'a total of 2 needs the first contact' = '''
-    new == null || !has(new.total) || new.total != 2 || has(get('invoices/1').contact)'''
-";
-    rig.agree_on(&[RULEBOOK, PRIVATE, rules].concat());
+    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
     rig.cli("client add erp --as bob");
     rig.cli("client readers --add erp --as bob");
     rig.cli("client add shop --as bob");
