@@ -141,13 +141,11 @@ impl<'a> Outliner<'a> {
             Node::Unary(Unary::OnForget | Unary::Dyn, operand) => self.term(operand),
             Node::Unary(Unary::Not, operand) => Term::Not(self.boxed(operand)),
             Node::Unary(Unary::Signed, name) => Term::Signed(self.boxed(name)),
-            Node::Unary(Unary::Get | Unary::After, key) => {
-                let mut reads = Vec::new();
-                self.analysis.collect_key(key, true, &mut reads);
-                Term::Lookup {
-                    key: self.boxed(key),
-                    prefixes: reads.into_iter().map(|read| read.prefix).collect(),
-                }
+            Node::Unary(Unary::Get | Unary::After, key) => self.lookup(key),
+            // It asks for the key, but uses nothing of the value except that there is one.
+            Node::Unary(Unary::Written, key) => {
+                let is_absent = Term::Equal(Box::new([self.lookup(key), Term::Null]));
+                Term::Other(vec![is_absent])
             }
             Node::Binary(function, operands) => binary(*function, *self.array(operands)),
             Node::Chain(Logic::And, operands) => Term::And(self.terms(operands)),
@@ -162,6 +160,15 @@ impl<'a> Outliner<'a> {
             | Node::Substring(_)
             | Node::Round(_)
             | Node::Unary(..) => Term::Other(self.terms(node.children())),
+        }
+    }
+
+    fn lookup(&mut self, key: &'a Node) -> Term {
+        let mut reads = Vec::new();
+        self.analysis.collect_key(key, true, &mut reads);
+        Term::Lookup {
+            key: self.boxed(key),
+            prefixes: reads.into_iter().map(|read| read.prefix).collect(),
         }
     }
 

@@ -175,9 +175,9 @@ impl Remarks {
             ErrorName::RecordInBreach,
             terminal::line(&format!("{record} is in breach: {message}")),
             next![
-                "correct the record, which -o json shows as `disputed`, with ",
+                "-o json shows the record as `disputed`. Unless it is write-once, correct it with ",
                 on_ledger("submit put KEY JSON"),
-                ", or prove the broken rule to others with ",
+                ". Prove the broken rule to others with ",
                 on_ledger(format!("disclose KEY{option} --proof FILE")),
             ],
         ))

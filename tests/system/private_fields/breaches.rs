@@ -43,6 +43,12 @@ writers = ["alice", "bob"]
 fields.invoice.refers_to = "invoices"
 fields.amount = { type = "integer", computed = "invoice.total" }
 
+[spaces.packs]
+owner = "alice"
+fields.buyer = "member"
+fields.price = { type = "integer", readers = ["alice", "buyer"] }
+rules.falls = 'old == null || new.price <= old.price'
+
 [spaces.quotes]
 owner = "alice"
 fields.order = "text"
@@ -89,12 +95,22 @@ async fn a_breach_lasts_until_it_is_corrected() {
 
     later_writes_do_not_hide_it(&ledger, &alice, &bob).await;
     all_parties_can_accept_what_has_happened(&alice, &bob).await;
+    a_deletion_frees_the_key_only_for_other_parties(&ledger, &alice).await;
     a_total_has_no_figure(&ledger, &alice, &bob, &carol).await;
 
     // Bob is the only reader of the price, and cannot read the cap of carol's order.
     let quote = json!({"order": "C", "price": 5000});
     let refused = bob.entries.write_json("quotes/1", &quote).await;
     assert_refused(refused, "no reader in common");
+
+    // An order was written before any of its bills, so it does not depend on them.
+    for name in ["alice", "bob", "carol"] {
+        let line = format!("space close bills/C/ --archive books-{name} --dir ledger/{name}");
+        ledger.place.done(&Vec::from_iter(line.split(' ')));
+    }
+    let fresh = ledger.identity("carol");
+    assert_eq!(billed(&fresh, "orders/C").await, None);
+    assert_eq!(fresh.record("orders/C").await["cap"], 100);
 }
 
 async fn later_writes_do_not_hide_it(ledger: &Companies, alice: &Company, bob: &Company) {
@@ -155,6 +171,18 @@ async fn all_parties_can_accept_what_has_happened(alice: &Company, bob: &Company
     let agreement = agreement.expect("a proposal");
     bob.entries.accept(&agreement).await.expect("an acceptance");
     assert_eq!(bob.record(key).await, paid);
+}
+
+async fn a_deletion_frees_the_key_only_for_other_parties(ledger: &Companies, alice: &Company) {
+    let key = "packs/1";
+    write(alice, key, json!({"buyer": "bob", "price": 10})).await;
+    spoil(alice, key, json!({}), json!({"price": 99})).await;
+    alice.entries.delete(key).await.expect("a deletion");
+
+    let again = json!({"buyer": "bob", "price": 99});
+    assert_refused(alice.entries.write_json(key, &again).await, "falls");
+    write(alice, key, json!({"buyer": "carol", "price": 99})).await;
+    assert_eq!(ledger.identity("alice").breach(key).await, "");
 }
 
 async fn a_total_has_no_figure(

@@ -1,6 +1,6 @@
-//! Finds the rules that build a key from a private value.
+//! Finds the rules in which a private value decides which keys are read.
 //!
-//! A reader that checks such a rule asks a member for that key, and the member learns the value.
+//! A reader that checks such a rule asks a member for those keys, and the member learns the value.
 
 use consortium_rules::Term;
 
@@ -10,14 +10,98 @@ use crate::space::Space;
 
 /// Returns whether the rule `term` of `space` may look up a key that contains a private value.
 pub(super) fn has_private_key(book: &Rulebook, space: &Space, term: &Term) -> bool {
-    let mut search = Search {
-        book,
-        space,
-        variables: Vec::new(),
-        is_found: false,
-    };
+    let mut search = Search::new(book, space);
     search.is_private(term, None);
     search.is_found
+}
+
+/// Returns whether a private value decides if the rule `term` of `space` looks a key up at all.
+pub(super) fn has_private_branch(book: &Rulebook, space: &Space, term: &Term) -> bool {
+    let mut branches = Branches {
+        search: Search::new(book, space),
+        already_read: Vec::new(),
+        is_found: false,
+    };
+    let whole = Position {
+        is_guarded: false,
+        is_required: true,
+    };
+    branches.visit(term, whole);
+    branches.is_found
+}
+
+/// Where a term stands in its rule.
+#[derive(Clone, Copy)]
+struct Position {
+    /// Whether a private value decides if it is evaluated.
+    is_guarded: bool,
+    /// Whether the rule is broken if it is false.
+    is_required: bool,
+}
+
+struct Branches<'a> {
+    search: Search<'a>,
+    /// The lookups that are made whatever the private values are. Repeating one needs no request.
+    already_read: Vec<&'a Term>,
+    is_found: bool,
+}
+
+impl<'a> Branches<'a> {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the others always evaluate all operands"
+    )]
+    fn visit(&mut self, term: &'a Term, position: Position) {
+        let mut inner = Position {
+            is_required: false,
+            ..position
+        };
+
+        match term {
+            Term::Lookup { key, .. } => {
+                self.visit(key, inner);
+                if !position.is_guarded {
+                    self.already_read.push(term);
+                }
+                self.is_found |= !self.already_read.contains(&term);
+            }
+            // Every valid record meets all of these, so stopping early shows nothing about one.
+            Term::And(operands) if position.is_required => {
+                for operand in operands {
+                    self.visit(operand, position);
+                }
+            }
+            Term::And(operands) | Term::Or(operands) => {
+                for (index, operand) in operands.iter().enumerate() {
+                    inner.is_required = position.is_required && index + 1 == operands.len();
+                    self.visit(operand, inner);
+                    inner.is_guarded |= self.search.is_private(operand, None);
+                }
+            }
+            Term::Conditional(parts) => {
+                let [condition, then, otherwise] = &**parts;
+                self.visit(condition, inner);
+                inner.is_guarded |= self.search.is_private(condition, None);
+                inner.is_required = position.is_required;
+                self.visit(then, inner);
+                self.visit(otherwise, inner);
+            }
+            Term::Loop(parts) => {
+                let [collection, body] = &**parts;
+                self.visit(collection, inner);
+                let has_private_elements = self.search.is_private(collection, None);
+                inner.is_guarded |= has_private_elements;
+                self.search.variables.push(has_private_elements);
+                self.visit(body, inner);
+                self.search.variables.pop();
+            }
+            _ => {
+                for operand in term.operands() {
+                    self.visit(operand, inner);
+                }
+            }
+        }
+    }
 }
 
 struct Search<'a> {
@@ -28,7 +112,16 @@ struct Search<'a> {
     is_found: bool,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    fn new(book: &'a Rulebook, space: &'a Space) -> Self {
+        Self {
+            book,
+            space,
+            variables: Vec::new(),
+            is_found: false,
+        }
+    }
+
     /// Returns whether `term` may have a private value. If only one `field` of it is used, the
     /// others do not count.
     #[expect(

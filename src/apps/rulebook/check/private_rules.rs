@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use consortium_application::records::{Keep, Mode};
 use consortium_rules::{Read, Rule, Term};
 
+use super::private_keys::has_private_branch;
 use super::shapes::{Analysis, Write};
 use crate::book::Rulebook;
 use crate::private::{Group, PrivateRule, is_key};
@@ -21,6 +22,10 @@ const ABOUT_ERASURE: &str =
 
 const ABOUT_DELETION: &str = "uses a private field, so it cannot limit deletions, which no reader \
     checks. Begin it with new == null ||, or give the space deletable = false";
+
+const PRIVATE_BRANCH: &str = "reads another record only for some private values, which shows them \
+    to the member that is asked. Read that record first, for example by beginning the rule with \
+    get(KEY) != null &&";
 
 const NO_COMMON_READER: &str = "uses private fields that have no reader in common, so nobody may \
     be able to check it. Split the rule, or give them a common reader";
@@ -68,6 +73,34 @@ pub(super) fn why_uncheckable(
     }
     if selects_deletions(book, space, term) {
         return Some(ABOUT_DELETION.into());
+    }
+    if has_private_branch(book, space, term) {
+        return Some(PRIVATE_BRANCH.into());
+    }
+
+    let (total, field) = public_total_of(book, space, private)?;
+    Some(format!(
+        "is checked only by the readers, so the members would count its breach in the total \
+         {total}, which also uses {field}. Let that total add up a private field"
+    ))
+}
+
+/// Returns a total that the members keep, and one of its fields that `rule` restricts.
+fn public_total_of<'a>(
+    book: &'a Rulebook,
+    space: &Space,
+    rule: &PrivateRule,
+) -> Option<(&'a str, &'a str)> {
+    for total in book.spaces().iter().flat_map(|other| &other.totals) {
+        if total.is_private || total.source != space.name {
+            continue;
+        }
+
+        let mut inputs = total.inputs.iter();
+        if let Some(field) = inputs.find(|name| **name != total.reference && rule.uses_field(name))
+        {
+            return Some((&total.name, field));
+        }
     }
     None
 }

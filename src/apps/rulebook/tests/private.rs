@@ -316,6 +316,14 @@ fn a_rule_that_readers_cannot_always_check_is_refused() {
         ("new.price > 0 || has(ORDER.clerk)", Some("erasable field")),
         ("new.price <= ORDER.budget", Some("no reader in common")),
         ("new != null || old.price == 0", Some("deletions")),
+        ("new.price > 0 && new.price <= ORDER.cap", None),
+        ("ORDER.cap > 9 || new.price < ORDER.cap", None),
+        ("new.price < 9 || ORDER.cap > 9", Some("only for some")),
+        (
+            "(new.price < 9 ? 0 : ORDER.cap) < 99",
+            Some("only for some"),
+        ),
+        ("new.price < 9 || new.count < 9", Some("the total items")),
         (
             "new.price <= get(\"rates/\" + new.order).most",
             Some("drops earlier versions"),
@@ -332,10 +340,12 @@ fn a_rule_that_readers_cannot_always_check_is_refused() {
             writers = ['alice', 'bob', 'carol']
             fields.cap = {{ type = 'integer', readers = ['alice', 'bob'] }}
             fields.budget = {{ type = 'integer', readers = ['carol'] }}
+            totals.items.sum = 'packs.count'
             fields.clerk = {{ type = 'text', readers = ['alice'], erasable = true }}
             [spaces.packs]
             owner = 'alice'
-            fields.order = 'text'
+            fields.order.refers_to = 'orders'
+            fields.count = 'integer'
             fields.price = {{ type = 'integer', readers = ['alice'] }}
             fields.contact = {{ type = 'text', readers = ['alice'], erasable = true }}
             rules.checked = '{rule}'"
@@ -365,6 +375,7 @@ fn a_rule_that_builds_a_key_from_a_private_value_is_refused() {
             true,
         ),
         ("TARIFF(new[new.kind]) != null", true),
+        ("written(\"tariffs/\" + new.illness) != null", true),
         ("TARIFF(TARIFF(new.kind).code) != null", true),
         ("[new.illness].all(name, TARIFF(name) != null)", true),
     ] {

@@ -46,6 +46,13 @@ pub(super) struct Dispute {
     pub(super) last_sound: Seen,
 }
 
+impl Dispute {
+    /// Returns whether it goes on after a write. Other parties can use the key of a deleted record.
+    pub(super) fn outlasts(&self, old: &Seen, new: &Seen) -> bool {
+        *old != Seen::Absent || self.last_sound.parties() == new.parties()
+    }
+}
+
 /// The versions that a reader has found sound. A follower would otherwise check the whole history
 /// again for every write.
 #[derive(Default)]
@@ -179,6 +186,7 @@ impl Opening {
         let space = book.space_of(&version.entry.key).expect("it has the key");
 
         let write = write_of(&book, version, old, depth);
+        let before = before.filter(|dispute| dispute.outlasts(old, &version.seen));
         let Some(mut dispute) = before else {
             let breach = self
                 .breach_by(version, &space.private_rules, &write)

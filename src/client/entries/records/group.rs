@@ -132,6 +132,15 @@ fn belongs_to(total: &PrivateTotal<'_>, key: &[u8], record: &Seen) -> bool {
     found.is_some_and(|(group, _)| group == total.group)
 }
 
+/// Returns whether `write` is one of the record that has `total`.
+fn has_total(write: &Write<'_>, total: &PrivateTotal<'_>) -> bool {
+    write.book.space_of(write.key).is_some_and(|space| {
+        let mut totals = space.totals.iter();
+        totals.any(|own| own.total == total.declared.total)
+            && write.key[space.prefix.len()..] == total.group
+    })
+}
+
 /// Returns the error for `changes` that would give `total` more records than anybody could check.
 fn no_room(total: &PrivateTotal<'_>, changes: &Values) -> Error {
     let SpaceTotal {
@@ -209,6 +218,17 @@ impl Opening {
         let counted = self.counted(total, &group, earlier_us, earlier_depth, purpose);
         let mut values = counted.await?;
         let before = group.add_up(total, &values);
+
+        // Nothing could refer to a new record yet, so a later closing must not put it in doubt. The
+        // records that came with it repeat its limits.
+        if matches!(before, Seen::Lost(_)) && *write.old == Seen::Absent && has_total(write, total)
+        {
+            return Ok(Other {
+                before: Seen::Unknown,
+                after: Seen::Unknown,
+                guard: None,
+            });
+        }
 
         for version in group.versions_at(write.time_us) {
             let Entry { key, time_us, .. } = &version.entry;

@@ -117,18 +117,22 @@ impl Current {
     /// Returns the version from which a write must keep its computed fields and defaults.
     pub(super) fn last_sound(&self) -> Seen {
         match &self.dispute {
-            Some(dispute) if !dispute.breach.is_unchecked => dispute.last_sound.clone(),
+            Some(dispute) if self.stored.is_some() && !dispute.breach.is_unchecked => {
+                dispute.last_sound.clone()
+            }
             Some(_) | None => self.seen(),
         }
     }
 
     /// Returns the change of this record of `key` to `new`.
     pub(super) fn effect(&self, key: &Bytes, new: Seen) -> Effect {
+        let old = self.seen();
+        let dispute = self.dispute.clone();
         Effect {
             key: key.clone(),
-            old: self.seen(),
+            dispute: dispute.filter(|dispute| dispute.outlasts(&old, &new)),
+            old,
             new,
-            dispute: self.dispute.clone(),
         }
     }
 
@@ -390,7 +394,7 @@ impl Opening {
         let mut flaw = Box::pin(self.flaw_of_correction(&attempt)).await?;
         if let Some(Finding::Broken(mismatch)) = &mut flaw {
             mismatch.message += ". The record is in breach, so the write is compared with its last \
-                                 sound version unless all its parties sign it";
+                                 sound version unless all its parties sign it in an agreement";
         }
         Ok(flaw)
     }
