@@ -259,8 +259,8 @@ impl Table<'_> {
     }
 
     /// Returns the expressions with which the front refuses to read a missing number as null. The
-    /// ledger checks the types in an ordinary space, so its table needs them only once a row has had
-    /// a problem.
+    /// ledger checks the types in an ordinary space, so its table needs them only once a row has
+    /// had a problem.
     async fn number_checks<'c>(
         self,
         columns: &'c [Column],

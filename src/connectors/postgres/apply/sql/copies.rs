@@ -576,6 +576,7 @@ fn why_excluded(name: &str, space: &Space) -> String {
         format!("--spaces does not name it. Add {name}={prefix} to that option")
     };
     plain(&format!(
-        "ledger.{name} is no longer updated, because {why}, or drop the table of its rows if you do not need it"
+        "ledger.{name} is no longer updated, because {why}, or drop the table of its rows if you \
+         do not need it"
     ))
 }

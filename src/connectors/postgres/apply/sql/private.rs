@@ -10,7 +10,8 @@
 //! still exist.
 //!
 //! Invariants:
-//! - A row in breach has no value. Tested by `a_record_in_breach_has_no_value_until_its_correction`.
+//! - A row in breach has no value.
+//!   Tested by `a_record_in_breach_has_no_value_until_its_correction`.
 //! - A row without a reference has no erasable field.
 //!   Tested by `erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history`.
 //! - An erasure changes the reference, so a download that was under way cannot undo it.
@@ -209,8 +210,8 @@ impl Reference {
     }
 }
 
-/// Returns the text for the column `breach`. The writer can differ from the row's `signers`, because
-/// a breach outlasts later writes.
+/// Returns the text for the column `breach`. The writer can differ from the row's `signers`,
+/// because a breach outlasts later writes.
 fn describe(breach: &Breach) -> String {
     let message = plain(&breach.message);
     if breach.signers.is_empty() {

@@ -249,7 +249,8 @@ pub(super) async fn problems(client: &Client) -> Result<Vec<String>, Halt> {
     let ask = "SELECT format('ledger.%s %s: %s', name, CASE WHEN state IN ('current', 'behind')
             THEN 'has an incomplete history' ELSE 'is ' || state END, problem)
         FROM ledger.spaces WHERE problem IS NOT NULL AND state <> 'excluded'
-            AND problem IS DISTINCT FROM (SELECT s.state -> 'tables' -> name ->> 'undeclared_problem'
+            AND problem IS DISTINCT FROM (
+                SELECT s.state -> 'tables' -> name ->> 'undeclared_problem'
                 FROM consortium.spaces s)
         ORDER BY name";
     let rows = client.query_typed(ask, &[]).await?;

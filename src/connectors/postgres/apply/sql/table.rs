@@ -530,7 +530,8 @@ impl<'a> Table<'a> {
     }
 }
 
-/// Runs a statement that reads `rows` from [`ROWS`]. A record in breach is passed without its value.
+/// Runs a statement that reads `rows` from [`ROWS`]. A record in breach is passed without its
+/// value.
 pub(super) async fn query(
     client: &Client,
     statement: &str,
