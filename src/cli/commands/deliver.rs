@@ -74,7 +74,7 @@ pub(crate) struct DeliverArgs {
     /// Start a new delivery at this sequence number or position [default: 0].
     #[arg(long, value_name = "SEQUENCE")]
     from: Option<Position>,
-    /// Make the delivery skip the event or gap that blocks it, and exit.
+    /// Skip the event or gap that blocks the delivery or is warned of, and exit.
     #[arg(long, value_name = "ID", group = "action")]
     skip: Option<String>,
     #[command(flatten)]

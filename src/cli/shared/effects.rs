@@ -99,8 +99,9 @@ fn findings(effect: &Effect) -> Vec<String> {
 
     if !effect.reading_spaces.is_empty() {
         let consequence = if is_closing {
-            "A write whose rule reads a closed key will be rejected. Readers can still check a \
-             private rule if a member sets closed_books in member.toml to its archive."
+            "A write whose rule reads a closed key will be rejected. A record whose private rule \
+             reads one gives no value and no task until a member sets closed_books in member.toml \
+             to its archive."
         } else {
             "They may then reach other conclusions."
         };

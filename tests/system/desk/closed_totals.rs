@@ -24,6 +24,8 @@ fields.order.refers_to = "orders"
 fields.year = "integer"
 fields.number = "integer"
 fields.net = { type = "integer", readers = ["alice"] }
+fields.status = { one_of = ["due", "paid"], default = "due" }
+actions.pay = { by = ["alice"], when = 'status == "due"', sets.status = "paid" }
 "#;
 
 /// Starts one member, which serves the books in the empty directory `served`.
@@ -121,6 +123,8 @@ async fn a_total_is_checked_from_closed_books() {
     let path = "/v1/spaces/bills/partial-records?sort=-_key";
     let list = erp.until(path, "/gaps/0/reason", "closed".into()).await;
     assert!(text(&list["known_records"][0]["breach"]).starts_with("not checked"));
+    let inbox = erp.get("/v1/inbox").await.unwrap();
+    assert!(text(&inbox["problems"][0]).contains("bills cannot be checked"));
     let sorted = erp.get("/v1/spaces/orders/records?sort=billed").await;
     assert!(text(&sorted.unwrap_err()["message"]).contains("is a total"));
 

@@ -160,7 +160,11 @@ impl Desk {
 
         let row = Row::of(entry, prepared.space);
         if row.is_in_breach() {
-            let message = "this record breaks a private rule, so correct it first";
+            let message = if row.is_unchecked {
+                "a private rule of this record cannot be checked, and its page says why"
+            } else {
+                "this record breaks a private rule, so correct it first"
+            };
             return Err(book.locate(Code::Rule.because(message), &key));
         }
         if self.availability(prepared.action, &row, &book).await? == Availability::Unavailable {

@@ -156,6 +156,8 @@ impl Desk {
         }
 
         let cut_writers = std::mem::take(&mut snapshot.cut_writers);
+        let mut rows = snapshot.own.iter().flat_map(|section| &section.rows);
+        let has_unchecked_rows = rows.any(|row| row.is_unchecked);
         drop(snapshot);
 
         // A partner that floods the desk must not keep it busy with confirmations either.
@@ -164,9 +166,17 @@ impl Desk {
         let problems = cut_writers.iter().map(|writer| {
             format!("tasks may be missing, because the records of {writer} exceed memory_mib")
         });
+        let mut problems = BTreeSet::from_iter(problems);
+        if has_unchecked_rows {
+            problems.insert(format!(
+                "tasks may be missing, because some records of {} cannot be checked. If their \
+                 rules read closed records, a member must set closed_books",
+                space.name
+            ));
+        }
         Ok(Found {
             tasks: self.confirm_tasks(all, current, action, scan).await?,
-            problems: problems.collect(),
+            problems,
         })
     }
 

@@ -29,7 +29,7 @@ pub(crate) struct Row {
     pub(crate) hidden_fields: Vec<HiddenField>,
     pub(crate) breach: Option<String>,
     /// Whether a rule could not be checked, for example because no member has served a book.
-    pub(super) is_unchecked: bool,
+    pub(crate) is_unchecked: bool,
     /// The number of values or fields that the members lacked, and that may still be uploaded.
     pub(super) missing_uploads: usize,
     pub(super) has_erasable_value: bool,

@@ -217,7 +217,8 @@ impl<'a> Join<'a> {
     /// Reads the membership list, and checks that the member's files belong to that ledger.
     pub async fn new(ledger: &'a Ledger, dir: &'a Path, options: Options) -> Result<Self, Error> {
         let me = keys::member(dir)?;
-        let list = ledger.membership(false).await;
+        // A member whose partners have moved must find them even if the quorum needs it.
+        let list = ledger.last_known_membership(false).await;
         let list = list.map_err(|source| Error::NoList { source })?;
 
         let chain = ledger.chain().await?;
