@@ -88,7 +88,10 @@ fn a_ledger_of_format_5_moves_on_with_its_rulebook_private_fields_and_closings()
     run(&place, write);
     run(&place, "forget invoices/1 --as alice");
     let invoice = r#"{"order":"17","seller":"alice","buyer":"bob","status":"paid","total":5}"#;
-    assert_eq!(run(&place, "get invoices/1 --as bob").trim_end(), invoice);
+    assert_eq!(
+        run(&place, "get invoices/1 --as bob --partial").trim_end(),
+        invoice
+    );
     stop(&place, dev);
 }
 
