@@ -180,6 +180,16 @@ const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
+        name: "desk-plans-with-a-replaced-rulebook",
+        symptoms: &[ValidRefused],
+        when: &[&[Via(Interface::Desk)], &[JustRevised]],
+        reason: Reason::Fault {
+            cause: "A desk plans a write with the rulebook of its copy, which may just have been \
+                    replaced, and the client then refuses the plan.",
+            remedy: "One path plans every write, from facts that it reads once.",
+        },
+    },
+    Exception {
         name: "closing-blocks-other-records",
         symptoms: &[ValidRefused],
         when: &[&[Closing]],

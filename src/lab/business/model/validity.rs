@@ -179,6 +179,11 @@ impl Model {
             origin.facts.insert(Fact::NoPrivateFields);
         }
 
+        let last = self.events.last();
+        if last.is_some_and(|event| event.fact == Fact::RulebookChanged) {
+            origin.facts.insert(Fact::JustRevised);
+        }
+
         let old = self.content(&write.key).cloned().unwrap_or_default();
         for marker in old.fields.values() {
             let value = &self.values[marker.0];
