@@ -149,7 +149,8 @@ fn a_ledger_that_was_upgraded_to_format_3_resumes() {
 /// Checks that `apply` copies alice's tables, and decrypts the one that she has shared with bob.
 #[cfg(feature = "postgres")]
 fn applies_the_tables(place: &Place) {
-    let Some(server) = super::postgres::Server::new("", &[]) else {
+    // The stored ledger's `share` has been silent for long, so its tables are not current.
+    let Some(server) = super::postgres::Server::new("consortium.allow_old = on", &[]) else {
         return;
     };
     let mut apply = place.program(&["apply", &server.url("postgres"), "--dir", "ledger/bob"]);

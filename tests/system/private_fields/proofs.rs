@@ -190,7 +190,7 @@ fn a_breach_is_proved_with_the_previous_version(shell: &Shell) {
     assert_eq!(record["context"][0]["value"], invoice(r#""total":100"#));
 
     shell.run(
-        "disclose invoices/2 --as bob --fields total --proof narrow",
+        "disclose invoices/2 --as bob --fields total,terms --proof narrow",
         0,
     );
     assert_eq!(verified(shell, "narrow")["breach"], false);
