@@ -156,7 +156,7 @@ fn a_ledger_that_was_upgraded_to_format_6_resumes_with_its_records_of_edition_1(
         json!({"invoices": "3"})
     );
     fails(&place, "submit --as alice put agreed again", "no space");
-    fails(&place, "submit --as alice put people/1 again", "erased");
+    fails(&place, "submit --as alice put people/1 again", "no fields");
 
     let refill = "submit --as bob set invoices/2 contact=again";
     fails(&place, refill, "erased");

@@ -34,7 +34,7 @@ async fn follow(ledger: &Companies, follower: &mut Follower, count: usize) -> (V
 
 #[tokio::test]
 #[ignore = "long: counts the requests for many records"]
-async fn a_follower_makes_no_request_for_each_record_or_block() {
+async fn a_follower_makes_no_request_for_each_new_part_or_block() {
     // A rule about the old version needs a record's history, which no transaction has.
     let rulebook = RULEBOOK.replace("old == null || new.total <= old.total", "new.total > 0");
     let ledger = Companies::with_rulebook(&rulebook);
@@ -55,13 +55,15 @@ async fn a_follower_makes_no_request_for_each_record_or_block() {
     assert!(records.iter().all(|record| record["total"] == 7));
     assert!(requests < RECORDS / 2, "{requests} for new parts");
 
-    // These transactions do not carry the parts, so the follower lists them.
+    // These transactions do not carry the parts, so the follower lists them. Such a write could
+    // hide a breach, so each record also needs its number and its history.
     fs::write(ledger.place.path("keys"), keys.join("\n")).expect("a file");
     ledger.run("submit set --keys-file keys status=paid --as alice");
     let (records, requests) = follow(&ledger, follower, RECORDS).await;
     let paid = invoice(json!({"status": "paid", "total": 7}));
     assert!(records.iter().all(|record| *record == paid));
-    assert!(requests < RECORDS / 2, "{requests} for unchanged parts");
+    let requests_max = 2 * RECORDS + RECORDS / 2;
+    assert!(requests < requests_max, "{requests} for unchanged parts");
 
     // Each block needs the proof of its events, and nothing else.
     let mut requests = 0;

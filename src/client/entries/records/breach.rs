@@ -137,7 +137,11 @@ impl Opening {
                 self.remember(&version.entry, depth, None);
                 return Ok((None, steps));
             };
-            if !needs_history(space) && self.passes(&version, &Seen::Unknown, depth).await? {
+
+            // A follower sees that a part is new, without a request for the version before.
+            let stands_alone =
+                !needs_history(space) || has_no_memory(space) && self.has_carried_part(&version);
+            if stands_alone && self.passes(&version, &Seen::Unknown, depth).await? {
                 self.remember(&version.entry, depth, None);
                 return Ok((None, steps));
             }
@@ -322,11 +326,16 @@ impl Opening {
     }
 }
 
+/// Returns whether no rule of `space` that readers check compares a record with its old value.
+fn has_no_memory(space: &Space) -> bool {
+    space.change_rules.is_empty() && !space.has_private_change_rules()
+}
+
 /// Returns whether `version` is sound if it meets the rules, even if `old` was in breach.
 fn is_fresh_start(space: &Space, version: &Version, old: &Seen) -> bool {
-    let has_no_memory = space.change_rules.is_empty() && !space.has_private_change_rules();
     let new = &version.seen;
-    new.has_part_beyond(old) && (has_no_memory || is_agreed(old, new, &version.entry.signers))
+    new.has_part_beyond(old)
+        && (has_no_memory(space) || is_agreed(old, new, &version.entry.signers))
 }
 
 /// Returns what the rules of `version` see as `old`.

@@ -10,7 +10,8 @@
 use bytes::Bytes;
 
 use super::may_have_parts;
-use super::open::Opening;
+use super::open::{Opening, stored_value};
+use super::versions::Version;
 use crate::entries::{Content, Entries, Entry, Error, StoredForm};
 use crate::feed::Change;
 
@@ -37,6 +38,7 @@ impl<'a> FollowedRecords<'a> {
                     let mut part = Entry::new(part_key.clone(), Content::Value(envelope.clone()));
                     part.set_write(change);
                     opening.carried.insert(part_key.clone(), part);
+                    opening.carriers.insert(part_key.clone(), value.clone());
                 }
             }
         }
@@ -72,6 +74,24 @@ pub async fn open_changed_record(
 }
 
 impl Opening {
+    /// Returns whether the transaction that wrote `version` has carried one of its parts.
+    pub(super) fn has_carried_part(&self, version: &Version) -> bool {
+        let entry = &version.entry;
+        let references = version
+            .record
+            .iter()
+            .flat_map(|record| record.references.values());
+        references
+            .map(|reference| reference.key(&entry.key))
+            .any(|key| {
+                self.carried.get(&key).is_some_and(|part| {
+                    part.height == entry.height
+                        && part.signers == entry.signers
+                        && self.carriers.get(&key) == stored_value(entry)
+                })
+            })
+    }
+
     /// Returns the part at `key`, if a transaction carries it and it opens.
     pub(super) async fn open_carried(&self, key: &Bytes) -> Result<Option<Entry>, Error> {
         let Some(part) = self.carried.get(key) else {

@@ -131,6 +131,8 @@ pub(super) struct Opening {
     known: Mutex<BTreeMap<Bytes, Entry>>,
     /// The parts that verified transactions have written, as the ledger stores them.
     pub(super) carried: BTreeMap<Bytes, Entry>,
+    /// For each of those parts, the stored record that was written with it.
+    pub(super) carriers: BTreeMap<Bytes, Bytes>,
     pub(super) groups: Groups,
     pub(super) versions: Versions,
     pub(super) verdicts: Verdicts,
@@ -150,6 +152,7 @@ impl Opening {
             ledger,
             known: Mutex::default(),
             carried: BTreeMap::new(),
+            carriers: BTreeMap::new(),
             groups: Groups::default(),
             versions: Versions::default(),
             verdicts: Verdicts::default(),
