@@ -56,13 +56,13 @@ async fn a_follower_makes_no_request_for_each_new_part_or_block() {
     assert!(requests < RECORDS / 2, "{requests} for new parts");
 
     // These transactions do not carry the parts, so the follower lists them. Such a write could
-    // hide a breach, so each record also needs its number and its history.
+    // hide a breach, so a quorum of two is also asked for each record's number and its history.
     fs::write(ledger.place.path("keys"), keys.join("\n")).expect("a file");
     ledger.run("submit set --keys-file keys status=paid --as alice");
     let (records, requests) = follow(&ledger, follower, RECORDS).await;
     let paid = invoice(json!({"status": "paid", "total": 7}));
     assert!(records.iter().all(|record| *record == paid));
-    let requests_max = 2 * RECORDS + RECORDS / 2;
+    let requests_max = 2 * 2 * RECORDS + RECORDS / 2;
     assert!(requests < requests_max, "{requests} for unchanged parts");
 
     // Each block needs the proof of its events, and nothing else.
