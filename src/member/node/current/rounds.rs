@@ -45,6 +45,11 @@ impl CurrentReads {
     /// Waits until this member's state has every write that is durable now. Fails with the reason
     /// if no quorum confirms that.
     pub(crate) async fn confirm(&self) -> Result<(), String> {
+        // Waiting cannot help, and a client would take the delay for a member that may yet answer.
+        if let Some(removal) = self.status.removal() {
+            return Err(format!("it was {removal}"));
+        }
+
         let now = Instant::now();
         self.confirm_since(now, now + READ_PATIENCE).await
     }
