@@ -23,7 +23,7 @@ pub enum ClientError {
     /// many of them are down, cut off or behind. The read can be repeated.
     #[error("{reason}")]
     NotCurrent {
-        /// What is known about the newest state.
+        /// A description of the newest known state.
         reason: String,
     },
     /// No member could be reached.

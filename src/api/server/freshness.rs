@@ -23,7 +23,7 @@ use super::extract::switch;
 use super::state::{AppState, Member};
 use crate::{Problem, Refusal};
 
-/// What a route's response says about the ledger.
+/// The part of the ledger that a route's response describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reads {
     /// It describes the member itself, or is the result of a write, so it needs no quorum.

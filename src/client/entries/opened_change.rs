@@ -6,7 +6,7 @@ use super::{Breach, Content, Entry, Error, Follower, HiddenField};
 use crate::feed::{Change, Kind};
 
 /// A change whose value is the whole record, as far as the reader may see it. The put of a record
-/// in breach becomes [`Kind::Unreadable`], so that nobody takes it for a value or a deletion.
+/// in breach becomes [`Kind::Unreadable`], so that it is not mistaken for a value or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OpenedChange {

@@ -30,7 +30,7 @@ pub(super) fn has_private_branch(book: &Rulebook, space: &Space, term: &Term) ->
     branches.is_found
 }
 
-/// Where a term stands in its rule.
+/// The position of a term within its rule.
 #[derive(Clone, Copy)]
 struct Position {
     /// Whether a private value decides if it is evaluated.

@@ -1,6 +1,6 @@
 //! Finds the private rules that their readers cannot always check.
 //!
-//! The members never see such a rule, so it binds nobody unless a reader can evaluate it for every
+//! The members never see such a rule, so it has no effect unless a reader can evaluate it for every
 //! version, also years later.
 
 use std::collections::BTreeSet;

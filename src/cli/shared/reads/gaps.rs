@@ -94,7 +94,7 @@ impl Gap {
     }
 }
 
-/// What a listing lacks.
+/// The values that are missing from a listing.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     reasons: BTreeSet<Gap>,

@@ -47,7 +47,7 @@ pub(super) struct Dispute {
 }
 
 impl Dispute {
-    /// Returns whether it goes on after a write. Other parties can use the key of a deleted record.
+    /// Returns whether it continues after a write. Other parties can reuse a deleted record's key.
     pub(super) fn outlasts(&self, old: &Seen, new: &Seen) -> bool {
         *old != Seen::Absent || self.last_sound.parties() == new.parties()
     }

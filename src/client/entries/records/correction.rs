@@ -53,7 +53,7 @@ impl Opening {
             return Ok(self.flaw_of_correction(attempt).await?.is_none());
         }
 
-        // Nobody may be able to read the lost version again, so nothing can be compared with it.
+        // The lost version may never be readable again, so the write cannot be compared with it.
         // A partner could arrange that in order to change a fixed field, so the reader's own
         // company must have signed if a rule compares versions.
         let own = self.ledger.own_company().await;

@@ -189,7 +189,7 @@ impl Times {
     }
 }
 
-/// What a transaction does to one record.
+/// The change that a transaction makes to one record.
 #[derive(Clone)]
 pub(super) struct Effect {
     pub(super) key: Bytes,
