@@ -4,7 +4,7 @@ use crate::budget::Budget;
 use crate::{Run, Target};
 
 // The check is private to `consortium-postgres`, and uses nothing else from that crate.
-#[path = "../../src/connectors/postgres/apply/sql/json.rs"]
+#[path = "../../src/business/postgres/apply/sql/json.rs"]
 mod json;
 
 /// The fuzz target that checks the values of spaces for `apply --spaces`.

@@ -5,7 +5,7 @@ use crate::{Run, Target};
 
 // The parser is private to `consortium-postgres`, so its source file is included directly. This
 // works because it uses nothing else from that crate.
-#[path = "../../src/connectors/postgres/pgoutput.rs"]
+#[path = "../../src/business/postgres/pgoutput.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod parser;
 

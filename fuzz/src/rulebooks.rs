@@ -84,8 +84,8 @@ fn check_export(text: &str, book: &Rulebook) {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let packs = include_bytes!("../../src/apps/rulebook/tests/packs.toml");
-    let everything = include_bytes!("../../src/apps/rulebook/tests/everything.toml");
+    let packs = include_bytes!("../../src/business/rulebook/tests/packs.toml");
+    let everything = include_bytes!("../../src/business/rulebook/tests/everything.toml");
     let inline = b"spaces = { a = { owner = 'a' }, b = { owner = 'b', fields.x = 'member' } }";
     let computing = include_bytes!("../../examples/construction/rulebook.toml");
     vec![

@@ -1,7 +1,7 @@
 //! What members and clients must agree on about reads of closed keys.
 
 use bytes::Bytes;
-use consortium_application::records::Query;
+use consortium_records::Query;
 
 use crate::{Problem, ProblemCode};
 

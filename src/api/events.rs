@@ -5,10 +5,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::records::{Operation, Who};
 use consortium_blocks::time;
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
+use consortium_records::{Operation, Who};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 

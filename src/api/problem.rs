@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use consortium_application::records::Undeclared;
+use consortium_records::Undeclared;
 use serde::{Deserialize, Serialize};
 
 use crate::ProblemCode;

@@ -9,9 +9,9 @@ use std::fmt::{self, Write};
 use std::str::FromStr;
 
 use bytes::Bytes;
-use consortium_application::records::{Agreement, Space};
 use consortium_application::{Application, KeyAccess, Reader};
 use consortium_membership::register::{Act, is_own};
+use consortium_records::{Agreement, Space};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of `read:PREFIX` scopes of one credential, which bounds the work per key.
@@ -284,7 +284,7 @@ fn is_key_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use consortium_application::kv;
-    use consortium_application::records::{self, Condition, Records, Transaction};
+    use consortium_records::{self as records, Condition, Records, Transaction};
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 

@@ -147,13 +147,19 @@ fn only_the_imports_of_a_cycle_are_reported() {
 #[test]
 fn a_re_export_does_not_hide_a_cycle() {
     let sources = [
-        source("src/client/lib.rs", "pub use self::write::{a::Client, B};"),
-        source("src/client/write/a.rs", "use crate::{B, read::Page};"),
-        source("src/client/read.rs", "use crate::Client;"),
+        source(
+            "src/business/client/lib.rs",
+            "pub use self::write::{a::Client, B};",
+        ),
+        source(
+            "src/business/client/write/a.rs",
+            "use crate::{B, read::Page};",
+        ),
+        source("src/business/client/read.rs", "use crate::Client;"),
     ];
     let expected = [
-        "src/client/read.rs:1: read imports write, which is on a cycle",
-        "src/client/write/a.rs:1: write imports read, which is on a cycle",
+        "src/business/client/read.rs:1: read imports write, which is on a cycle",
+        "src/business/client/write/a.rs:1: write imports read, which is on a cycle",
     ];
     assert_eq!(import_cycle("client", &sources), expected);
 }

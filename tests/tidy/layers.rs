@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::source::{Source, module_of};
 use crate::{SOURCES, at, check, fail, on_cycles, top_level_imports};
 
-const RECORDS: &str = "src/apps/application/records/";
+const RECORDS: &str = "src/application/records/";
 
 /// The file with the table of the client's layers.
-const CLIENT_ROOT: &str = "src/client/lib.rs";
+const CLIENT_ROOT: &str = "src/business/client/lib.rs";
 
 /// The directories of `records`, from the lowest layer. Its lists of exports are above them all.
 const LAYERS: [&str; 5] = ["encoding", "state", "queries", "features", "dispatch"];
@@ -194,7 +194,7 @@ fn an_import_from_a_later_layer_or_from_the_root_is_found_in_the_client() {
     ] {
         let sources = [
             Source::new(CLIENT_ROOT, root),
-            Source::new(&format!("src/client/{file}"), text),
+            Source::new(&format!("src/business/client/{file}"), text),
         ];
         let found = imports_against_table(&sources);
         assert_eq!(found.len(), faults, "{file} with {text}: {found:?}");

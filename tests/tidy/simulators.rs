@@ -24,7 +24,7 @@ fn only_the_business_simulator_links_the_virtual_kernel() {
 fn the_business_model_uses_no_product_code() {
     let model = SOURCES
         .iter()
-        .filter(|source| source.path.starts_with("src/lab/business/model/"));
+        .filter(|source| source.path.starts_with("src/business/lab/simulator/model/"));
     assert_ne!(model.clone().count(), 0);
 
     for source in model {

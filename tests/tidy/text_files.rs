@@ -14,7 +14,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
             "src/base/util/",
             "src/base/keyfiles/pem.rs",
             "src/cli/shared/evidence.rs",
-            "src/client/connect/credentials/mod.rs",
+            "src/business/client/connect/credentials/mod.rs",
             "src/member/datadir/keys/mod.rs",
             "src/member/node/access/tokens.rs",
         ],
@@ -22,12 +22,12 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
     (
         "files that only the program or the operating system writes",
         &[
-            "src/client/confidential/memory.rs",
-            "src/client/keystore/",
-            "src/client/verify/view_file.rs",
-            "src/connectors/deliver/store.rs",
-            "src/connectors/desk/access/files.rs",
-            "src/connectors/desk/mirror/resume.rs",
+            "src/business/client/confidential/memory.rs",
+            "src/business/client/keystore/",
+            "src/business/client/verify/view_file.rs",
+            "src/business/deliver/store.rs",
+            "src/business/desk/access/files.rs",
+            "src/business/desk/mirror/resume.rs",
             "src/lab/",
             "src/member/datadir/books/locations.rs",
             "src/member/datadir/config/memory.rs",
@@ -68,7 +68,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
     ),
     (
         "spreadsheets, which can exceed the memory and have legacy encodings",
-        &["src/cli/commands/import/", "src/tools/sheets/"],
+        &["src/cli/commands/import/", "src/business/sheets/"],
     ),
 ];
 

@@ -90,7 +90,7 @@ const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[
         "it selects a planted bug outside the deterministic crates",
     ),
     (
-        "src/apps/rulebook/examples/typed_writes.rs",
+        "src/business/rulebook/examples/typed_writes.rs",
         "Instant",
         "it is a benchmark, and no part of the library",
     ),
@@ -106,7 +106,10 @@ const VOTER: &str = "src/committee/voter.rs";
 const UNTIL: &str = "tests/testing/lib.rs";
 
 /// Tests that may sleep, because they pause tokio's clock.
-const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests/mod.rs", "src/client/read/tail/tests.rs"];
+const VIRTUAL_CLOCKS: &[&str] = &[
+    "src/business/client/tests/mod.rs",
+    "src/business/client/read/tail/tests.rs",
+];
 
 /// The other files that sign, and what they sign. None may name a ballot or the tag of a vote.
 const SIGNERS: &[(&str, &str)] = &[
@@ -120,7 +123,7 @@ const SIGNERS: &[(&str, &str)] = &[
         "proofs that a consensus key is held",
     ),
     (
-        "src/apps/confidential/mac.rs",
+        "src/business/confidential/mac.rs",
         "HMAC, which ring calls signing",
     ),
     ("src/blocks/transaction.rs", "groups of a client"),
@@ -131,12 +134,15 @@ const SIGNERS: &[(&str, &str)] = &[
     ("src/api/server/access/keys.rs", "greetings to clients"),
     ("src/tools/procedures/scopes.rs", "grants of scopes"),
     (
-        "src/client/confidential/signatures.rs",
+        "src/business/client/confidential/signatures.rs",
         "reading keys and lists of readers",
     ),
-    ("src/client/connect/discovery/mod.rs", "short-lived tokens"),
     (
-        "src/client/connect/discovery/session.rs",
+        "src/business/client/connect/discovery/mod.rs",
+        "short-lived tokens",
+    ),
+    (
+        "src/business/client/connect/discovery/session.rs",
         "the tokens of sessions",
     ),
     (

@@ -13,12 +13,12 @@ mod report;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use consortium_application::records::{
+use consortium_application::{Application, Block, LedgerRules, Outcome, Signer, Signers, kv};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_records::{
     Agreement, Condition, KEYS_MAX, NewSpace, OPERATION_WORK, Operation, Proposal, Records, Rules,
     Transaction, WORK_PER_BYTE, Who,
 };
-use consortium_application::{Application, Block, LedgerRules, Outcome, Signer, Signers, kv};
-use consortium_crypto::{Digest, PublicKey};
 use consortium_rules::RuleSet;
 
 pub use self::report::costs_report;

@@ -3,9 +3,9 @@
 //! The numbers cover only the application, with all pages in memory. A member also receives,
 //! verifies and logs each operation, which costs a put as much as any other operation of its size.
 
-use consortium_application::records::{Operation, Records, Transaction};
 use consortium_application::{Signer, kv};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_records::{Operation, Records, Transaction};
 
 use super::{KEYS_MAX, MEMBERS, Measured, PUTS, execute, measure, member, put, seeds};
 use crate::budget::{self, Cost};

@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::records::Query;
 use consortium_application::{Application, Reader};
 use consortium_blocks::{Chance, Genesis, SignedGroup};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_records::Query;
 use futures_util::Stream;
 
 use super::current::CurrentRead;

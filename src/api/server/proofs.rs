@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use axum::{Extension, Json};
 use bytes::Bytes;
 use consortium_application::map::MapProof;
-use consortium_application::records::Query;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{SignedGroup, WithChance};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, Signature};
+use consortium_records::Query;
 use serde::Deserialize;
 
 use super::access::{Need, Pass};

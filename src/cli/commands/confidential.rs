@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use crate::application::records::is_for_fields;
 use crate::cli::shared::confidential::{advice, keyring_of};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
@@ -20,6 +19,7 @@ use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::key_of;
 use crate::cli::shell::{lists, packaged, terminal};
 use crate::client::confidential::{PRIVATE, is_private};
+use consortium_records::is_for_fields;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfidentialCommand {

@@ -13,7 +13,6 @@ use consortium_deliver::{
     StoreError, Webhook, WebhookError,
 };
 
-use crate::application::records::{self, Who};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::job::Job;
 use crate::cli::shared::job::remote::Remote;
@@ -27,6 +26,7 @@ use crate::cli::shell::{packaged, terminal, values};
 use crate::client::confidential::PRIVATE;
 use crate::client::feed::Position;
 use crate::tables::is_audience_name;
+use consortium_records::{self as records, Who};
 
 /// The subdirectory that has a directory for each delivery.
 const FOLDER: &str = "deliveries";

@@ -4,12 +4,12 @@ use clap::Args;
 use consortium_procedures::documents::attach::{Attachment, Attachments};
 
 use crate::api::Submitted;
-use crate::application::records::Update;
 use crate::cli::shared::document_report::{explain, printer};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::warn;
+use consortium_records::Update;
 
 #[derive(Debug, Args)]
 pub(crate) struct AttachOptions {

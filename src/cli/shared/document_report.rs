@@ -5,7 +5,6 @@ use consortium_procedures::documents::{Direction, Error, Event};
 use consortium_storage::ObjectsError;
 
 use crate::application::kv;
-use crate::application::records::Code;
 use crate::cli::shared::agreements::PROPOSAL_LIMITS;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::writer::Writer;
@@ -15,6 +14,7 @@ use crate::cli::shell::output::{Meter, say, warn};
 use crate::cli::shell::terminal;
 use crate::client::entries::{Content, Hidden};
 use crate::membership::register::LimitRefusal;
+use consortium_records::Code;
 
 const NAME_ARCHIVE: &str = "name an archive that has its book with --archive URL";
 

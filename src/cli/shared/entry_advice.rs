@@ -4,7 +4,6 @@ use consortium_datadir::books::BookError;
 use consortium_offline::{ArchiveQueryError, ReadArchiveError};
 
 use crate::application::QueryError;
-use crate::application::records::FieldError;
 use crate::cli::shared::closing::book::REPAIR;
 use crate::cli::shared::confidential::advice::explain;
 use crate::cli::shared::reads::proved;
@@ -16,6 +15,7 @@ use crate::cli::shell::terminal;
 use crate::client::AskError;
 use crate::client::entries::Error;
 use crate::membership::register::LimitRefusal;
+use consortium_records::FieldError;
 
 /// What to do about a write that could undo an erasure.
 pub(crate) const REWRITE_ERASED: &str = "leave the erased data out. If somebody has decided to \

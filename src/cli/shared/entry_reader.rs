@@ -9,7 +9,6 @@ use consortium_procedures::ledger::Progress;
 use serde_json::{Value, json};
 
 use crate::api::{Encoding, Event};
-use crate::application::records::{Moment, Query, Range, is_for_fields};
 use crate::blocks::Genesis;
 use crate::cli::shared::closing::listing::closings;
 use crate::cli::shared::entry_advice;
@@ -25,6 +24,7 @@ use crate::client::confidential::{ConfidentialError, PRIVATE, is_private};
 use crate::client::entries::{Content, Entries, Entry, Error, Listing, QueryOptions, Unreadable};
 use crate::committee::Height;
 use crate::crypto::{PublicKey, SecretKey};
+use consortium_records::{Moment, Query, Range, is_for_fields};
 
 /// How many different notes on unreadable values one command prints.
 const NOTES_MAX: usize = 20;

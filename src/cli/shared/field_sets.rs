@@ -9,12 +9,12 @@ use consortium_util::json::{self, VALUE_DEPTH_MAX};
 use consortium_util::text_file;
 use serde_json::Value;
 
-use crate::application::records::{FieldError, FieldSet, UPDATE_RECORDS_MAX, Update};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
 use crate::client::entries::Content;
+use consortium_records::{FieldError, FieldSet, UPDATE_RECORDS_MAX, Update};
 
 /// The longest file of keys, which has room for all that an update can name.
 const KEYS_FILE_BYTES_MAX: u64 = 2 << 20;

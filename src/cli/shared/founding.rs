@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use clap::{Args, ValueEnum};
 use consortium_datadir::member_dir::is_dir_name;
 
-use crate::application::{Registry, kv, records};
+use crate::application::{Registry, kv};
 use crate::blocks::{CheckpointRules, Genesis, Parameters, ViewRules};
 use crate::cli::shared::engines::EngineArgs;
 use crate::cli::shared::plugins;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::lists;
+use consortium_records as records;
 
 /// The maximum number of names in `--names`.
 const NAMES_MAX: usize = 64;

@@ -13,7 +13,6 @@ use consortium_rulebook::Rulebook;
 use consortium_sheets::{Fields, HEADINGS, Locale, RECORD_HEADINGS};
 use serde_json::{Map, Value};
 
-use crate::application::records::{Answer, Closing, Entry, Query, Version};
 use crate::blocks::{Chance, WithChance, time};
 use crate::cli::shared::page_tables;
 use crate::cli::shared::private_fields::{Remarks, answer_json};
@@ -24,6 +23,7 @@ use crate::cli::shell::spreadsheet::Sheet;
 use crate::cli::shell::terminal;
 use crate::client::Page;
 use crate::client::entries::StoredForm;
+use consortium_records::{Answer, Closing, Entry, Query, Version};
 
 /// The remarks on the records of one page, by their keys and version numbers.
 pub(crate) type PageRemarks = BTreeMap<(Bytes, u64), Remarks>;

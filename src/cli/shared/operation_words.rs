@@ -2,13 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::application::{Application, Registry, records, words};
+use crate::application::{Application, Registry, words};
 use crate::blocks::Genesis;
 use crate::cli::shell::output::short;
 use crate::committee::MemberId;
 use crate::membership::register::describe::operation_json;
 use crate::membership::register::upgrade::Payload;
 use crate::membership::register::{self, Act, is_own};
+use consortium_records as records;
 
 /// The operations of the built-in applications that act on one key.
 const KEY_OPERATIONS: [&str; 5] = ["put", "del", "get", "cas", "forget"];

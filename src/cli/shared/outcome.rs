@@ -8,13 +8,13 @@
 use serde_json::Value;
 
 use crate::api::{Outcome, Submitted, Wait};
-use crate::application::records::{self, Effect};
 use crate::application::{code_name, kv};
 use crate::cli::shared::operation_words;
 use crate::cli::shell::output::{or_dash, pairs, short};
 use crate::cli::shell::terminal;
 use crate::membership::register::upgrade::Payload;
 use crate::membership::register::{self, Done, LimitRefusal, Refusal};
+use consortium_records::{self as records, Effect};
 
 /// Clearer wording for some rejection reasons. If a stored reason ends with the first text of a
 /// pair, that ending is displayed as the second text.

@@ -1,12 +1,12 @@
 //! Formats the results of `records` queries as tables.
 
-use crate::application::records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 use crate::blocks::time;
 use crate::cli::shared::closing::listing::closings_table;
 use crate::cli::shared::rule_text;
 use crate::cli::shell::output::{short, table};
 use crate::cli::shell::terminal::{self, bytes as text};
 use crate::client::entries::StoredForm;
+use consortium_records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 
 /// Longer values are truncated in tables. `get` and JSON output show them in full.
 const VALUE_MAX: usize = 60;

@@ -8,11 +8,11 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::Health;
-use crate::application::records::Query;
 use crate::cli::shell::terminal;
 use crate::client::{Api, Members, TrustRoot};
 use crate::committee::MemberId;
 use crate::crypto::Digest;
+use consortium_records::Query;
 
 /// How many decisions wait for one member, as `status` shows it.
 #[derive(Clone, Debug, Serialize)]

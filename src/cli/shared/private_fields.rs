@@ -5,14 +5,12 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::application::records::{
-    Answer, FieldSpace, PRIVATE_FIELDS_MARK, Query, Space, is_for_fields,
-};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
 use crate::client::entries::{Entry, Hidden, HiddenField};
+use consortium_records::{Answer, FieldSpace, PRIVATE_FIELDS_MARK, Query, Space, is_for_fields};
 
 /// The reason for a field that was encrypted only for other companies.
 const NOT_PARTY: &str = "not_party";

@@ -7,7 +7,6 @@ use consortium_datadir::shell_quoting::word;
 use consortium_procedures::rejection::{self, Denial, Rejection};
 
 use crate::api::{Outcome, Submitted};
-use crate::application::records::{Code, Operation, Space, Update};
 use crate::application::{code_name, kv};
 use crate::cli::shared::entry_advice::{REWRITE_ERASED, UNEXPECTED};
 use crate::cli::shared::field_sets::advice_on_text;
@@ -18,6 +17,7 @@ use crate::cli::shell::terminal;
 use crate::client::Client;
 use crate::crypto::PublicKey;
 use crate::membership::register::LimitRefusal;
+use consortium_records::{Code, Operation, Space, Update};
 
 /// How to choose another signer.
 const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";

@@ -2,10 +2,10 @@
 
 use consortium_rules::{Rule, RuleSet};
 
-use crate::application::records::{Answer, Query, RuleVersion};
 use crate::blocks::time;
 use crate::cli::shell::terminal;
 use crate::client::is_invisible;
+use consortium_records::{Answer, Query, RuleVersion};
 
 /// Formats the rules in `answer` as a rule file. `query` is the question that it answers.
 pub(crate) fn describe(query: &Query, answer: &Answer) -> String {

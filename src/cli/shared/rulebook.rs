@@ -5,12 +5,12 @@ use consortium_procedures::upgrade::NeedsUpgrade;
 use consortium_rulebook::ExportError;
 use serde_json::{Value, json};
 
-use crate::application::records::Code;
 use crate::cli::shared::confidential::advice;
 use crate::cli::shared::entry_advice;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::terminal;
+use consortium_records::Code;
 
 pub(crate) fn plan_json(plan: &Plan) -> Value {
     json!({

@@ -11,7 +11,6 @@ use serde_json::json;
 use tokio::task::block_in_place;
 
 use crate::api::{self, Encoding, ProblemCode, Value};
-use crate::application::records::{Moment, Query, references_in};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
@@ -34,6 +33,7 @@ use crate::client::entries::{Content, Entry, QueryOptions, StoredForm, Unreadabl
 use crate::client::{Api, AskError, Proved, Shown, check_proof};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
+use consortium_records::{Moment, Query, references_in};
 
 /// The result of a `get` that received a valid response.
 pub(crate) enum Lookup {

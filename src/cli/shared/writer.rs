@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use crate::api::{Submitted, Wait};
 use crate::application::Application;
-use crate::application::records::Records;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::source::open_archive;
 use crate::cli::shell::failure::{ErrorName, Exit, Failure};
@@ -19,6 +18,7 @@ use crate::cli::shell::target::Targets;
 use crate::cli::shell::{packaged, terminal};
 use crate::client::entries::{Checked, Entries, Error};
 use crate::client::{Client, Keystore};
+use consortium_records::Records;
 
 /// The option that lets a write follow an erasure.
 #[derive(Clone, Copy, Debug, Default, Args)]

@@ -371,7 +371,7 @@ impl fmt::Display for ErrorName {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::application::records::Code;
+    use consortium_records::Code;
 
     #[test]
     fn the_names_match_the_published_list() {

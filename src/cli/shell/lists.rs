@@ -11,7 +11,7 @@ pub(crate) fn item<T: FromStr>(text: &str) -> Result<T, T::Err> {
 mod tests {
     use clap::{Arg, Command};
 
-    use crate::application::records::Who;
+    use consortium_records::Who;
 
     /// Returns the items that `option` reads from `text`, or `None` if it rejects them.
     fn parse(option: &Arg, text: &str) -> Option<String> {

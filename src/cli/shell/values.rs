@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::application::records::{PROPOSAL_SECONDS_MAX, Who};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::lists;
+use consortium_records::{PROPOSAL_SECONDS_MAX, Who};
 
 /// Parses the name of a party.
 pub(crate) fn party(text: &str) -> Result<Who, &'static str> {

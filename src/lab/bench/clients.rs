@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
-use consortium_application::{kv, records};
+use consortium_application::kv;
 use consortium_blocks::Genesis;
 use consortium_client::committee::Height;
 use consortium_client::{Api, Client, ClientError, HttpTransport, Options, TrustRoot};
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_records as records;
 use tokio::sync::mpsc;
 
 use crate::load::{IN_FLIGHT_MAX, Service};

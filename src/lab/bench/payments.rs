@@ -3,7 +3,7 @@
 //! Both kinds of write have the same fields, so the ratio of their rates shows what references,
 //! totals and the rule against overdrafts cost.
 
-use consortium_application::records::{Operation, Transaction};
+use consortium_records::{Operation, Transaction};
 
 /// The rulebook that a ledger must have for this load. Its first member must be `member-0`.
 pub const PAYMENTS_RULEBOOK: &str = r#"edition = 2

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use consortium_application::{kv, records};
+use consortium_application::kv;
 use consortium_blocks::{
     Call, CheckpointRules, Clients, Founder, GENESIS_VERSION, Genesis, Parameters, ViewRules,
 };
@@ -17,6 +17,7 @@ use consortium_crypto::internal::simulated_verifier;
 use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
 use consortium_fsm::PaceOptions;
 use consortium_machine::Span;
+use consortium_records as records;
 
 use super::Options;
 use super::actors::member::{Fate, Member};

@@ -7,11 +7,11 @@
 use std::io;
 use std::path::Path;
 
-use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_application::{Reader, Registry, Service};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{Files, Place, Salted};
 pub use consortium_datadir::forgettable::successor_folder as folder;
+use consortium_records::wanted::{Prefixes, StandIns};
 use consortium_storage::{Objects, in_parallel};
 
 use crate::stored_values::{FETCHED_AT_ONCE, StoredValues, proposed_in};

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use consortium_application::Reader;
-use consortium_application::records::envelopes::{self, is_proposed};
 use consortium_crypto::Digest;
 use consortium_datadir::Config;
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
+use consortium_records::envelopes::{self, is_proposed};
 use consortium_storage::{Objects, in_parallel};
 
 use crate::archive::forgettable::{fetch, listed};

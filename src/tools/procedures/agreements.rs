@@ -5,12 +5,10 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use consortium_api::Signers;
-use consortium_application::records::{
-    Agreement, AgreementState, FieldSpace, LIMIT_MAX, Query, Stamp,
-};
 use consortium_client::Page;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_records::{Agreement, AgreementState, FieldSpace, LIMIT_MAX, Query, Stamp};
 
 use crate::clients::{self, Member};
 use crate::field_spaces::companies_with;

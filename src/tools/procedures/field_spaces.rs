@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use consortium_application::records::{FieldSpace, Query, Range, Who};
 use consortium_client::confidential::{ConfidentialError, PRIVATE};
 use consortium_crypto::SecretKey;
+use consortium_records::{FieldSpace, Query, Range, Who};
 
 use crate::home::Home;
 use crate::ledger::{Ledger, RequestError, Scan};

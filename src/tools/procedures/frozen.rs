@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::unstable::is_total_key;
-use consortium_application::records::{Closing, Entry, LIMIT_MAX, Next, Phase, Query, Range};
 use consortium_client::Page;
 use consortium_client::confidential::PRIVATE;
 use consortium_client::entries::StoredForm;
+use consortium_records::unstable::is_total_key;
+use consortium_records::{Closing, Entry, LIMIT_MAX, Next, Phase, Query, Range};
 use consortium_rules::{Context, Reason, RuleSet, Steps, Stopped, Stored};
 
 use crate::ledger::{Ledger, RequestError, Scan};

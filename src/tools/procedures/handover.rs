@@ -7,11 +7,11 @@
 //!
 //! Both halves are steps of the procedures that replace a key, and are safe to repeat.
 
-use consortium_application::records::unstable::successor_name;
-use consortium_application::records::{READERS_MAX, Who};
 use consortium_client::confidential::{Change, ConfidentialError};
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_membership::register::{Act, Consent};
+use consortium_records::unstable::successor_name;
+use consortium_records::{READERS_MAX, Who};
 
 use crate::accept::{Accept, Acceptance};
 use crate::clients::{self, Member};

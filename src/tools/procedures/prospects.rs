@@ -8,13 +8,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_api::Signers;
-use consortium_application::records::{
-    Agreement, AgreementState, ConfidentialSpace, Who, sealed_epoch,
-};
 use consortium_blocks::WriteLimit;
 use consortium_client::Page;
 use consortium_client::entries::StoredForm;
 use consortium_committee::Height;
+use consortium_records::{Agreement, AgreementState, ConfidentialSpace, Who, sealed_epoch};
 
 use crate::agreements::{is_void, now_us};
 use crate::ledger::Ledger;

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted};
-use consortium_application::records::{Code, Operation, Query, Range, Space};
 use consortium_application::{code_name, kv};
 use consortium_client::Client;
 use consortium_client::unstable::rejection_of;
 use consortium_crypto::PublicKey;
+use consortium_records::{Code, Operation, Query, Range, Space};
 
 /// A transaction that executed without an effect.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -4,12 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_api::{SignerEntry, Signers};
-use consortium_application::records::{
-    ConfidentialSpace, FieldSpace, Query, Range, Space, Who, is_for_fields,
-};
 use consortium_client::confidential::PRIVATE;
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
+use consortium_records::{ConfidentialSpace, FieldSpace, Query, Range, Space, Who, is_for_fields};
 
 use crate::ledger::{Ledger, RequestError, Scan};
 

@@ -10,11 +10,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::{
+use consortium_client::confidential::PRIVATE;
+use consortium_records::{
     Agreement, EqualChanges, FieldValue, LIMIT_MAX, PARTS_FIELD, Query, Range, raw_fields,
     record_of_part, references_in,
 };
-use consortium_client::confidential::PRIVATE;
 use serde_json::{Map, Value};
 
 use crate::ledger::{Ledger, RequestError, Scan};

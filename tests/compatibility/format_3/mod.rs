@@ -6,7 +6,7 @@
 //! only from a new format, as `CONTRIBUTING.md` explains.
 //!
 //! Unit tests pin four further parts of the format:
-//! - The syntax of rules and of the JSON that they read, in `src/apps/rules/tests/language.rs`.
+//! - The syntax of rules and of the JSON that they read, in `src/business/rules/tests/language.rs`.
 //! - The limits on former keys and on the reserve, in `src/consortium/ledger/tests/shares.rs`.
 //! - The result of an invalid operation in a block, in `src/member/host/tests/upgrade.rs`.
 //! - The encryption, with `tests/golden/confidential.json`.

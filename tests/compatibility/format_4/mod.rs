@@ -10,7 +10,7 @@
 //!   of former names, in `src/membership/register/tests/format_4.rs`.
 //! - The block from which a client's limit applies, in `src/member/host/tests/write_limits.rs`.
 //! - The room for ids and the encoding of their chunks, in `src/consortium/ledger/tests/ids.rs`.
-//! - The syntax and the steps of revision 2 of the rules, in `src/apps/rules/tests/second.rs`.
+//! - The syntax and the steps of revision 2 of the rules, in `src/business/rules/tests/second.rs`.
 
 mod language;
 mod ledgers;

@@ -10,9 +10,9 @@
 //! - The limits of 80 GiB and 1 TiB and the size of segments, the 64 requests of an account and the
 //!   writers that a large prefix waits for, and the writes that a new rulebook postpones. They are
 //!   in `quotas.rs`, `closings/agreed.rs` and `rulebooks.rs` of
-//!   `src/apps/application/records/tests`, whose `updates.rs` has the work of updates in a block.
+//!   `src/application/records/tests`, whose `updates.rs` has the work of updates in a block.
 //! - The rules that a rulebook compiles to and the limits of its file, in
-//!   `src/apps/rulebook/tests`.
+//!   `src/business/rulebook/tests`.
 //! - The room for further clients, in `src/membership/register/tests/names.rs`.
 //! - The chunks of keys that a successor inherits, in `ids_of_names.rs`, and the size from which a
 //!   state is large, in `snapshot_sizes.rs`. Both are in `src/consortium/ledger/tests`.

@@ -32,7 +32,7 @@ fn a_rulebook_compiles_to_the_same_public_and_private_rules() {
 /// Further names can be added at the end of the file.
 #[test]
 fn the_named_time_zones_keep_their_rules() {
-    let zones = include_str!("../../../src/apps/rulebook/read/time_zones.txt");
+    let zones = include_str!("../../../src/business/rulebook/read/time_zones.txt");
     let lines = zones.split_inclusive('\n');
     let frozen: String = lines
         .filter(|line| !line.starts_with('#'))

@@ -199,7 +199,7 @@ export function inputFor(field, value, blank = "") {
 
 /**
  * Asks for text that becomes a new key or a part of one. It is tidied like a cell of an import (see
- * `tidy` in `src/tools/sheets/row.rs`), so that keys which look the same are the same.
+ * `tidy` in `src/business/sheets/row.rs`), so that keys which look the same are the same.
  * @returns {Input}
  */
 export function newKeyInput() {

@@ -1,5 +1,5 @@
 // @ts-check
-// The JSON types of the desk's API, as `src/connectors/desk/api` defines them.
+// The JSON types of the desk's API, as `src/business/desk/api` defines them.
 
 /** @typedef {Record<string, unknown>} Values Fields by name. Numbers are strings of digits. */
 /**

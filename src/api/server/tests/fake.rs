@@ -511,7 +511,7 @@ impl Host for Fake {
 
     fn queries(
         &self,
-        _: Vec<consortium_application::records::Query>,
+        _: Vec<consortium_records::Query>,
         _: bool,
     ) -> Answer<'_, crate::StateProofs> {
         self.proofs(vec!["k".into()], true)

@@ -6,11 +6,11 @@ use clap::Args;
 use consortium_procedures::documents::Event;
 use consortium_procedures::documents::acceptance::{self, Check};
 
-use crate::application::records::Agreement;
 use crate::cli::shared::document_report::{explain, printer};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
+use consortium_records::Agreement;
 
 /// The options of `agreement accept` that concern documents.
 #[derive(Debug, Args)]

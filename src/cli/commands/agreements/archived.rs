@@ -7,7 +7,6 @@ use std::path::Path;
 
 use consortium_procedures::terms;
 
-use crate::application::records::{Agreement, AgreementState, Query};
 use crate::cli::shared::agreements::{note_hidden, show, with_public_records};
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::archive::Archive;
@@ -15,6 +14,7 @@ use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::Output;
 use crate::crypto::Digest;
+use consortium_records::{Agreement, AgreementState, Query};
 
 pub(super) async fn run(
     common: &Common,

@@ -20,7 +20,6 @@ use serde_json::json;
 
 use self::acceptance::DocumentCheck;
 use self::propose::propose;
-use crate::application::records::{Agreement, AgreementState, Operation, Query, Who};
 use crate::cli::shared::agreements::prospects;
 use crate::cli::shared::agreements::{
     client_of, encode, fetch, has_erased_copy, opened, opened_unless_erased, result_of, show, take,
@@ -42,6 +41,7 @@ use crate::cli::shell::terminal;
 use crate::cli::shell::values::{lifetime, party};
 use crate::client::entries::Error;
 use crate::crypto::Digest;
+use consortium_records::{Agreement, AgreementState, Operation, Query, Who};
 
 const PROPOSE_HELP: &str = "\
 OPERATION is put KEY VALUE, set KEY NAME=TEXT..., del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or

@@ -6,7 +6,6 @@ use consortium_procedures::documents::attach::Attachments;
 use super::trial::{self, Trial};
 use crate::api::Wait;
 use crate::application::kv;
-use crate::application::records::{Condition, Operation, Proposal, Transaction, Update};
 use crate::cli::commands::agreements::ProposeArgs;
 use crate::cli::shared::agreements::{Proposer, announce, encode, refuse_forgettable};
 use crate::cli::shared::attachments::finish_attachments;
@@ -17,6 +16,7 @@ use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{say, warn};
 use crate::client::{Client, Keystore};
+use consortium_records::{Condition, Operation, Proposal, Transaction, Update};
 
 pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
     if args.absent && args.words.first().is_none_or(|word| word != "cas") {

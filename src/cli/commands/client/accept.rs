@@ -8,7 +8,6 @@ use consortium_procedures::repair::{Cause, Event, NewKey, Remainder};
 use consortium_procedures::survey::Remedy;
 use serde::Serialize;
 
-use crate::application::records::{Who, is_for_fields};
 use crate::cli::shared::confidential::{advice, blocked, repair};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::{Common, Signing};
@@ -16,6 +15,7 @@ use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::crypto::PublicKey;
+use consortium_records::{Who, is_for_fields};
 
 #[derive(Debug, Args)]
 pub(crate) struct AcceptArgs {

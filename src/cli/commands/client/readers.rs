@@ -3,7 +3,6 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::application::records::Who;
 use crate::cli::commands::client::{Member, check_name};
 use crate::cli::shared::confidential::keyring_of;
 use crate::cli::shell::failure::{ErrorName, Failure};
@@ -12,6 +11,7 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say, table};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::{lists, packaged, terminal};
+use consortium_records::Who;
 
 #[derive(Debug, Args)]
 pub(crate) struct ReadersArgs {

@@ -8,7 +8,6 @@ use consortium_procedures::RunError;
 use consortium_procedures::documents::get::{Get, Lookup, Transfer};
 use consortium_procedures::documents::{Error, acceptance};
 
-use crate::application::records::Moment;
 use crate::cli::commands::file::print;
 use crate::cli::shared::agreements;
 use crate::cli::shared::document_report::printer;
@@ -22,6 +21,7 @@ use crate::cli::shell::terminal;
 use crate::client::entries::{Content, Unreadable};
 use crate::committee::Height;
 use crate::crypto::Digest;
+use consortium_records::Moment;
 
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {

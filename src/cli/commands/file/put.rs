@@ -7,7 +7,6 @@ use consortium_procedures::RunError;
 use consortium_procedures::documents::Error;
 use consortium_procedures::documents::put::{Outcome, Put, Request};
 
-use crate::application::records::Who;
 use crate::cli::commands::file::print;
 use crate::cli::shared::agreements::{self, Proposer};
 use crate::cli::shared::document_report::printer;
@@ -17,6 +16,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::{lifetime, party};
+use consortium_records::Who;
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {

@@ -14,7 +14,6 @@ use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader
 use consortium_util::text_file;
 
 use self::report::{Report, temporary, unreadable};
-use crate::application::records::Who;
 use crate::application::{Service, offers};
 use crate::cli::shared::agreements::announce;
 use crate::cli::shell::failure::{ErrorName, Failure};
@@ -24,6 +23,7 @@ use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::party;
+use consortium_records::Who;
 
 pub(crate) const HELP: &str = "\
 The whole file is checked before anything is written. After an interruption, run the same command

@@ -13,7 +13,6 @@ use serde_json::json;
 
 use crate::api::{Encoding, Submitted};
 use crate::application::kv::KEY_BYTES_MAX;
-use crate::application::records::Code;
 use crate::cli::commands::import::{Existing, ImportArgs};
 use crate::cli::shared::agreements::PROPOSAL_LIMITS;
 use crate::cli::shared::entry_advice;
@@ -25,6 +24,7 @@ use crate::cli::shell::signals::Signals;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::{procedure, terminal};
 use crate::client::entries;
+use consortium_records::Code;
 
 /// Fewer rows take too little time for progress lines in a log.
 const LOGGED_ROWS_MIN: u64 = 10_000;

@@ -11,7 +11,6 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::api::NamedMember;
-use crate::application::records::CLOSING_WAIT_SECONDS;
 use crate::blocks::time;
 use crate::cli::commands::member::show::{deadline, names};
 use crate::cli::shared::confidential::{advice, blocked};
@@ -26,6 +25,7 @@ use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::committee::MemberId;
 use crate::crypto::Digest;
+use consortium_records::CLOSING_WAIT_SECONDS;
 
 /// The output of `member pending`.
 #[derive(Serialize)]

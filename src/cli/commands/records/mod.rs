@@ -15,7 +15,6 @@ use consortium_sheets::Locale;
 
 use self::forget::ForgetArgs;
 use self::space::SpaceCommand;
-use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::reads::gaps::Partial;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
@@ -23,6 +22,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::spreadsheet::Separator;
 use crate::cli::shell::values::key_of;
+use consortium_records::{LIMIT_MAX, Moment, Query, Range};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecordsCommand {

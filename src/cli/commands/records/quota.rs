@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 
 use crate::api::Usage;
-use crate::application::records::Operation;
 use crate::blocks::quota::{Resource, UNNAMED};
 use crate::cli::shared::membership::application_ballot::{Preview, move_application, move_shares};
 use crate::cli::shared::quota::{UNITS, amount, finish, read, share_effects};
@@ -18,6 +17,7 @@ use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::client::Options;
 use crate::membership::register::ShareChange;
+use consortium_records::Operation;
 
 pub(crate) const HELP: &str = "\
 Examples:

@@ -15,9 +15,6 @@ use consortium_rulebook::Rulebook;
 use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
-use crate::application::records::{
-    Answer, Closing, LIMIT_MAX, Moment, Next, Query, Range, is_for_fields, references_in,
-};
 use crate::cli::commands::records::Reading;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
 use crate::cli::shared::listing::{Listing, PageRemarks, is_in_breach, remarks_on};
@@ -33,6 +30,9 @@ use crate::cli::shell::{packaged, terminal};
 use crate::client::Page;
 use crate::client::confidential::is_private;
 use crate::client::entries::{self, QueryOptions};
+use consortium_records::{
+    Answer, Closing, LIMIT_MAX, Moment, Next, Query, Range, is_for_fields, references_in,
+};
 
 /// Prints the pages of `query` up to the `--limit` in `how`, and returns the number of items.
 async fn print_all(

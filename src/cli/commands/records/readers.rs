@@ -5,7 +5,6 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::api::Submitted;
-use crate::application::records::{ConfidentialSpace, NewSpace, Query, Range, Who};
 use crate::cli::shared::confidential::advice::{self, explain};
 use crate::cli::shared::confidential::{announce_local, keyring_of, repair};
 use crate::cli::shared::reads::reader::Reader;
@@ -18,6 +17,7 @@ use crate::cli::shell::values::key_of;
 use crate::cli::shell::{lists, terminal};
 use crate::client::confidential::{Change, Keyring, Names, PRIVATE, fingerprint};
 use crate::crypto::PublicKey;
+use consortium_records::{ConfidentialSpace, NewSpace, Query, Range, Who};
 
 /// The options of `space create` that make the space confidential.
 #[derive(Debug, Args)]

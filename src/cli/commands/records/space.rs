@@ -14,10 +14,6 @@ use consortium_rulebook::Rulebook;
 use serde_json::json;
 
 use crate::api::Wait;
-use crate::application::records::unstable::is_for_programs;
-use crate::application::records::{
-    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
-};
 use crate::blocks::NAME_BYTES_MAX;
 use crate::cli::commands::records::close::{self, CloseArgs};
 use crate::cli::commands::records::readers::{self, NewReaders, ReaderChanges, ReadersCommand};
@@ -40,6 +36,10 @@ use crate::cli::shell::terminal;
 use crate::cli::shell::values::key_of;
 use crate::client::{Client, Options};
 use crate::crypto::SecretKey;
+use consortium_records::unstable::is_for_programs;
+use consortium_records::{
+    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
+};
 
 pub(super) const HELP: &str = "\
 WHO is a member (alice), one of its clients (alice/billing), a public key, or 'everybody'.

@@ -10,7 +10,6 @@ use consortium_rules::RuleSet;
 
 use crate::api::first_key;
 use crate::application::kv::KEY_BYTES_MAX;
-use crate::application::records::{Closing, ClosingRequest, Query, Range, RuleVersion, Space};
 use crate::cli::commands::records::{Reading, read};
 use crate::cli::shared::closing::listing::{closings, closings_table, requests, requests_table};
 use crate::cli::shared::entry_reader::ReadAs;
@@ -25,6 +24,7 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{self, Output, say};
 use crate::cli::shell::terminal;
 use crate::client::Page;
+use consortium_records::{Closing, ClosingRequest, Query, Range, RuleVersion, Space};
 
 /// `space show` prints rules only if it lists at most this many spaces, because each needs a query.
 const SHOWN_MAX: usize = 32;

@@ -8,7 +8,6 @@ use consortium_procedures::rulebook::{
 };
 use serde_json::json;
 
-use crate::application::records::{OpenRulebook, Who};
 use crate::cli::commands::rulebook::check;
 use crate::cli::commands::rulebook::plan::{self, Named};
 use crate::cli::shared::confidential::announce_local;
@@ -20,6 +19,7 @@ use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::crypto::{Digest, SecretKey};
+use consortium_records::{OpenRulebook, Who};
 
 pub(super) async fn propose(
     common: &Common,

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use consortium_procedures::rulebook::{Depth, Error, Plan, Proposed, Records};
 
-use crate::application::records::OpenRulebook;
 use crate::cli::commands::rulebook::check;
 use crate::cli::shared::rulebook::{plan_json, plan_text};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, short};
+use consortium_records::OpenRulebook;
 
 /// A shorter start of an id could be matched by another proposal that was made for the purpose.
 const ID_DIGITS_MIN: usize = 12;

@@ -2,7 +2,6 @@
 
 use consortium_procedures::documents::attach::{Attachments, with_terms};
 
-use crate::application::records::Update;
 use crate::cli::shared::document_report::{explain, printer};
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shared::rejection::{at_key, rejection};
@@ -10,6 +9,7 @@ use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::client::{Client, failed_key_of};
+use consortium_records::Update;
 
 /// Uploads the files and returns `terms` with their documents, unless the write would be rejected.
 /// `original` is the operation that has these terms, and is empty for a `set`.

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use tokio::time::sleep;
 
 use crate::application::kv;
-use crate::application::records::{Condition, Operation};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
 use crate::client::entries::{Checked, Error};
 use crate::client::{Client, ClientError};
+use consortium_records::{Condition, Operation};
 
 /// While lines are in flight, new input is collected for this long between two lookups.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(20);

@@ -23,7 +23,6 @@ use consortium_procedures::documents::attach::{terms_of, with_terms};
 use self::lines::Sender;
 use crate::api::{Submitted, Wait};
 use crate::application::kv::VALUE_BYTES_MAX;
-use crate::application::records;
 use crate::blocks::{Chance, saved_text};
 use crate::cli::shared::attachments::{AttachOptions, finish_attachments};
 use crate::cli::shared::field_sets::SetOptions;
@@ -38,6 +37,7 @@ use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::key_of;
 use crate::client::{Keystore, Options, new_forgettable_space};
+use consortium_records as records;
 
 impl From<WaitFor> for Wait {
     fn from(wait: WaitFor) -> Self {

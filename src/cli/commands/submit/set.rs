@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use crate::api::Submitted;
-use crate::application::records::{Operation, Update};
 use crate::cli::shared::field_sets::{UPDATE_LIMITS, advice_on_text};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::client::entries::Error;
+use consortium_records::{Operation, Update};
 
 /// Encodes `update`, as an ordinary transaction if it has no sets.
 pub(super) fn encode(update: Update) -> Result<Bytes, Failure> {

@@ -3,7 +3,6 @@
 
 use clap::Args;
 
-use crate::application::records::Who;
 use crate::cli::shared::confidential::announce_local;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::lists;
@@ -11,6 +10,7 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::target::Targets;
 use crate::postgres::share::Restriction;
 use crate::tables::is_audience_name;
+use consortium_records::Who;
 
 #[derive(Debug, Args)]
 pub(super) struct AudienceArgs {

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use clap::Args;
 
-use crate::application::records::{Moment, Query, Range, Version};
 use crate::cli::commands::tables::large_row::{self, Joined};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::{Common, Signing};
@@ -12,6 +11,7 @@ use crate::cli::shell::target::Targets;
 use crate::client::confidential::{Keyring, PRIVATE};
 use crate::client::{Options, Page, TrustRoot};
 use crate::tables::{LargeRow, Place, Schema, audience_of, schema_name, split_owner};
+use consortium_records::{Moment, Query, Range, Version};
 
 /// The options that name the reader of an audience's tables.
 #[derive(Debug, Args)]

@@ -15,7 +15,6 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use consortium_datadir::member_dir;
 
-use crate::application::records;
 use crate::cli::commands::tables::audience::AudienceArgs;
 use crate::cli::commands::tables::report::Reporter;
 use crate::cli::shared::confidential;
@@ -35,6 +34,7 @@ use crate::crypto::{PublicKey, SecretKey};
 use crate::postgres::apply::{self, Checked, SqlOptions};
 use crate::postgres::share::{self, Choice};
 use crate::postgres::{Address, Halt, LedgerReader};
+use consortium_records as records;
 
 /// The arguments that both commands share.
 #[derive(Debug, Args)]

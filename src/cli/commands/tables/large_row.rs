@@ -4,9 +4,9 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 
-use crate::application::records::{Query, Version};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::tables::LargeRow;
+use consortium_records::{Query, Version};
 
 /// A large row in both of its forms.
 pub(super) struct Joined {

@@ -18,7 +18,6 @@ use clap::Args;
 use consortium_procedures::ledger::Progress;
 use serde_json::json;
 
-use crate::application::records::{LIMIT_MAX, Moment, Query, Range, TABLES};
 use crate::cli::commands::tables::audience_row::{AudienceTable, ReaderArgs, audiences, spaces};
 use crate::cli::commands::tables::large_row;
 use crate::cli::shared::reads::proved;
@@ -32,6 +31,7 @@ use crate::cli::shell::packaged;
 use crate::cli::shell::target::Targets;
 use crate::client::{Page, TrustRoot};
 use crate::tables::{LargeRow, Place, Row, Schema, join_key, space_of, split_owner};
+use consortium_records::{LIMIT_MAX, Moment, Query, Range, TABLES};
 
 #[derive(Debug, Args)]
 pub(crate) struct RowArgs {

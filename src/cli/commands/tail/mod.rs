@@ -17,7 +17,6 @@ use tokio::time::timeout;
 
 use self::events::EventPrinter;
 use crate::api::{Chosen, Event, EventFilter, Whose};
-use crate::application::records::{TABLES, Who};
 use crate::blocks::{Chance, Genesis};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::operation_words::Explainer;
@@ -37,6 +36,7 @@ use crate::client::feed::Position;
 use crate::client::{AskError, Shown, Tail};
 use crate::crypto::Digest;
 use crate::tables::{Part, row_events};
+use consortium_records::{TABLES, Who};
 
 /// The number of transactions to print without `--from` and `--follow`.
 const LAST: usize = 10;

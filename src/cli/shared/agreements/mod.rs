@@ -11,9 +11,6 @@ use consortium_client::unstable::rejection_of;
 use serde_json::json;
 
 use crate::api::Submitted;
-use crate::application::records::{
-    Agreement, AgreementState, Code, Operation, Query, Who, is_for_fields,
-};
 use crate::cli::shared::field_sets::UPDATE_LIMITS;
 use crate::cli::shared::private_fields::Remarks;
 use crate::cli::shared::reads::reader::Reader;
@@ -29,6 +26,7 @@ use crate::client::confidential::ConfidentialError;
 use crate::client::entries::{Entries, Error};
 use crate::client::{Client, Options};
 use crate::crypto::Digest;
+use consortium_records::{Agreement, AgreementState, Code, Operation, Query, Who, is_for_fields};
 
 /// Returns the agreement `id`, decrypted if `signing` names a key.
 pub(crate) async fn read(

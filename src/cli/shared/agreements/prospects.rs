@@ -5,12 +5,12 @@ use consortium_procedures::ledger::Scan;
 use consortium_procedures::prospects::Prospects;
 use consortium_procedures::survey;
 
-use crate::application::records::Agreement;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::crypto::{Digest, PublicKey, SecretKey};
+use consortium_records::Agreement;
 
 /// Returns why the open `agreement` cannot execute, if it cannot.
 pub(crate) async fn obstacle(

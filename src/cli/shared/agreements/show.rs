@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::api::Event;
-use crate::application::records::{Agreement, Condition, Operation, Stamp, Who, is_for_fields};
 use crate::blocks::time;
 use crate::cli::shell::output::{or_dash, pairs, table};
 use crate::cli::shell::terminal;
 use crate::client::{AgreementEvent, AgreementStep};
 use crate::crypto::Digest;
+use consortium_records::{Agreement, Condition, Operation, Stamp, Who, is_for_fields};
 
 /// `accept` names each record that shares its prefix with fewer others than this.
 const LISTED_KEYS_MAX: usize = 10;

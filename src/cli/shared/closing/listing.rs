@@ -1,6 +1,5 @@
 //! Finds closings and the requests for them, and shows them as tables.
 
-use crate::application::records::{Answer, Closing, ClosingRequest, LIMIT_MAX, Query, Range};
 use crate::blocks::time;
 use crate::cli::shared::closing::subject;
 use crate::cli::shared::quota;
@@ -9,6 +8,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::table;
 use crate::cli::shell::terminal;
 use crate::client::AskError;
+use consortium_records::{Answer, Closing, ClosingRequest, LIMIT_MAX, Query, Range};
 
 /// Returns the closings that overlap `range`.
 pub(crate) async fn closings(source: &ReadSource, range: Range) -> Result<Vec<Closing>, Failure> {

@@ -1,7 +1,7 @@
 //! Names what a closing holds, without the internal prefixes of private fields and documents.
 
-use crate::application::records::FieldSpace;
 use crate::cli::shell::terminal;
+use consortium_records::FieldSpace;
 
 /// Returns the words for `prefix`, unless it is one of records.
 pub(crate) fn of_companion(prefix: &[u8]) -> Option<String> {

@@ -7,11 +7,11 @@ use consortium_procedures::handover::HandedOver;
 use consortium_procedures::repair::NewKey;
 use serde::Serialize;
 
-use crate::application::records::{Who, is_for_fields};
 use crate::cli::shared::confidential::{advice, blocked, repair};
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
 use crate::crypto::PublicKey;
+use consortium_records::{Who, is_for_fields};
 
 pub(crate) fn command(who: &Who, key: &PublicKey) -> String {
     terminal::line(&format!(

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use consortium_datadir::shell_quoting;
 
-use crate::application::records::Who;
 use crate::cli::shared::private_fields::in_words;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{NextStep, for_partner, next, on_ledger, on_member};
 use crate::cli::shell::terminal;
 use crate::client::confidential::ConfidentialError;
+use consortium_records::Who;
 
 /// Returns `prefix` as the argument of a command.
 pub(crate) fn word(prefix: &[u8]) -> String {

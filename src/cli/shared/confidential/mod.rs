@@ -9,7 +9,6 @@ use std::path::Path;
 
 use consortium_admin::Cluster;
 
-use crate::application::records::Who;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::target::Targets;
@@ -17,6 +16,7 @@ use crate::cli::shell::{packaged, signing};
 use crate::client::confidential::Keyring;
 use crate::client::{Client, Options};
 use crate::crypto::SecretKey;
+use consortium_records::Who;
 
 /// Returns the keyring of `client`, which remembers spaces in `$CONSORTIUM_HOME`.
 pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {

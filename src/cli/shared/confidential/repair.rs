@@ -6,7 +6,6 @@ use consortium_procedures::repair::{Cause, Error, Event, Remainder, Repair, Scop
 use consortium_procedures::survey::Lost;
 use serde::Serialize;
 
-use crate::application::records::is_for_fields;
 use crate::cli::shared::confidential::{accept, advice, blocked};
 use crate::cli::shared::private_fields::in_words;
 use crate::cli::shell::failure::{ErrorName, Exit, Failure};
@@ -17,6 +16,7 @@ use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::client::confidential::ConfidentialError;
 use crate::crypto::PublicKey;
+use consortium_records::is_for_fields;
 
 /// The output of `space repair`.
 #[derive(Serialize)]

@@ -6,7 +6,6 @@ use consortium_offline::{ArchiveQueryError, ArchiveReader, ArchivedTransaction, 
 use tokio::task::block_in_place;
 
 use crate::api::{Ballots, Event, EventFilter, Membership, Outcome};
-use crate::application::records::{self, Query};
 use crate::application::{ordered_json, ordered_keys};
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, Header, time};
@@ -17,6 +16,7 @@ use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, say};
 use crate::client::check_proof;
 use crate::membership::register::describe::{operation_json, operation_keys};
+use consortium_records::{self as records, Query};
 
 /// An archive that is being read.
 pub(crate) struct Archive {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 
-use crate::application::records::{Answer, Query, references_in};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::terminal;
 use crate::client::entries::{Content, Entry, Hidden, StoredForm, Unreadable};
+use consortium_records::{Answer, Query, references_in};
 
 /// The option with which a user accepts an answer that lacks something.
 #[derive(Clone, Copy, Debug, Default, Args)]

@@ -5,13 +5,13 @@ use std::sync::Once;
 use consortium_client::PageContents;
 use consortium_procedures::ledger::Progress;
 
-use crate::application::records::Query;
 use crate::cli::shared::reads::{proved, source};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::client::{Page, TrustRoot};
+use consortium_records::Query;
 
 /// Prints the note about a withheld proof only once, however many pages a command reads.
 static NOTED: Once = Once::new();

@@ -9,7 +9,6 @@ use consortium_datadir::member_dir::{genesis_file, has_settings, read_genesis};
 use consortium_offline::Book;
 use tokio::task::block_in_place;
 
-use crate::application::records::{Query, Range, references_in};
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, time};
 use crate::cli::shared::error_probability;
@@ -24,6 +23,7 @@ use crate::cli::shell::terminal;
 use crate::client::Page;
 use crate::client::confidential::is_possible;
 use crate::client::entries::Entries;
+use consortium_records::{Query, Range, references_in};
 
 /// The advice for a key or a prefix that no query accepts.
 pub(crate) const KEY_LIMITS: &str =

@@ -4,9 +4,9 @@ use consortium_procedures::frozen::{self, Gap, Report};
 use consortium_procedures::ledger::Ledger;
 use consortium_rules::RuleSet;
 
-use crate::application::records::{Mode, Space};
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
+use consortium_records::{Mode, Space};
 
 /// The frozen entries that are named unless the user asks for all.
 const NAMED_MAX: usize = 10;

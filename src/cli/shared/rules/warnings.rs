@@ -3,16 +3,16 @@
 //! The ledger accepts such rules, because it cannot know what is intended, and because the spaces
 //! that they read can change later.
 
-use consortium_application::records::unstable::is_total_key;
 use consortium_confidential::PRIVATE;
 use consortium_procedures::effects::is_part_lookup;
+use consortium_records::unstable::is_total_key;
 use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, RuleSet};
 
-use crate::application::records::{self, Who};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
+use consortium_records::{self as records, Who};
 
 /// A space that exists or is about to be created: its prefix and its access rules.
 #[derive(Clone, Copy)]

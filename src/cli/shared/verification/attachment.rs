@@ -9,7 +9,6 @@ use std::io::{self, BufRead, Read};
 use bytes::Bytes;
 
 use crate::api::Encoding;
-use crate::application::records::{TABLES, stand_in};
 use crate::blocks::proof::Proof;
 use crate::cli::shared::error_probability;
 use crate::cli::shared::verification::proof::DISTRUST;
@@ -18,6 +17,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::target::Targets;
 use crate::client::entries::StoredForm;
 use crate::tables::{LargeRow, ROW_BYTES_MAX};
+use consortium_records::{TABLES, stand_in};
 
 const OPENING: &str = "{\n";
 const FIELD: &str = "  \"attachment\": \"";

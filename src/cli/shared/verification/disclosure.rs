@@ -1,13 +1,13 @@
 //! Checks the disclosure of a confidential value, and says what it proves.
 
 use crate::api::Encoding;
-use crate::application::records::Query;
 use crate::blocks::{Genesis, time};
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
 use crate::cli::shared::verification::{Report, statement};
 use crate::client::confidential::{Disclosed, DisclosureFile};
 use crate::client::{ClientError, ProofFile, Proved};
+use consortium_records::Query;
 
 const CLAIMED_NAME: &str = " The name of the key is hidden from the ledger, so it is only the \
     signer's claim. Another record may claim the same name, even in a write-once space.";

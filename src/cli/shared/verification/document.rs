@@ -5,11 +5,11 @@ use std::path::Path;
 use bytes::Bytes;
 use consortium_procedures::documents::{describe, fields};
 
-use crate::application::records::{AgreementState, Answer};
 use crate::cli::shared::operation_words::KeyUse;
 use crate::cli::shared::verification::statement::quoted;
 use crate::cli::shared::verification::{Found, Report};
 use crate::cli::shell::failure::Failure;
+use consortium_records::{AgreementState, Answer};
 
 /// A value that a proof shows to have been written.
 #[derive(Clone, Debug)]

@@ -4,7 +4,6 @@ use consortium_procedures::rulebook::Governing;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::application::records::{Answer, Closing, Query};
 use crate::blocks::{Genesis, Header};
 use crate::cli::shared::governing::{governing_json, governing_text};
 use crate::cli::shared::page_tables;
@@ -14,6 +13,7 @@ use crate::cli::shared::verification::proof::ProofReport;
 use crate::cli::shared::verification::{Report, statement};
 use crate::cli::shell::terminal;
 use crate::client::{ClientError, PagesFile, ProofFile, ProvedAnswer};
+use consortium_records::{Answer, Closing, Query};
 
 /// The whole answer to one query.
 #[derive(Clone, Debug, Serialize)]

@@ -8,7 +8,6 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use crate::api::{Encoding, Outcome};
-use crate::application::records::check_answer;
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
 use crate::blocks::{Genesis, saved_text, time};
 use crate::cli::shared::operation_words::Explainer;
@@ -26,6 +25,7 @@ use crate::client::confidential::{DisclosureFile, RecordFile, is_private};
 use crate::client::{PagesFile, ProofFile, Shown, check_proof};
 use crate::committee::Height;
 use crate::crypto::Digest;
+use consortium_records::check_answer;
 
 /// The facts that a proof file proves.
 #[derive(Clone, Debug, Serialize)]

@@ -3,7 +3,6 @@
 use serde::Serialize;
 
 use crate::api::Encoding;
-use crate::application::records::Version;
 use crate::blocks::{Genesis, time};
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
@@ -12,6 +11,7 @@ use crate::cli::shell::output::{say, table};
 use crate::cli::shell::terminal;
 use crate::client::confidential::{ProvedRecord, RecordFile, ShownRecord};
 use crate::client::{ClientError, ProofFile, TrustRoot};
+use consortium_records::Version;
 
 /// The facts that the proof of a record proves.
 #[derive(Clone, Debug, Serialize)]

@@ -4,8 +4,6 @@
 //! transaction has the signer's key but not its name, and a header that may be later than the
 //! transaction's block. The proof of a query has the names and times that the application stored.
 
-use crate::application::records::unstable::is_erasure_count;
-use crate::application::records::{Answer, Entry, Query};
 use crate::blocks::proof::Proved;
 use crate::blocks::{Genesis, Header, Step, time};
 use crate::cli::shared::page_tables;
@@ -14,6 +12,8 @@ use crate::cli::shell::terminal;
 use crate::client::entries::StoredForm;
 use crate::committee::MemberId;
 use crate::crypto::PublicKey;
+use consortium_records::unstable::is_erasure_count;
+use consortium_records::{Answer, Entry, Query};
 
 /// A statement abbreviates longer keys and values. The lines below it show them in full.
 pub(crate) const CHARS_MAX: usize = 80;
@@ -299,8 +299,8 @@ pub(crate) fn quoted(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::application::records::Range;
     use crate::crypto::SecretKey;
+    use consortium_records::Range;
 
     #[test]
     fn a_signers_name_cannot_pass_for_other_words_or_another_name() {

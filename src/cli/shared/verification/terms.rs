@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::application::records::{
-    self, Agreement, AgreementState, Answer, Operation, Query, RuleVersion, Stamp, Transaction,
-};
 use crate::application::words;
 use crate::blocks::time;
 use crate::cli::shared::verification::statement::{self, change, name, quoted, signer};
 use crate::cli::shell::output::pairs;
 use crate::cli::shell::terminal;
+use consortium_records::{
+    self as records, Agreement, AgreementState, Answer, Operation, Query, RuleVersion, Stamp,
+    Transaction,
+};
 
 type Lines = Vec<(&'static str, String)>;
 

@@ -5,9 +5,9 @@
 //! From format 5, they also agree to the owner's requests, and the owner sometimes cancels.
 
 use bytes::Bytes;
-use consortium_application::records::closed::Source;
-use consortium_application::records::{self, Keep, Operation, Phase, Query, Range, Rules, Who};
 use consortium_blocks::Transaction;
+use consortium_records::closed::Source;
+use consortium_records::{self as records, Keep, Operation, Phase, Query, Range, Rules, Who};
 use consortium_replica::Command;
 
 use super::clients::signed;

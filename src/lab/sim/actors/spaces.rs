@@ -6,12 +6,10 @@
 
 use bytes::Bytes;
 use consortium_application::kv;
-use consortium_application::records::{
-    Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who,
-};
 use consortium_blocks::Genesis;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{self, Act, Consent};
+use consortium_records::{Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who};
 
 use super::business::Business;
 use crate::rng::Rng;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_application::records::Records;
 use consortium_application::{Application, Registry};
 use consortium_blocks::LedgerRules;
 use consortium_committee::{Certificate, Height, View};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_host::recovery::{self, Database, LogScan, Replay, ReplayError, Storage};
 use consortium_host::snapshots::UnreadableError;
+use consortium_records::Records;
 use consortium_replica::ledger::IdScope;
 use consortium_replica::{Applied, Ledger, Record, Restored};
 

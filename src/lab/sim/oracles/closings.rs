@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::closed::{PageId, Source};
-use consortium_application::records::{Closing, Entry, Phase, Query, Range, Version};
 use consortium_application::{Reader, Signer, Signers, kv};
 use consortium_blocks::Feature;
 use consortium_crypto::Digest;
+use consortium_records::closed::{PageId, Source};
+use consortium_records::{Closing, Entry, Phase, Query, Range, Version};
 use consortium_replica::Execute;
 
 use super::ledger::faulty_max;

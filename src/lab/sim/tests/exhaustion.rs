@@ -2,12 +2,12 @@
 //! remove what it left behind.
 
 use consortium_application::kv;
-use consortium_application::records::{self, Condition, Rules, Who};
 use consortium_blocks::quota::UNNAMED;
 use consortium_blocks::{Batch, Transaction, codec};
 use consortium_crypto::SecretKey;
 use consortium_machine::To;
 use consortium_membership::register::{Act, Motion, Operation};
+use consortium_records::{self as records, Condition, Rules, Who};
 use consortium_replica::{Ledger, Message};
 
 use super::*;

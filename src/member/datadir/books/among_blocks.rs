@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
-use consortium_application::records::Erasure;
 use consortium_crypto::Digest;
+use consortium_records::Erasure;
 use consortium_storage::{ObjectsError, in_parallel};
 
 use super::values::Erasing;

@@ -31,9 +31,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use consortium_application::records::closed::{ClosedError, Fetch, PageId};
 use consortium_blocks::proof::StateProof;
 use consortium_crypto::{Digest, Domain};
+use consortium_records::closed::{ClosedError, Fetch, PageId};
 use consortium_storage::{Objects, ObjectsError};
 
 pub use self::folder::{Folder, Lineage};

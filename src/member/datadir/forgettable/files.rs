@@ -22,8 +22,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use consortium_application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use consortium_application::records::{digest_in, stand_in};
 use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_records::{digest_in, stand_in};
 use consortium_util::Reader;
 use consortium_util::fs::{FileMode, sync_dir, write_then_rename};
 

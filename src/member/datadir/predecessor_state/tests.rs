@@ -2,10 +2,10 @@
 
 use consortium_application::Block;
 use consortium_application::kv::{Kv, Operation};
-use consortium_application::records::Records;
 use consortium_blocks::testing::full_genesis;
 use consortium_blocks::{Parameters, Predecessor, Transaction};
 use consortium_crypto::PublicKey;
+use consortium_records::Records;
 use consortium_replica::{Decided, Verdict};
 
 use super::*;

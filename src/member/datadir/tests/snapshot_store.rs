@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::Records;
 use consortium_application::{Application, Block, Paged, Piece, Pieces, kv};
 use consortium_blocks::Genesis;
 use consortium_crypto::Digest;
+use consortium_records::Records;
 use consortium_replica::snapshot::{CutError, Whole};
 use consortium_replica::{Executed, Ledger, ledger};
 use consortium_storage::PackError;

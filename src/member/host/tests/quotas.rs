@@ -2,12 +2,12 @@
 //! remove what it left behind.
 
 use bytes::Bytes;
-use consortium_application::records::{self, Records, Rules, Who};
 use consortium_application::{Application, kv};
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction};
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_membership::register::{Act, Motion, Operation, Refusal};
+use consortium_records::{self as records, Records, Rules, Who};
 use consortium_replica::{Decided, Ledger, Verdict};
 
 const NAMES: [&str; 4] = ["alice", "bob", "carol", "mallory"];

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_application::records::Records;
 use consortium_blocks::{
     Batch, BatchRef, Body, CheckedBatch, FORMAT_VERSION, Genesis, Proposal, SignedGroup,
     Transaction, codec,
 };
 use consortium_committee::{Certificate, Height, ViewId};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_records::Records;
 use consortium_replica::{Block, Decided, Ledger, Record};
 
 use crate::recovery::{Database, LogScan, Replay};

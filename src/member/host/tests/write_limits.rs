@@ -1,10 +1,10 @@
 //! The ledger keeps a limited client's operations from the application.
 
-use consortium_application::records::Records;
 use consortium_application::{Application, Reach, kv};
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction, WriteLimit};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{Act, Consent, LimitRefusal};
+use consortium_records::Records;
 use consortium_replica::{Answer, Decided, Ledger, Verdict};
 
 const ALICE: u8 = 0;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use consortium_application::Reader;
-use consortium_application::records::catalog;
-use consortium_application::records::envelopes::{self, is_proposed};
 use consortium_datadir::forgettable::OpenValues;
+use consortium_records::catalog;
+use consortium_records::envelopes::{self, is_proposed};
 
 /// How long one step may read the state.
 const SLICE: Duration = Duration::from_millis(20);

@@ -20,11 +20,11 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use consortium_application::Reader;
-use consortium_application::records::envelopes::is_unsealed;
-use consortium_application::records::wanted::{StandIns, is_released};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::Journal;
 use consortium_datadir::forgettable::files::{self, Files, Name, Place, Salted};
+use consortium_records::envelopes::is_unsealed;
+use consortium_records::wanted::{StandIns, is_released};
 
 use super::fetcher::SOUGHT_MAX;
 use super::inbox::Inbox;

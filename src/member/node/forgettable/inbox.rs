@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::Change;
-use consortium_application::records::wanted::Prefixes;
 use consortium_net::PeerId;
+use consortium_records::wanted::Prefixes;
 
 use super::frame::{Frame, MARK};
 use super::holdings::Holdings;

@@ -11,10 +11,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use consortium_application::Reader;
-use consortium_application::records::envelopes::{self, is_proposed, is_unsealed};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{Files, Name, Place, Salted};
+use consortium_records::envelopes::{self, is_proposed, is_unsealed};
 
 use super::frame::Frame;
 use super::holdings::{Found, Holdings};

@@ -7,8 +7,8 @@
 use std::io;
 use std::ops::RangeInclusive;
 
-use consortium_application::records::wanted::has_released;
 use consortium_datadir::forgettable::files::Place;
+use consortium_records::wanted::has_released;
 
 use super::holdings::Holdings;
 

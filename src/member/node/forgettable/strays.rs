@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use consortium_application::records::envelopes::is_proposed;
-use consortium_application::records::wanted::StandIns;
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
 use consortium_net::{Lane, Net};
+use consortium_records::envelopes::is_proposed;
+use consortium_records::wanted::StandIns;
 
 use super::census::Census;
 use super::holdings::{Found, Holdings};
@@ -257,7 +257,7 @@ mod tests {
     use std::sync::Arc;
 
     use consortium_application::Application;
-    use consortium_application::records::Records;
+    use consortium_records::Records;
 
     use super::*;
 

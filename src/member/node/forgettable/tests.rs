@@ -7,16 +7,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_application::records::closed::Source;
-use consortium_application::records::wanted::Prefixes;
-use consortium_application::records::{
-    Keep, Operation, Records, Rules, Who, stand_in, with_size_class,
-};
 use consortium_application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
 use consortium_blocks::LedgerRules;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::forgettable::files::{ERASED_AT_ONCE, Files, Name, Place};
 use consortium_datadir::forgettable::{Journal, Salted};
+use consortium_records::closed::Source;
+use consortium_records::wanted::Prefixes;
+use consortium_records::{Keep, Operation, Records, Rules, Who, stand_in, with_size_class};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 

@@ -19,10 +19,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::Files;
 use consortium_net::{Lane, Net, PeerId};
+use consortium_records::wanted::{Prefixes, StandIns};
 
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
 use super::frame::Frame;

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use consortium_application::Reader;
-use consortium_application::records::Phase;
-use consortium_application::records::closed::Source;
+use consortium_records::Phase;
+use consortium_records::closed::Source;
 
 /// For how long a count is used after the state has changed, as a multiple of the time it took.
 const REST_FACTOR: u32 = 20;

@@ -11,16 +11,14 @@
 use bytes::Bytes;
 use consortium_api::{self as api, Problem, ProblemCode, RecordsQuery, Refusal, first_key};
 use consortium_application::Reader;
-use consortium_application::records::closed::{ClosedError, Fetch, Source};
-use consortium_application::records::{
-    CLOSING_WAIT_SECONDS, Closing, FieldSpace, Phase, Query, Range,
-};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Lineage};
 use consortium_datadir::forgettable::Salted;
 use consortium_datadir::store::proofs;
+use consortium_records::closed::{ClosedError, Fetch, Source};
+use consortium_records::{CLOSING_WAIT_SECONDS, Closing, FieldSpace, Phase, Query, Range};
 use serde_json::Map;
 
 use crate::forgettable::Found;

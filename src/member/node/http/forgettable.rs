@@ -7,9 +7,9 @@ use std::io;
 
 use bytes::Bytes;
 use consortium_api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
-use consortium_application::records::envelopes::is_unsealed;
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::Salted;
+use consortium_records::envelopes::is_unsealed;
 
 use super::closed::Dropped;
 use super::readiness::refuse_if_removed;

@@ -9,13 +9,13 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use consortium_api::{self as api, Answer, Answers, Proving, Refusal, Wait};
-use consortium_application::records::Query;
 use consortium_application::{Application, Reader};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, Header, SignedGroup, Step};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::store::proofs::{self, LookupError};
+use consortium_records::Query;
 use consortium_replica::{Denied, Executed};
 use tokio::task::JoinError;
 

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use consortium_api::{self as api, Answers, DryRunRequest, Problem};
 use consortium_application::Reader;
-use consortium_application::records::Intake;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_crypto::PublicKey;
+use consortium_records::Intake;
 use consortium_replica::Verdict;
 
 use super::dry_run;

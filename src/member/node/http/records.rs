@@ -7,14 +7,12 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use consortium_api::{self as api, RecordsQuery, Refusal, Scopes};
-use consortium_application::records::{
-    Agreement, Answer, LIMIT_MAX, Next, Query, Range, catalog, check_answer,
-};
 use consortium_application::{QueryError, Service};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_committee::Height;
 use consortium_datadir::store::proofs;
+use consortium_records::{Agreement, Answer, LIMIT_MAX, Next, Query, Range, catalog, check_answer};
 
 use super::closed::{self, Dropped};
 use super::values::{certified, provable, unanswered};

@@ -1,7 +1,7 @@
 //! Warns of rulebooks that wait for its answer, will soon expire, or have unfinished totals.
 
-use consortium_application::records::unstable::INCOMPLETE_TOTALS;
-use consortium_application::records::{Query, Range};
+use consortium_records::unstable::INCOMPLETE_TOTALS;
+use consortium_records::{Query, Range};
 
 use super::closed::own_name;
 use super::records::newest_answer;

@@ -13,12 +13,12 @@
 
 use consortium_api::{self as api, Refusal};
 use consortium_application::Service;
-use consortium_application::records::needs_reader;
-use consortium_application::records::wanted::{forgettable_space, plain_keys};
 use consortium_blocks::{Parameters, SignedGroup, Signer, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
 use consortium_datadir::keys;
+use consortium_records::needs_reader;
+use consortium_records::wanted::{forgettable_space, plain_keys};
 use consortium_replica::ledger::id_step_blocks;
 
 use crate::handle::Parts;

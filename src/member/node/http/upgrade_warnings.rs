@@ -1,8 +1,8 @@
 //! Warns if the ledger is so old that clients refuse its writes with `needs_upgrade`.
 
-use consortium_application::records::unstable::DECLARATIONS;
-use consortium_application::records::{Query, RULEBOOK_PARTIES, Range};
 use consortium_blocks::Feature;
+use consortium_records::unstable::DECLARATIONS;
+use consortium_records::{Query, RULEBOOK_PARTIES, Range};
 
 use super::records::newest_answer;
 use crate::handle::Parts;

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use consortium_application::Application;
 use consortium_application::kv::Operation;
-use consortium_application::records::Records;
 use consortium_blocks::{Parameters, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
@@ -14,6 +13,7 @@ use consortium_datadir::store::application_entries::ApplicationEntries;
 use consortium_datadir::store::index::RUNS;
 use consortium_datadir::store::state_runs;
 use consortium_datadir::testing::{edit_tables, open_redb};
+use consortium_records::Records;
 use consortium_replica::Denied;
 use consortium_storage::{PAGE_FILE, Range, remade_tables};
 

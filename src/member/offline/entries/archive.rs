@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use consortium_application::records::closed::Source as ClosedSource;
-use consortium_application::records::{Phase, Query};
 use consortium_application::{QueryError, Service, offers};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Feature, Genesis};
@@ -14,6 +12,8 @@ use consortium_client::entries::{self, SaltedValue, Source};
 use consortium_client::{Page, Shown, TrustRoot};
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BookError, Books};
+use consortium_records::closed::Source as ClosedSource;
+use consortium_records::{Phase, Query};
 use consortium_storage::{Access, Objects};
 
 use super::{ArchiveQueryError, Book, was_forgotten};

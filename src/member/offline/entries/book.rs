@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use consortium_application::records::closed::{Batch, Source as ClosedSource};
-use consortium_application::records::{Answer, Closing, Entry, Query, digest_in};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::{Proof, StateProof};
 use consortium_client::confidential::is_private;
@@ -16,6 +14,8 @@ use consortium_client::entries::{self, SaltedValue, Source};
 use consortium_client::{Page, TrustRoot};
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Lineage};
+use consortium_records::closed::{Batch, Source as ClosedSource};
+use consortium_records::{Answer, Closing, Entry, Query, digest_in};
 
 use super::archive::encode;
 use super::{ArchiveQueryError, was_forgotten};

@@ -13,11 +13,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::records::{LIMIT, Query, digest_in};
 use consortium_client::Page;
 use consortium_client::entries::{Entries, Error};
 use consortium_crypto::Digest;
 use consortium_datadir::member_dir::read_genesis;
+use consortium_records::{LIMIT, Query, digest_in};
 
 pub use self::archive::Archive;
 pub use self::book::{Book, StandIn, batch_bytes};

@@ -15,11 +15,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::closed::{Batch, Source as ClosedSource};
-use consortium_application::records::{Closing, Phase, Query, digest_in};
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 use consortium_datadir::forgettable::files::{FOLDER, Name, Place};
+use consortium_records::closed::{Batch, Source as ClosedSource};
+use consortium_records::{Closing, Phase, Query, digest_in};
 use consortium_storage::{Objects, in_parallel};
 
 use super::book::versions_of;

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::records::closed::Source as ClosedSource;
-use consortium_application::records::{Closing, Confirmation, LOCATION_BYTES_MAX, Phase};
 use consortium_blocks::{Genesis, NAME_BYTES_MAX};
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_records::closed::Source as ClosedSource;
+use consortium_records::{Closing, Confirmation, LOCATION_BYTES_MAX, Phase};
 use consortium_storage::{Objects, in_parallel};
 
 /// A confirmed location of at least this length may have been cut off.

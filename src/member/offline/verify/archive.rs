@@ -8,9 +8,9 @@ use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
-use consortium_application::records::closed::Source as ClosedSource;
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
+use consortium_records::closed::Source as ClosedSource;
 use consortium_storage::Objects;
 
 use super::absent_books::ReplayedClosings;

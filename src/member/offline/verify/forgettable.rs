@@ -6,9 +6,9 @@ use std::io;
 use std::path::Path;
 
 use consortium_application::Reader;
-use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place};
+use consortium_records::wanted::{Prefixes, StandIns};
 use consortium_storage::{Objects, ObjectsError, in_parallel};
 
 use super::VerifyError;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, LIMIT_MAX, Phase, Query, Range};
 use consortium_committee::MemberId;
+use consortium_records::{Closing, LIMIT_MAX, Phase, Query, Range};
 
 use crate::ledger::{Ledger, RequestError, Scan};
 use crate::members::has_vote;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use consortium_application::records::{Operation, Rules, Transaction, Who};
 use consortium_client::AskError;
 use consortium_client::entries::Entries;
 use consortium_crypto::SecretKey;
@@ -12,6 +11,7 @@ use consortium_datadir::keys;
 use consortium_offline::{
     Absence, Archive, Archiver, Book, Rebuilt, VerifyArchive, audit_archive, rebuild_book,
 };
+use consortium_records::{Operation, Rules, Transaction, Who};
 use consortium_storage::{Access, Objects};
 use consortium_testing::until_async;
 use tokio::task::block_in_place;

@@ -14,8 +14,8 @@
 //!   `a_companion_waits_for_its_records_and_its_owner`.
 
 use bytes::Bytes;
-use consortium_application::records::{FieldSpace, Phase, Query, Range, Who};
 use consortium_client::confidential::PRIVATE;
+use consortium_records::{FieldSpace, Phase, Query, Range, Who};
 use consortium_rulebook::Rulebook;
 
 use super::{AccessError, Options, Outcome, rulebook};

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait as Until};
-use consortium_application::records::{Code, Operation};
 use consortium_crypto::SecretKey;
 use consortium_membership::register::{Act, Done};
+use consortium_records::{Code, Operation};
 
 use super::{AccessError, Close, Error, Event, Member, OpenBallot, Signers, reader};
 use crate::effects::{self, Effect};

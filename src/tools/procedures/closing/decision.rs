@@ -1,8 +1,8 @@
 //! Decides the next step of a closing, without I/O.
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, ClosingRequest, Operation, Phase, Who};
 use consortium_crypto::Digest;
+use consortium_records::{Closing, ClosingRequest, Operation, Phase, Who};
 
 use super::{Error, History, Member, Next, Options, Unfinished, is_voted, location_of};
 use crate::upgrade::NeedsUpgrade;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, Erasure, Query, Range};
 use consortium_committee::Height;
 use consortium_datadir::books::Keys;
 use consortium_datadir::forgettable::files::Place;
+use consortium_records::{Closing, Erasure, Query, Range};
 
 use super::AccessError;
 use super::reader::each_page;

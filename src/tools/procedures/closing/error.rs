@@ -1,10 +1,10 @@
 //! The errors of closing a prefix, and of maintaining its book.
 
 use bytes::Bytes;
-use consortium_application::records::{FormError, Who};
 use consortium_client::{AskError, entries};
 use consortium_datadir::books::BookError;
 use consortium_offline::ArchiveQueryError;
+use consortium_records::{FormError, Who};
 
 use super::{MissingValues, OpenBallot, Unfinished};
 use crate::ledger::RequestError;

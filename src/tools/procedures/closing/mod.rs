@@ -37,11 +37,11 @@ use std::{io, mem};
 use bytes::Bytes;
 use consortium_api::{ProblemCode, Wait as Until};
 use consortium_application::kv;
-use consortium_application::records::{Closing, Phase, Space, Stamp};
 use consortium_client::AskError;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_datadir::books::{BookError, Books, locations};
+use consortium_records::{Closing, Phase, Space, Stamp};
 use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 

@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use consortium_application::records::{
-    Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range, Space,
-};
 use consortium_client::Page;
 use consortium_client::confidential::{Names, is_private};
 use consortium_committee::Height;
+use consortium_records::{Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range, Space};
 use consortium_rulebook::Rulebook;
 
 use super::AccessError;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_application::records::{Query, Range};
 use consortium_client::entries::{self, Content, Entries};
+use consortium_records::{Query, Range};
 use consortium_rulebook::{Kind, Rulebook, Space};
 use serde_json::Value;
 

@@ -26,13 +26,13 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use consortium_api::{Outcome, Settled, Wait};
-use consortium_application::records::{Operation, Query};
 use consortium_blocks::{Feature, Genesis, Parameters, SignedGroup, Transaction, codec};
 use consortium_client::confidential::{first_announcement, is_possible};
 use consortium_client::{Api, AskError};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Signature, Verifier, sha256};
 use consortium_membership::register::Consent;
+use consortium_records::{Operation, Query};
 use tokio::time::{Instant, sleep};
 
 use crate::ledger::{Ledger, RequestError};

@@ -38,7 +38,7 @@ fn a_line_begins_with_the_consent_alone_and_both_forms_are_read() {
 #[test]
 fn a_line_can_carry_only_an_announcement() {
     let mut line = sample();
-    let put = consortium_application::records::Transaction::default().put("a", "1");
+    let put = consortium_records::Transaction::default().put("a", "1");
     let put = Operation::Transact(put).to_bytes().expect("it encodes");
     first_offer(&mut line).operation = put.into();
 

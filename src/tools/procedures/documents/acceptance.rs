@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::records::Agreement;
 use consortium_client::entries::{Content, Entries};
 use consortium_documents::Document;
+use consortium_records::Agreement;
 use consortium_rulebook::{Rulebook, Space};
 
 use super::{Error, Event, fields, store};

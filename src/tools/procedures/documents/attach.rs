@@ -11,9 +11,9 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use consortium_application::kv;
-use consortium_application::records::{Operation, Transaction, Update};
 use consortium_client::entries::Entries;
 use consortium_documents::{Document, LEDGER_DOCUMENT_BYTES_MAX};
+use consortium_records::{Operation, Transaction, Update};
 use consortium_rulebook::{Rulebook, Space};
 
 use super::transfer::Destination;

@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_api::Wait;
-use consortium_application::records::Operation;
 use consortium_client::entries::{self, Content, Entries, ErasableParts, Unreadable};
 use consortium_documents::Document;
+use consortium_records::Operation;
 use consortium_rulebook::Space;
 use futures_util::future::try_join_all;
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::FieldSet;
 use consortium_documents::Document;
+use consortium_records::FieldSet;
 use consortium_rulebook::{Field, Kind, Space};
 use serde_json::Value;
 use serde_json::value::RawValue;

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::{Moment, Query};
 use consortium_client::Page;
 use consortium_client::entries::{self, Content, Entries, Entry, QueryOptions, Unreadable};
 use consortium_committee::Height;
 use consortium_documents::Document;
+use consortium_records::{Moment, Query};
 
 use super::{Error, Event, fields, store};
 use crate::procedure::{History, Next, Procedure, Reporter};

@@ -14,9 +14,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::{Operation, Proposal, Transaction, Who};
 use consortium_client::entries::Entries;
 use consortium_documents::Document;
+use consortium_records::{Operation, Proposal, Transaction, Who};
 
 use super::{Error, Event, store};
 use crate::procedure::{History, Next, Procedure, Reporter};

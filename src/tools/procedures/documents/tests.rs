@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use consortium_application::records::{Code, Mode};
 use consortium_committee::Height;
 use consortium_documents::Document;
+use consortium_records::{Code, Mode};
 use consortium_rulebook::Rulebook;
 
 use super::get::Step::{Download, SaveProof, SkipUnchecked, SkipUnstored};

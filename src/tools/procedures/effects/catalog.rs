@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
-use consortium_application::records::{
+use consortium_records::{
     FieldSpace, Keep, LIMIT_MAX, Operation, Phase, Query, RULEBOOK, Range, Space, SpaceChange,
 };
 use consortium_rulebook::Rulebook;

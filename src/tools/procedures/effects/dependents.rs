@@ -3,10 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::{
-    Agreement, AgreementState, LIMIT_MAX, Query, Range, RuleVersion,
-};
 use consortium_crypto::Digest;
+use consortium_records::{Agreement, AgreementState, LIMIT_MAX, Query, Range, RuleVersion};
 use consortium_rulebook::is_generated_for_private_fields;
 use consortium_rulebook::unstable::private_inputs;
 use consortium_rules::{Read, RuleSet};

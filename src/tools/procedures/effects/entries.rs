@@ -1,7 +1,7 @@
 //! Counts the entries that a step covers, one page at a time.
 
 use bytes::Bytes;
-use consortium_application::records::{LIMIT_MAX, Next, Query, Range, Version};
+use consortium_records::{LIMIT_MAX, Next, Query, Range, Version};
 
 use super::catalog::{Catalog, clears};
 use super::prefixes::{Prefixes, end_of};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::{Version, Who};
 use consortium_client::AskError;
 use consortium_crypto::Digest;
+use consortium_records::{Version, Who};
 
 use crate::ledger::RequestError;
 

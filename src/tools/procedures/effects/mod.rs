@@ -24,9 +24,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::BallotEntry;
 use consortium_application::Application;
-use consortium_application::records::{Operation, Records};
 use consortium_blocks::Feature;
 use consortium_membership::register::Act;
+use consortium_records::{Operation, Records};
 use tokio::time::timeout;
 
 use self::catalog::Catalog;

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use consortium_application::records::{Keep, SpaceChange, Who};
+use consortium_records::{Keep, SpaceChange, Who};
 use serde_json::{Value, json};
 
 use super::*;

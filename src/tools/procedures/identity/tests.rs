@@ -1,6 +1,6 @@
 //! Tests the order of a replacement's steps, and a replacement whose runs are interrupted.
 
-use consortium_application::records::Who;
+use consortium_records::Who;
 
 use super::*;
 use crate::accept::Acceptance;

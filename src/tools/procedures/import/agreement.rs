@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use consortium_api::Wait;
-use consortium_application::records::{Operation, Proposal, Transaction};
+use consortium_records::{Operation, Proposal, Transaction};
 
 use super::batches::{Row, transaction_of};
 use super::plan::Plan;

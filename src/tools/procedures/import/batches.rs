@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Wait};
-use consortium_application::records::{Code, Condition, Transaction};
 use consortium_client::entries;
+use consortium_records::{Code, Condition, Transaction};
 use consortium_sheets::{Entry, Spooled};
 use futures_util::{StreamExt, stream};
 

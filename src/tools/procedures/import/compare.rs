@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
-use consortium_application::records::{Answer, LIMIT_MAX, Next, Query, Range, Version};
 use consortium_client::entries::{Content, StoredForm, Unreadable};
+use consortium_records::{Answer, LIMIT_MAX, Next, Query, Range, Version};
 use consortium_sheets::{Entry, Spool, is_same_value};
 use futures_util::{StreamExt, TryStreamExt, stream};
 

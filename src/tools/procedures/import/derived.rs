@@ -12,9 +12,9 @@
 use std::collections::{BTreeMap, VecDeque, btree_map};
 
 use bytes::Bytes;
-use consortium_application::records::{Transaction, Update};
 use consortium_client::entries::{self, Content};
 use consortium_client::unstable::derived_records;
+use consortium_records::{Transaction, Update};
 use consortium_rulebook::{Derivation, Field, Space};
 use consortium_sheets::{Entry, comparable, is_same_value};
 

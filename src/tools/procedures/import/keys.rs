@@ -4,7 +4,7 @@
 //! a private field of a whole file, and nothing could undo that.
 
 use bytes::Bytes;
-use consortium_application::records::{OpenRulebook, Query, RULEBOOK_PROPOSALS, Range};
+use consortium_records::{OpenRulebook, Query, RULEBOOK_PROPOSALS, Range};
 use consortium_rulebook::{Rulebook, Space};
 use consortium_sheets::means;
 

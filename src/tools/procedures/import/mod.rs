@@ -33,10 +33,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::Submitted;
-use consortium_application::records::{Query, RULEBOOK, Who};
 use consortium_blocks::Parameters;
 use consortium_client::entries::{self, Entries};
 use consortium_client::{Client, ClientError, Keystore};
+use consortium_records::{Query, RULEBOOK, Who};
 use consortium_rulebook::Rulebook;
 use consortium_sheets::{Entry, Reader};
 use tokio::sync::OnceCell;

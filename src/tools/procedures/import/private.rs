@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::Version;
 use consortium_client::committee::Height;
 use consortium_client::entries::{self, Content, Hidden};
+use consortium_records::Version;
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, is_same_value};
 use serde_json::value::RawValue;

@@ -5,8 +5,8 @@ use std::fs;
 use bytes::Bytes;
 use consortium_api::Wait;
 use consortium_application::kv;
-use consortium_application::records::Mode;
 use consortium_client::entries::Content;
+use consortium_records::Mode;
 
 use super::Step::{Compare, Read, Try, Write};
 use super::plan::{Found, Plan};

@@ -9,8 +9,8 @@
 //!   Enforced by `plan_update`. Tested by `an_update_changes_only_the_columns_of_its_file`.
 
 use bytes::Bytes;
-use consortium_application::records::Version;
 use consortium_client::entries::{Content, Hidden, Unreadable};
+use consortium_records::Version;
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, is_same_value};
 use serde_json::value::RawValue;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use consortium_application::records::LOCATION_BYTES_MAX;
 use consortium_blocks::NAME_BYTES_MAX;
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BookError, Books};
+use consortium_records::LOCATION_BYTES_MAX;
 use consortium_storage::{Access, ObjectsError, without_secrets};
 use tokio::task::block_in_place;
 

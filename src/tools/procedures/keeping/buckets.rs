@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use consortium_application::records::Closing;
+use consortium_records::Closing;
 use tokio::task::block_in_place;
 
 use super::report::{Kind, Problem};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use consortium_application::records::{Closing, Operation, is_for_fields};
+use consortium_records::{Closing, Operation, is_for_fields};
 
 use super::report::Problem;
 use super::state::State;

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, Operation, Phase, Stamp};
 use consortium_datadir::config::Config;
+use consortium_records::{Closing, Operation, Phase, Stamp};
 
 use super::decision::is_bystander;
 use super::report::{Kind, Problem};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consortium_application::records::{CLOSING_WAIT_SECONDS, Closing, Phase};
 use consortium_crypto::Digest;
 use consortium_datadir::books::Inventory;
+use consortium_records::{CLOSING_WAIT_SECONDS, Closing, Phase};
 
 use super::records::Record;
 use super::report::Kind;

@@ -7,9 +7,9 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, Phase};
 use consortium_datadir::books::{BookError, Books};
 use consortium_offline::Book;
+use consortium_records::{Closing, Phase};
 use tokio::task::block_in_place;
 
 use super::decision::is_period_over;

@@ -44,13 +44,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use consortium_application::records::{Confirmation, Stamp};
 use consortium_application::{Service, offers};
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_datadir::books::{Lineage, locations};
 use consortium_datadir::{Config, read_genesis};
+use consortium_records::{Confirmation, Stamp};
 use tokio::task::block_in_place;
 
 use self::archives::{Archive, confirmed_directories};

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::Instant;
 
 use bytes::Bytes;
-use consortium_application::records::closed::Source;
-use consortium_application::records::{Closing, ClosingRequest, Confirmation, Phase, Query, Range};
 use consortium_blocks::proof::StateProof;
 use consortium_client::confidential::is_private;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_datadir::keys;
+use consortium_records::closed::Source;
+use consortium_records::{Closing, ClosingRequest, Confirmation, Phase, Query, Range};
 
 use super::decision::{REST_FACTOR, is_duty};
 use crate::closing::{AccessError, Erasures, each_page};

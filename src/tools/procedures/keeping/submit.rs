@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use consortium_application::kv;
-use consortium_application::records::{Closing, Operation};
 use consortium_committee::MemberId;
 use consortium_crypto::SecretKey;
 use consortium_datadir::keys;
+use consortium_records::{Closing, Operation};
 use tokio::task::block_in_place;
 
 use super::decision::block_pause;

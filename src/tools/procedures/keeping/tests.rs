@@ -2,15 +2,15 @@
 
 use std::fs;
 
-use consortium_application::records::{
-    CLOSING_WAIT_SECONDS, Closing, Keep, LOCATION_BYTES_MAX, Mode, Operation, Phase, Query, Range,
-    Rules, Transaction, Who,
-};
 use consortium_client::confidential::Change;
 use consortium_client::entries::{Content, Entries};
 use consortium_datadir::books::Inventory;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
 use consortium_offline::archive_entries;
+use consortium_records::{
+    CLOSING_WAIT_SECONDS, Closing, Keep, LOCATION_BYTES_MAX, Mode, Operation, Phase, Query, Range,
+    Rules, Transaction, Who,
+};
 use consortium_testing::{LIMIT, until_async};
 
 use super::decision::*;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use consortium_application::records::{Closing, Query, Range};
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BookError, Books, Folder, Inventory, Lineage, locations};
 use consortium_offline::{Archive, Rebuilt, rebuild_book};
+use consortium_records::{Closing, Query, Range};
 use tokio::task::block_in_place;
 
 use super::decision::{

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{MemberName, Standing, Submitted, Wait};
-use consortium_application::records;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Genesis, Parameters};
 use consortium_client::{
@@ -22,6 +21,7 @@ use consortium_client::{
 };
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::Refusal;
+use consortium_records as records;
 
 pub use self::progress::Progress;
 pub use self::scan::Scan;

@@ -1,8 +1,8 @@
 //! Runs several queries for a task that must also work on a ledger that has no such queries.
 
-use consortium_application::records::Query;
 use consortium_application::{Service, offers};
 use consortium_client::{AskError, Page, TrustRoot};
+use consortium_records::Query;
 
 use super::{Ledger, Progress, RequestError};
 

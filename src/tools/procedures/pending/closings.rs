@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_api::NamedMember;
-use consortium_application::records::{LIMIT_MAX, Phase, Query, Range};
+use consortium_records::{LIMIT_MAX, Phase, Query, Range};
 
 use super::{Item, Matter, awaited};
 use crate::agreements::now_us;

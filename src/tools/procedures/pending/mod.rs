@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_api::{Ballots, NamedMember, OpenBallot, Signers};
-use consortium_application::records::{
-    self, Agreement, AgreementState, Closing, ClosingRequest, Stamp, Who,
-};
 use consortium_application::words;
 use consortium_blocks::LedgerRules;
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
+use consortium_records::{
+    self as records, Agreement, AgreementState, Closing, ClosingRequest, Stamp, Who,
+};
 use futures_util::future::join_all;
 
 pub use self::closings::closings;

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{Signers, Submitted};
-use consortium_application::records::{Who, company_readers_prefix};
 use consortium_client::ClientError;
 use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_records::{Who, company_readers_prefix};
 
 use self::owed::Notes;
 use crate::field_spaces;

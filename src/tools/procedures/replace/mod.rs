@@ -20,13 +20,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::Who;
-use consortium_application::records::unstable::successor_name;
 use consortium_client::Keystore;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Verifier};
 use consortium_datadir::member_dir::FileError;
 use consortium_membership::register::{Act, Consent};
+use consortium_records::Who;
+use consortium_records::unstable::successor_name;
 use consortium_util::fs::sync_parent;
 
 use self::plan::Plan;

@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_application::Reader;
-use consortium_application::records::{
+use consortium_crypto::{Digest, PublicKey};
+use consortium_membership::register::Register;
+use consortium_records::{
     Agreement, Closing, ConfidentialSpace, FieldSpace, Phase, Space, Who, catalog, closed,
     digest_in, is_for_fields, without_epoch,
 };
-use consortium_crypto::{Digest, PublicKey};
-use consortium_membership::register::Register;
 use serde::Serialize;
 
 /// Something that does not continue on the successor.

@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use consortium_application::records::closed;
 use consortium_application::{Reader, Service, offers};
 use consortium_blocks::{Founder, Genesis};
 use consortium_committee::Height;
@@ -39,6 +38,7 @@ use consortium_datadir::{Config, PredecessorState, PredecessorStateError, keys};
 use consortium_membership::register::Register;
 use consortium_offline::forgettable_successor::{self, Carried, Origin};
 use consortium_offline::{FAULTS_MAX, Legacy, missing_proposed_values};
+use consortium_records::closed;
 use consortium_storage::{Access, Objects, ObjectsError};
 use consortium_util::fs::create_file;
 use futures_util::FutureExt;

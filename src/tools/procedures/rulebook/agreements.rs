@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_api::ProblemCode;
-use consortium_application::records::unstable::is_total_key;
-use consortium_application::records::{
+use consortium_client::{AskError, Page};
+use consortium_records::unstable::is_total_key;
+use consortium_records::{
     Agreement, AgreementState, Mode, Query, Range, SpaceTransition, Who, record_of_part,
 };
-use consortium_client::{AskError, Page};
 use consortium_rulebook::Rulebook;
 use consortium_rules::{
     ChangeVisitor, Context, RuleSet, Scratch, Steps, Stopped, Stored, names_signer,

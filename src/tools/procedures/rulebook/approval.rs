@@ -10,12 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::Wait;
 use consortium_application::kv;
-use consortium_application::records::unstable::INCOMPLETE_TOTALS;
-use consortium_application::records::{
-    MissingApprovals, OpenRulebook, Operation, Query, Range, RulebookAnswer, SpaceTransition, Who,
-};
 use consortium_client::confidential::{Change, Keyring};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_records::unstable::INCOMPLETE_TOTALS;
+use consortium_records::{
+    MissingApprovals, OpenRulebook, Operation, Query, Range, RulebookAnswer, SpaceTransition, Who,
+};
 use consortium_rulebook::{Rulebook, Space};
 
 use super::state::{Adopted, Proposed, Records};

@@ -1,6 +1,6 @@
 //! The sentences of a plan about formulas, defaults, totals and the time zone.
 
-use consortium_application::records::unstable::Measure;
+use consortium_records::unstable::Measure;
 use consortium_rulebook::{Derivation, Rulebook, Space, SpaceTotal};
 
 use super::sentences::{Section, Topic, list};

@@ -1,6 +1,6 @@
 //! Describes the changes of the companion spaces that hold the pieces of documents.
 
-use consortium_application::records::{SpaceTerms, SpaceTransition};
+use consortium_records::{SpaceTerms, SpaceTransition};
 use consortium_rulebook::{Rulebook, Space};
 
 use super::sentences::{Section, Topic, add_access, list, owners, shown};

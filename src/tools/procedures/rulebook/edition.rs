@@ -1,6 +1,6 @@
 //! Describes what changes when a ledger gets its first rulebook of edition 2.
 
-use consortium_application::records::{Declarations, LIMIT_MAX, Query, Range, is_for_fields};
+use consortium_records::{Declarations, LIMIT_MAX, Query, Range, is_for_fields};
 
 use super::export::holds_shared_tables;
 use super::sentences::{Section, Topic, list, shown};

@@ -1,7 +1,7 @@
 //! Writes the spaces of a ledger as a rulebook.
 
 use bytes::Bytes;
-use consortium_application::records::{LIMIT_MAX, Query, Range, Space, TABLES, is_for_fields};
+use consortium_records::{LIMIT_MAX, Query, Range, Space, TABLES, is_for_fields};
 use consortium_rulebook::{Rulebook, SPACES_MAX};
 
 use super::state::Records;

@@ -5,9 +5,9 @@
 //! block.
 
 use bytes::Bytes;
-use consortium_application::records::{Moment, Query, RULEBOOK, RULEBOOK_PARTIES, Range, Version};
 use consortium_client::confidential::{Names, is_private, public_part};
 use consortium_client::{PagesFile, ProvedAnswer};
+use consortium_records::{Moment, Query, RULEBOOK, RULEBOOK_PARTIES, Range, Version};
 use consortium_rulebook::Rulebook;
 use consortium_rules::RuleSet;
 

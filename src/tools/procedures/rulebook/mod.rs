@@ -24,8 +24,8 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use consortium_application::records::FormError;
 use consortium_client::confidential::ConfidentialError;
+use consortium_records::FormError;
 use consortium_rulebook::{ExportError, Rulebook, Space};
 
 pub use self::approval::{Approval, Outcome, grant, reject};

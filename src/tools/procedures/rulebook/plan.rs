@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_application::records::{
+use consortium_records::{
     Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTerms, SpaceTransition, Who,
 };
 use consortium_rulebook::{Edition, Finding, Group, Report, Rulebook, Space};

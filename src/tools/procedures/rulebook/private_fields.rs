@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use consortium_application::records::{Mode, Query, SpaceTransition, Who};
+use consortium_records::{Mode, Query, SpaceTransition, Who};
 use consortium_rulebook::{Field, Group, Rulebook, Space};
 
 use super::Error;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use consortium_application::records::{
+use consortium_records::{
     Keep, MissingApprovals, Mode, RulebookConsent, SpaceTerms, SpaceTransition, Who,
 };
 use consortium_rulebook::{Field, Kind, Rulebook, Space, has_kind};

@@ -4,7 +4,7 @@
 //! analysis knows only the logic of a rule, and treats every other part as possibly true. It can
 //! therefore miss that a signature is needed, but never claims one that is not.
 
-use consortium_application::records::Mode;
+use consortium_records::Mode;
 use consortium_rulebook::{Group, Space};
 use consortium_rules::{Term, names_signer, outline};
 

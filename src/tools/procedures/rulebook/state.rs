@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_api::Signers;
-use consortium_application::records::{
+use consortium_client::confidential::is_private;
+use consortium_records::{
     Entry, LIMIT_MAX, MissingApprovals, OpenRulebook, Query, RULEBOOK, RULEBOOK_PARTIES,
     RULEBOOK_PROPOSALS, Range, RulebookAnswer, RulebookParties, RulebookProposal, Space,
     SpaceTerms, SpaceTransition, Version, Who,
 };
-use consortium_client::confidential::is_private;
 use consortium_rulebook::Rulebook;
 use futures_util::future::try_join_all;
 

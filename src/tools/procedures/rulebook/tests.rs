@@ -1,9 +1,9 @@
 //! Tests the decisions of an approval, the sentences of plans, and approvals that are interrupted.
 
-use consortium_application::records::{
+use consortium_crypto::Digest;
+use consortium_records::{
     MissingApprovals, Operation, RulebookAnswer, RulebookConsent, RulebookProposal, SpaceTransition,
 };
-use consortium_crypto::Digest;
 
 use super::approval::{State, Step, next_step};
 use super::*;

@@ -7,12 +7,12 @@ use std::thread::{self, JoinHandle};
 
 use consortium_admin::LedgerOptions;
 use consortium_api::{Condition, Membership, Settled, Wait};
-use consortium_application::records::{self, Operation};
 use consortium_blocks::{GENESIS_VERSION, Genesis, LedgerRules, SignedGroup, Transaction, codec};
 use consortium_client::Api;
 use consortium_committee::Height;
 use consortium_datadir::{Config, init, keys};
 use consortium_node::{HttpServer, Launch, Node, Options};
+use consortium_records::{self as records, Operation};
 use consortium_testing::{LIMIT, until_async};
 use tempfile::TempDir;
 use tokio::net::TcpListener;

@@ -1,11 +1,11 @@
 //! A member's client, and a space of each kind that it owns.
 
 use consortium_api::Wait;
-use consortium_application::records::{Mode, NewSpace, Operation, Rules, Who};
 use consortium_client::confidential::{Keyring, Names};
 use consortium_client::entries::Entries;
 use consortium_client::{Client, Keystore};
 use consortium_datadir::keys;
+use consortium_records::{Mode, NewSpace, Operation, Rules, Who};
 
 use super::TestLedger;
 

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use consortium_api::{SignerEntry, Signers};
-use consortium_application::records::{NewSpace, Rules, Who};
 use consortium_client::confidential::{Keyring, Names};
 use consortium_committee::Height;
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::keys;
 use consortium_membership::register::{Act, Consent};
+use consortium_records::{NewSpace, Rules, Who};
 
 use super::{HEIGHT, TestLedger, key};
 use crate::clients::Member;

@@ -19,7 +19,6 @@ use consortium_procedures::effects::Effect;
 use consortium_procedures::{Observer, RunError};
 use serde_json::{Value, json};
 
-use crate::application::records::{CLOSING_WAIT_SECONDS, Closing, ClosingRequest};
 use crate::blocks::time;
 use crate::cli::shared::closing::{listing, subject};
 use crate::cli::shared::effects;
@@ -32,6 +31,7 @@ use crate::cli::shell::target::Targets;
 use crate::cli::shell::values::key_of;
 use crate::cli::shell::{procedure, signing, terminal};
 use crate::crypto::SecretKey;
+use consortium_records::{CLOSING_WAIT_SECONDS, Closing, ClosingRequest};
 
 pub(crate) const HELP: &str = "\
 The owner of the space runs this once. Each company that has written there consents once, with this

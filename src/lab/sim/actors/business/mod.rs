@@ -10,13 +10,11 @@ mod private;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::{
-    NewSpace, Operation, Proposal, Rules, Transaction, Who, code_name,
-};
 use consortium_application::{Outcome, kv};
 use consortium_blocks::Genesis;
 use consortium_crypto::{Digest, Domain};
 use consortium_membership::register::Act;
+use consortium_records::{NewSpace, Operation, Proposal, Rules, Transaction, Who, code_name};
 use consortium_rules::RuleSet;
 
 use self::private::PrivateSpace;

@@ -2,12 +2,10 @@
 //! these contain no real encryption.
 
 use bytes::Bytes;
-use consortium_application::records::{
-    Grant, NewConfidential, NewSpace, Operation, ReaderChange, Rules, Who,
-};
 use consortium_blocks::Genesis;
 use consortium_confidential::{GRANT_BYTES, Names, READING_KEY_BYTES, ReadingKey, Space};
 use consortium_crypto::PublicKey;
+use consortium_records::{Grant, NewConfidential, NewSpace, Operation, ReaderChange, Rules, Who};
 
 use super::super::spaces::bytes_of;
 use super::{Intent, KEYS, put};

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::mpsc::Receiver;
 
-use consortium_application::records::Records;
 use consortium_application::{Block, kv};
 use consortium_crypto::Digest;
+use consortium_records::Records;
 use consortium_storage::{TableOptions, Tapped, open_tables};
 use consortium_testing::tiered;
 use rand::rngs::ChaCha8Rng;

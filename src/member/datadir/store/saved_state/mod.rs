@@ -315,8 +315,8 @@ mod crash_tests;
 
 #[cfg(test)]
 mod tests {
-    use consortium_application::records::Records;
     use consortium_application::{Block, kv};
+    use consortium_records::Records;
 
     use super::*;
     use crate::testing::open_redb;

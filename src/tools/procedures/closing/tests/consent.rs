@@ -1,6 +1,6 @@
 //! Tests closings that involve another member's entries: requests, cancellations, and old formats.
 
-use consortium_application::records::{ClosingRequest, Transaction};
+use consortium_records::{ClosingRequest, Transaction};
 
 use super::*;
 use crate::upgrade::NeedsUpgrade;

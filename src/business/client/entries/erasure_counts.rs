@@ -1,0 +1,69 @@
+//! Reads how often a record has been erased, and states that in a write that is meant to follow
+//! those erasures. The ledger rejects any other write that could restore the record.
+
+use bytes::Bytes;
+use consortium_records::unstable::{erasure_count_key, stated_erasures};
+use consortium_records::{Condition, Query};
+use futures_util::FutureExt;
+
+use super::{Entries, Error};
+use crate::confidential::{Form, join, split};
+
+impl Entries {
+    /// Returns the count of the erasures of `stored_key`, which is 0 if there was none.
+    pub(super) async fn erasure_count(&self, stored_key: &[u8]) -> Result<u64, Error> {
+        let query = Query::Get(erasure_count_key(stored_key), None);
+        let mut page = self.ledger_reader().origin().page(query).boxed().await?;
+        let newest = page.answer.entries.pop().and_then(|entry| entry.version);
+        Ok(newest.map_or(0, |version| version.number))
+    }
+
+    /// Returns the key under which the ledger stores `key`, which may be a hidden name.
+    async fn stored_key_of(&self, key: &Bytes) -> Result<Bytes, Error> {
+        #[cfg(feature = "confidential")]
+        let key = &self.placement(key).await?.stored_key;
+        Ok(key.clone())
+    }
+
+    /// Adds the count of each key that `operation` writes, if the caller has chosen
+    /// [`Entries::rewriting_erased`].
+    #[crate::compiled_once]
+    pub(super) async fn with_erasure_counts(&self, operation: Bytes) -> Result<Bytes, Error> {
+        if !self.rewrites_erased {
+            return Ok(operation);
+        }
+        let (form, mut all) = match split(&operation) {
+            Some((Form::Get | Form::Accept(..), _)) | None => return Ok(operation),
+            Some(parts) => parts,
+        };
+
+        let puts = all.changes.iter().filter(|(_, value)| value.is_some());
+        let mut keys = Vec::from_iter(puts.map(|(key, _)| key.clone()));
+        keys.extend(form.sets().iter().flat_map(|set| &set.keys).cloned());
+
+        let stated = stated_erasures(&all);
+        for key in keys {
+            let condition = erasure_condition(self, &key).await?;
+
+            // A title must remain the last condition.
+            let position = all.conditions.len() - usize::from(all.title().is_some());
+            if !stated.contains_key(&condition.0) {
+                all.conditions.insert(position, condition);
+            }
+        }
+        join::<Error>(form, all).map_err(Error::of_confidential)
+    }
+}
+
+/// Returns the condition with which a write of `key` follows all its erasures so far, and no more.
+///
+/// # Errors
+/// Fails like [`Entries::read`].
+pub async fn erasure_condition(
+    entries: &Entries,
+    key: &Bytes,
+) -> Result<(Bytes, Condition), Error> {
+    let stored_key = entries.stored_key_of(key).boxed().await?;
+    let count = entries.erasure_count(&stored_key).await?;
+    Ok((erasure_count_key(&stored_key), Condition::Version(count)))
+}

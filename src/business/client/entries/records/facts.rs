@@ -1,0 +1,141 @@
+//! Reads everything that the plan of a write depends on, before anything is decided.
+//!
+//! A retry reads the versions that its earlier attempt names, and so gets the same plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_records::{Condition, Who};
+use consortium_rulebook::Group;
+use futures_util::future::try_join;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::derived::Completed;
+use super::open::Opening;
+use super::pending::Current;
+use super::request::{Request, Terms};
+use crate::entries::Error;
+use crate::entries::listing::FETCHES_MAX;
+use crate::write::first_attempt::id_in_use;
+
+/// The state of the ledger, as far as one write depends on it.
+pub(super) struct Facts<'a> {
+    pub(super) terms: Terms<'a>,
+    /// The name of the key that signs.
+    pub(super) writer: Who,
+    /// The records of the request.
+    pub(super) records: BTreeMap<Bytes, Current>,
+    /// The past of their spaces, by prefix.
+    pub(super) pasts: BTreeMap<Bytes, Past>,
+    /// The records that have derived fields, by the keys in the request.
+    pub(super) completed: BTreeMap<Bytes, Completed>,
+}
+
+/// What earlier rulebooks have said about a space.
+pub(super) struct Past {
+    /// The groups in the newest rulebook that the writer's company has approved.
+    pub(super) approved_groups: Arc<[Group]>,
+    /// The fields that are erasable or have ever been.
+    pub(super) erasable_fields: BTreeSet<String>,
+}
+
+impl Opening {
+    /// Reads the facts for `request`.
+    pub(super) async fn facts<'a>(
+        &self,
+        request: &Request,
+        terms: Terms<'a>,
+        writer: Who,
+    ) -> Result<Facts<'a>, Error> {
+        let company = writer.member().unwrap_or_default();
+        let mut pasts = BTreeMap::new();
+        for prefix in terms.marked {
+            let past = Past {
+                approved_groups: self.ledger.approved_groups(prefix, company).await?,
+                erasable_fields: self.ledger.ever_erasable(prefix).await?,
+            };
+            pasts.insert(prefix.clone(), past);
+        }
+
+        let mut facts = Facts {
+            terms,
+            writer,
+            records: BTreeMap::new(),
+            pasts,
+            completed: BTreeMap::new(),
+        };
+        let mut reads = Vec::new();
+        for key in request.records(terms) {
+            reads.push(self.read_record(key, request, &facts));
+        }
+        facts.records = stream::iter(reads)
+            .buffered(FETCHES_MAX)
+            .try_collect()
+            .await?;
+        Ok(facts)
+    }
+
+    async fn read_record(
+        &self,
+        key: Bytes,
+        request: &Request,
+        facts: &Facts<'_>,
+    ) -> Result<(Bytes, Current), Error> {
+        let space = facts.terms.space_of(&key)?;
+
+        if request.creates(&key, space) {
+            return Ok((key, Current::default()));
+        }
+
+        let mut current = match &request.earlier {
+            Some(earlier) => {
+                let mut conditions = earlier.conditions.iter();
+                match conditions.rfind(|(guarded, _)| *guarded == key) {
+                    Some((_, Condition::Version(0 | u64::MAX))) => Current::default(),
+                    Some((_, Condition::Version(number))) => {
+                        self.current(&key, Some(*number)).await?
+                    }
+                    Some(_) | None => return Err(id_in_use().into()),
+                }
+            }
+            None if !space.has_private_fields()
+                || facts.past_of(&key).erasable_fields.is_empty() =>
+            {
+                self.current(&key, None).await?
+            }
+            None => Box::pin(self.current_with_erasures(&key)).await?,
+        };
+
+        current.set_aside_former_fields(space);
+        let unread = self.unread_former_fields(&key, &current.record, space, current.block);
+        current.unread_former_fields = Box::pin(unread).await?;
+        let superseded = self.superseded(&key, &current.record, current.block);
+        current.superseded = Box::pin(superseded).await?;
+        Ok((key, current))
+    }
+
+    async fn current_with_erasures(&self, key: &Bytes) -> Result<Current, Error> {
+        let erasures = self.ledger.shared_erasure_count(key.clone());
+        let both = try_join(self.current(key, None), erasures);
+        let (mut current, erasures) = both.await?;
+
+        // A value that was read before the count may be one that the count includes as erased.
+        if erasures > 0 {
+            current = Self::new(&self.ledger).current(key, None).await?;
+        }
+        current.erasures = erasures;
+        Ok(current)
+    }
+}
+
+impl Facts<'_> {
+    /// Returns the past of the space of a record in the request.
+    pub(super) fn past_of(&self, key: &[u8]) -> &Past {
+        let found = self
+            .pasts
+            .iter()
+            .find(|(prefix, _)| key.starts_with(prefix));
+        found.expect("a record must lie in a marked space").1
+    }
+}

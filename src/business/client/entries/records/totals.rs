@@ -1,0 +1,117 @@
+//! Reads the totals of a record. The members keep a public one, and a reader works out a private
+//! one from all its records (`group`).
+
+use bytes::Bytes;
+use consortium_records::Query;
+use consortium_records::unstable::{ZERO_TOTAL, incomplete_key_of};
+use consortium_rulebook::PrivateTotal;
+use futures_util::future::BoxFuture;
+
+use super::object::Object;
+use super::open::{Opening, block_of, read_boxed};
+use super::rules::Pending;
+use crate::confidential::record_proof::{VERSIONS_MAX, has_counter};
+use crate::entries::{Entries, Error};
+
+impl Opening {
+    /// Returns whether the ledger still has a version for each write that it has counted for
+    /// `total`. It counts a removal too.
+    pub(super) fn has_all_writes<'a>(
+        &'a self,
+        total: &'a PrivateTotal<'a>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let counter = total.declared.counter();
+            let counted = read_boxed(&self.ledger, total.counter_key.clone()).await?;
+            let count = counted.value()?.and_then(|json| counter.from_value(json));
+            let mut missing = count.unwrap_or(0);
+
+            let source = self.ledger.source_of(&total.prefix).await?;
+            let query = Query::histories(total.prefix.clone(), None);
+            let mut listing = source.listing(query).await?;
+            for _ in 0..VERSIONS_MAX {
+                let Some(version) = listing.next().await? else {
+                    break;
+                };
+                if version.time_us <= counted.time_us
+                    && let Some(block) = block_of(&version)
+                    && let Some(book) = self.governing(&version.key, block).await?
+                    && has_counter(&book, &counter)
+                {
+                    missing -= 1;
+                }
+            }
+            Ok(missing <= 0)
+        })
+    }
+
+    /// Returns the value of a total that the members keep, unless they are still counting it.
+    pub(super) async fn complete_total(&self, key: &Bytes) -> Result<Option<Bytes>, Error> {
+        // The mark is read first, because the count could end between the two reads.
+        let mark = incomplete_key_of(key).expect("the key must belong to a total");
+        if read_boxed(&self.ledger, mark).await?.value()?.is_some() {
+            return Ok(None);
+        }
+        Ok(Some(self.kept_total(key).await?.0))
+    }
+
+    /// Returns the value and the version of a total that the members keep. A write must be
+    /// conditional on that version, which the ledger rejects while the total is incomplete.
+    pub(super) async fn kept_total(&self, key: &Bytes) -> Result<(Bytes, u64), Error> {
+        let entry = read_boxed(&self.ledger, key.clone()).await?;
+        let value = entry
+            .value()?
+            .cloned()
+            .unwrap_or(Bytes::from_static(ZERO_TOTAL));
+
+        let Some(version) = entry.version else {
+            return Err(Error::unsupported(
+                "totals need a token that may read the whole ledger",
+            ));
+        };
+        Ok((value, version))
+    }
+}
+
+impl Entries {
+    /// Returns the name and the present value of each total of the record `key`, in the order of
+    /// the rulebook. A value is a JSON number, or `None` if the reader cannot see all its records,
+    /// one of them is in breach, or the members are still counting them.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::list`].
+    pub async fn totals(
+        &self,
+        key: impl AsRef<[u8]>,
+    ) -> Result<Vec<(String, Option<String>)>, Error> {
+        let key = key.as_ref();
+        let Some(book) = self.rulebook().await? else {
+            return Ok(Vec::new());
+        };
+        let Some(space) = book.space_of(key) else {
+            return Ok(Vec::new());
+        };
+
+        let opening = Opening::new(self);
+        let mut totals = Vec::new();
+        for declared in &space.totals {
+            let prefix = declared.total.key_prefix();
+            let total_key = Bytes::from([prefix.as_bytes(), &key[space.prefix.len()..]].concat());
+            let value = match book.private_total(&total_key) {
+                Some(total) => {
+                    let present = opening.pending_total(&total, &Pending::new(&book)).await?;
+                    present.before.json().cloned()
+                }
+                None => opening.complete_total(&total_key).await?,
+            };
+
+            // A total without an entry has no decimal places yet.
+            let units = value.and_then(|value| declared.total.from_value(&value));
+            let object = units.and_then(|units| Object::parse(&declared.total.to_value(units)));
+            let number = object.and_then(|object| Some(object.get("total")?.to_owned()));
+            totals.push((declared.name.clone(), number));
+        }
+        Ok(totals)
+    }
+}

@@ -1,0 +1,126 @@
+//! Answers the concurrent queries of writes from one state, under one attestation.
+//!
+//! Signing and verifying the attestations of a current read costs more than a small proof does. A
+//! write needs several such proofs, and so do the writes beside it, so they share a request to
+//! `GET /v1/queries`. If that request fails, each query is read alone.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_blocks::proof::Proof;
+use consortium_committee::Height;
+use consortium_records::Query;
+use futures_util::{FutureExt, TryFutureExt};
+
+use super::freshness::{Proved, State};
+use super::prover::{Prover, Request};
+use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, Crowd, is_about_route};
+use crate::connect::challenge::Attested;
+use crate::connect::member_api::PATH_BYTES_MAX;
+use crate::error::malformed;
+use crate::{AskError, Members, Page, TrustRoot};
+
+/// A query waits this long for an earlier one, which is little beside a distant round trip.
+const PATIENCE: Duration = Duration::from_millis(5);
+/// The time after which the queries of a batch are read alone instead.
+const BATCH_LIMIT: Duration = Duration::from_secs(2);
+/// The longest query that is shared, so that a full batch fits into a URL in hex.
+const QUERY_BYTES_MAX: usize = PATH_BYTES_MAX / BATCH_MAX / 2 - 1;
+
+/// The queries that the writes of one client are waiting for, each with its encoding.
+#[derive(Clone)]
+pub(crate) struct SharedQueries(Arc<Batcher<(Query, Bytes), Result<Page, AskError>>>);
+
+/// One page for each query of a batch, all from the same state.
+struct Pages(Vec<Page>);
+
+impl Proved for Pages {
+    fn proof(&self) -> &Proof {
+        &self.0[0].proof
+    }
+}
+
+impl SharedQueries {
+    pub(crate) fn new(writes: Crowd) -> Self {
+        Self(Batcher::new(PATIENCE, writes))
+    }
+
+    /// Like [`Members::query_since`]. All callers must pass the same members and root of trust.
+    pub(crate) async fn query_since(
+        &self,
+        members: &Members,
+        known: Height,
+        query: Query,
+        rules: &TrustRoot,
+    ) -> Result<Page, AskError> {
+        let alone = members.query_since(known, query.clone(), rules).boxed();
+        let encoded = match query.to_bytes() {
+            Ok(encoded) if encoded.len() <= QUERY_BYTES_MAX && rules.is_checked() => encoded,
+            Ok(_) | Err(_) => return alone.await,
+        };
+
+        let members = members.clone();
+        let rules = rules.clone();
+        let together = move |queries| read_together(members, rules, queries).boxed();
+        let question = (query, encoded.into());
+        self.0.ask(question, Box::new(together), alone).await
+    }
+}
+
+#[crate::compiled_once]
+async fn read_together(
+    members: Members,
+    rules: TrustRoot,
+    queries: Vec<(Query, Bytes)>,
+) -> Answers<Result<Page, AskError>> {
+    let mut members = members.current();
+    members.limit = BATCH_LIMIT.min(members.limit / 4);
+
+    let prover = Prover::of(&members.apis, rules.clone());
+    let lacks_route = AtomicBool::new(false);
+    let prove = |request| {
+        prover.pages(request, &queries).inspect_err(|error| {
+            lacks_route.fetch_or(is_about_route(error), Ordering::Relaxed);
+        })
+    };
+
+    let each = match members.read(&rules, State::Newest(Height(0)), prove).await {
+        Ok(Pages(pages)) => pages.into_iter().map(Ok).map(Some).collect(),
+        Err(_) => Vec::new(),
+    };
+    Answers {
+        each,
+        lacks_route: lacks_route.into_inner(),
+    }
+}
+
+impl Prover {
+    /// Requests the first page of each of `queries` from one member, and verifies them.
+    async fn pages(
+        &self,
+        request: Request,
+        queries: &[(Query, Bytes)],
+    ) -> Result<Attested<Pages>, AskError> {
+        let encoded = Vec::from_iter(queries.iter().map(|(_, bytes)| const_hex::encode(bytes)));
+        let path = format!("/v1/queries?queries={}", encoded.join(","));
+        let unsupported = || async { Err(malformed("the member cannot attest")) }.boxed();
+        let found = self.state_proofs(request, &path, unsupported).await?;
+
+        found.try_map(|proofs| {
+            // The proof of a query has the empty key.
+            let keys = vec![Bytes::new(); queries.len()];
+            let mut pages = Vec::new();
+            for proof in proofs.each(&keys) {
+                pages.push(Page::of(Proof::State(proof), &self.rules).map_err(malformed)?);
+            }
+
+            let asked = queries.iter().map(|(query, _)| query);
+            if !pages.iter().map(|page| &page.query).eq(asked) {
+                return Err(malformed("its proofs do not match the request"));
+            }
+            Ok(Pages(pages))
+        })
+    }
+}

@@ -1,0 +1,384 @@
+//! Replaces the forgettable (erasable) values in an operation with their salted digests before it
+//! is signed. The code calls such a digest a *stand-in*.
+//!
+//! A signed operation is stored in a block, where it cannot be erased. A forgettable value must
+//! therefore never be signed, not even as the expected value of a condition. The salt is random
+//! unless a retry has to reproduce it, and the client never stores it. See
+//! `docs/use/forgetting.md`.
+
+use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+use consortium_application::kv;
+use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_records::wanted::plain_keys;
+use consortium_records::{Condition, Operation, Transaction, digest_in, stand_in, with_size_class};
+
+use super::first_attempt::may_hide_retry;
+use crate::error::invalid;
+use crate::keystore::random_bytes;
+use crate::{Client, ClientError, Keystore};
+
+/// What a writer needs to know about a space whose values can be erased.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForgettableSpace {
+    /// The prefix of its keys.
+    pub prefix: Bytes,
+    /// Whether a key may be written only once.
+    pub(crate) is_once: bool,
+}
+
+/// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
+pub(crate) struct Salted {
+    pub(crate) key: Bytes,
+    pub(crate) salt: [u8; 32],
+    pub(crate) value: Bytes,
+    pub(crate) stand_in: Bytes,
+    /// Whether the key may be written only once.
+    pub(crate) is_once: bool,
+}
+
+/// The working state while the erasable values in one operation are replaced with salted digests.
+pub(super) struct Salting<'a> {
+    pub(super) client: &'a Client,
+    pub(super) spaces: &'a [ForgettableSpace],
+    id: Option<&'a str>,
+    /// The chain for which salts are derived. A retry may need those of a predecessor ledger.
+    chain: Digest,
+    values: Vec<Salted>,
+    /// Whether the caller has salted a value itself, so that its size is unknown.
+    has_unknown_size: bool,
+    /// Whether the result depends on the ledger's state, because a condition expects a value.
+    pub(super) has_read_state: bool,
+}
+
+impl Client {
+    /// Submits `operation`, with the idempotency id in `named`, if any. `spaces` lists the key
+    /// prefixes whose values must stay erasable. Such values are replaced with salted digests, and
+    /// are uploaded separately once the operation is durable.
+    pub(crate) async fn submit_salting(
+        &self,
+        spaces: &[ForgettableSpace],
+        named: Option<(&Keystore, &str)>,
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<Submitted, ClientError> {
+        if !needs_salt(spaces, &operation) {
+            return self.submit_as(named, operation, wait).await;
+        }
+
+        let salting = Salting::new(self, spaces, named.map(|(_, id)| id));
+        salting.submit(named, &operation).await
+    }
+
+    /// Returns `operation` with salted digests in place of its forgettable values, which are lost.
+    pub(crate) async fn with_stand_ins(&self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        let spaces = self
+            .inspect_sealed(&Bytes::copy_from_slice(operation))
+            .await?;
+        if !needs_salt(&spaces, operation) {
+            return Ok(operation.to_vec());
+        }
+
+        let mut salting = Salting::new(self, &spaces, None);
+        let salted = salting.operation(operation).await?;
+        Ok(salting.sized(&salted).unwrap_or(salted))
+    }
+
+    /// Returns `operation` with its size class and with salted digests that are derived from `id`,
+    /// and the values to upload.
+    #[cfg(feature = "confidential")]
+    pub(crate) async fn salted(
+        &self,
+        spaces: &[ForgettableSpace],
+        id: &str,
+        operation: &[u8],
+    ) -> Result<(Bytes, Vec<Salted>), ClientError> {
+        let mut salting = Salting::new(self, spaces, Some(id));
+        let salted = salting.operation(operation).await?;
+        let sized = salting.sized(&salted).unwrap_or(salted);
+        Ok((sized.into(), salting.values))
+    }
+
+    pub(crate) async fn submit_as(
+        &self,
+        named: Option<(&Keystore, &str)>,
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<Submitted, ClientError> {
+        match named {
+            Some((keystore, id)) => self.submit_named(keystore, id, operation, wait).await,
+            None => self.submit(operation, wait).await,
+        }
+    }
+
+    /// Like [`Client::salt_on`], for the client's own chain.
+    #[cfg(feature = "confidential")]
+    pub(crate) fn salt(
+        &self,
+        space: &ForgettableSpace,
+        id: Option<&str>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Salted, ClientError> {
+        self.salt_on(self.shared.rules.chain(), space, id, key, value)
+    }
+
+    /// Chooses a salt for `value` and computes the salted digest.
+    ///
+    /// The salt is normally random. If the write has an idempotency id, or the key can be written
+    /// only once, a retry must produce the same digest as the first attempt. In those cases the
+    /// salt is derived from the client's secret key, so that a retry can still upload the value.
+    pub(super) fn salt_on(
+        &self,
+        chain: &Digest,
+        space: &ForgettableSpace,
+        id: Option<&str>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Salted, ClientError> {
+        let is_once = space.is_once;
+        let salt = match is_once.then_some("").or(id) {
+            Some(id) => {
+                let mut hasher = Hasher::new(Domain::Operation);
+                hasher.update(b"salt\0").update(self.shared.secret.seed());
+                hasher.update(chain.as_bytes());
+                for part in [id.as_bytes(), key, value] {
+                    let length = part.len() as u64;
+                    hasher.update(&length.to_le_bytes()).update(part);
+                }
+                hasher.finish().0
+            }
+            None => random_bytes()?,
+        };
+
+        Ok(Salted {
+            key: Bytes::copy_from_slice(key),
+            salt,
+            value: Bytes::copy_from_slice(value),
+            stand_in: stand_in(key, &salt, value),
+            is_once,
+        })
+    }
+}
+
+impl<'a> Salting<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        spaces: &'a [ForgettableSpace],
+        id: Option<&'a str>,
+    ) -> Self {
+        Self {
+            client,
+            spaces,
+            id,
+            chain: *client.shared.rules.chain(),
+            values: Vec::new(),
+            has_unknown_size: false,
+            has_read_state: false,
+        }
+    }
+
+    /// Salts and submits `operation`, and then uploads its values.
+    pub(super) async fn submit(
+        mut self,
+        named: Option<(&Keystore, &str)>,
+        operation: &[u8],
+    ) -> Result<Submitted, ClientError> {
+        let outcome = match self.operation(operation).await {
+            Ok(salted) => {
+                let sized = self.sized(&salted).unwrap_or(salted).into();
+                self.client.submit_with(named, sized, &self.values).await
+            }
+            Err(error) => Err(error),
+        };
+
+        match (named, outcome) {
+            (Some(named), Err(error)) if may_hide_retry(&error) => {
+                Box::pin(self.recognise(named, operation, error)).await
+            }
+            (_, outcome) => outcome,
+        }
+    }
+
+    /// Returns the forms in which `operation` would have been signed on `chain`. An attempt
+    /// from before format 4 has no size class.
+    pub(super) async fn forms_on(
+        &self,
+        chain: Digest,
+        operation: &[u8],
+    ) -> Result<Vec<Bytes>, ClientError> {
+        let mut salting = Self {
+            chain,
+            ..Self::new(self.client, self.spaces, self.id)
+        };
+
+        let salted = salting.operation(operation).await?;
+        let forms = salting.sized(&salted).into_iter().chain([salted]);
+        Ok(forms.map(Bytes::from).collect())
+    }
+
+    /// Returns the `salted` operation with the size class of its values, if it can have one.
+    fn sized(&self, salted: &[u8]) -> Option<Vec<u8>> {
+        if self.has_unknown_size {
+            return None;
+        }
+
+        let longest = self.values.iter().map(|salted| salted.value.len()).max()?;
+        with_size_class(salted, longest)
+    }
+
+    async fn operation(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        let salted = self.replace_values(operation).await?;
+        assert!(
+            !needs_salt(self.spaces, &salted),
+            "forgettable values must be replaced with salted digests before signing"
+        );
+        Ok(salted)
+    }
+
+    #[crate::compiled_once]
+    async fn replace_values(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        if Operation::has_agreement_tag(operation) && needs_salt(self.spaces, operation) {
+            return Err(invalid(
+                "an agreement cannot write or compare a value in a forgettable space, unless that \
+                 space is also confidential",
+            ));
+        }
+
+        let decoded = Operation::from_bytes(operation);
+        if let Ok(Operation::Transact(mut transaction)) = decoded {
+            self.replace_in(&mut transaction).await?;
+            return Operation::Transact(transaction).to_bytes().map_err(invalid);
+        }
+        if let Ok(Operation::Update(mut update)) = decoded {
+            if update
+                .records()
+                .any(|key| space_of(self.spaces, key).is_some())
+            {
+                return Err(invalid(
+                    "the members cannot set the fields of a record in a forgettable space, so \
+                     nothing was sent; use `consortium submit set` or Entries::update",
+                ));
+            }
+
+            self.replace_in(&mut update.transaction).await?;
+            return Operation::Update(update).to_bytes().map_err(invalid);
+        }
+
+        let bytes = match kv::Operation::from_bytes(operation).map_err(invalid)? {
+            kv::Operation::Put { key, value } => {
+                let value = &self.written(key, value)?;
+                kv::Operation::Put { key, value }.to_bytes()
+            }
+            kv::Operation::CompareAndSet { key, old, new } => {
+                let new = &self.written(key, new)?;
+                let old = match old {
+                    Some(old) => Some(self.expected(key, old).await?),
+                    None => None,
+                };
+                let old = old.as_deref();
+                kv::Operation::CompareAndSet { key, old, new }.to_bytes()
+            }
+            other @ (kv::Operation::Get { .. }
+            | kv::Operation::Delete { .. }
+            | kv::Operation::Raw { .. }) => other.to_bytes(),
+        };
+        bytes.map_err(invalid)
+    }
+
+    async fn replace_in(&mut self, transaction: &mut Transaction) -> Result<(), ClientError> {
+        for (key, value) in &mut transaction.changes {
+            if let Some(value) = value {
+                *value = self.written(key, value)?;
+            }
+        }
+        for (key, condition) in &mut transaction.conditions {
+            if let Condition::Value(value) = condition {
+                *value = self.expected(key, value).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes to sign for writing `value` to `key`, and records any value to upload.
+    fn written(&mut self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
+        let Some(space) = self.space(key, value) else {
+            self.has_unknown_size |= value.starts_with(b"forgettable:");
+            return Ok(Bytes::copy_from_slice(value));
+        };
+
+        let salted = self
+            .client
+            .salt_on(&self.chain, space, self.id, key, value)?;
+        let stand_in = salted.stand_in.clone();
+        self.values.push(salted);
+        Ok(stand_in)
+    }
+
+    /// Converts the condition "`key` has `value`" into a salted digest that is safe to sign. If
+    /// `key` does have that value, returns the digest that the ledger currently stores. Otherwise
+    /// returns a digest that matches nothing, so that the condition fails without revealing
+    /// `value`.
+    async fn expected(&mut self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
+        let client = self.client;
+        let key = Bytes::copy_from_slice(key);
+        let Some(space) = self.space(&key, value) else {
+            return Ok(Bytes::copy_from_slice(value));
+        };
+
+        self.has_read_state = true;
+        let known = client.shared.known_height();
+        let versions = client.stored_history(&key, known).await?.versions;
+        // A retry with the same id must produce the same operation. If the first attempt has
+        // already overwritten the key, evaluate the condition against the value that the key had
+        // before that write.
+        let is_ours = |stored: &Bytes| self.values.iter().any(|ours| ours.stand_in == *stored);
+        let ours = versions
+            .iter()
+            .position(|version| version.value.as_ref().is_some_and(is_ours));
+        let before = versions.get(ours.map_or(0, |index| index + 1));
+        let stored = before.and_then(|version| version.value.clone());
+
+        if let Some(stored) = stored.filter(|stored| digest_in(stored).is_some()) {
+            let present = client.members()?.forgettable(&key, &stored).await;
+            if present.map_err(|error| client.failed(error))?.as_deref() == Some(value) {
+                return Ok(stored);
+            }
+        }
+
+        let unmatched = client.salt_on(&self.chain, space, self.id, &unmatched_key(&key), value);
+        Ok(unmatched?.stand_in)
+    }
+
+    /// Returns the forgettable space (a key prefix with erasable values) that contains `key`.
+    /// Returns `None` if there is none, or if `value` is already a salted digest.
+    fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a ForgettableSpace> {
+        if digest_in(value).is_some() {
+            return None;
+        }
+        space_of(self.spaces, key)
+    }
+}
+
+/// Returns whether `operation` contains a plain value that must be replaced with a salted digest.
+/// This applies to keys under the prefixes in `spaces`, whose values must stay erasable.
+pub(crate) fn needs_salt(spaces: &[ForgettableSpace], operation: &[u8]) -> bool {
+    let is_in_one = |key: &Bytes| space_of(spaces, key).is_some();
+    !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
+}
+
+/// Returns the key with which the value of a false condition on `key` is salted.
+pub(super) fn unmatched_key(key: &[u8]) -> Vec<u8> {
+    [b"expected\0", key].concat()
+}
+
+/// Returns the space (a registered key prefix) that contains `key`. `spaces` must be sorted by
+/// prefix and must not overlap.
+pub(super) fn space_of<'a>(
+    spaces: &'a [ForgettableSpace],
+    key: &[u8],
+) -> Option<&'a ForgettableSpace> {
+    let below = spaces.partition_point(|space| space.prefix[..] <= *key);
+    let space = spaces[..below].last();
+    space.filter(|space| key.starts_with(&space.prefix))
+}

@@ -1,0 +1,303 @@
+//! Consents to closings or declines them, with the rights and approvals that an agreement needs.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use consortium_api::NamedMember;
+use consortium_blocks::time;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, sha256};
+use consortium_procedures::closing::{is_voted, unfinished};
+use consortium_procedures::effects;
+use consortium_procedures::pending::{self, Matter};
+use consortium_records::{Operation, Stamp};
+use tokio::sync::Mutex;
+
+use super::case::{awaits_approval_of, may_approve};
+use super::people_of;
+use super::two_people::require_known;
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api::{self, ClosingDecided, ClosingEffect, Inbox, InboxItem, ItemKind};
+use crate::desk::Desk;
+use crate::problem::{Code, Problem};
+use crate::spaces::Book;
+
+/// Finding the waiting closings lists all closings, so the inboxes share the result until the next
+/// transaction. A closing also advances without one, so they do that for at most this long.
+const LIST_AGE_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct Cache(Mutex<Option<Cached>>);
+
+#[derive(Clone)]
+struct Cached {
+    read_at: Instant,
+    /// The number of transactions that the desk's copy had before the read.
+    sequence: u64,
+    all: Vec<Waiting>,
+}
+
+#[derive(Clone)]
+struct Waiting {
+    prefix: Bytes,
+    asked_by: Stamp,
+    is_frozen: bool,
+    expires_us: Option<u64>,
+}
+
+impl Waiting {
+    fn of(matter: Matter) -> Option<Self> {
+        if let Matter::ClosingRequest(request) = matter {
+            return Some(Self {
+                prefix: request.prefix,
+                asked_by: request.requested_by,
+                is_frozen: false,
+                expires_us: Some(request.expires_us),
+            });
+        }
+        let Matter::Closing(closing) = matter else {
+            return None;
+        };
+        Some(Self {
+            prefix: closing.prefix,
+            asked_by: closing.closed_by,
+            is_frozen: true,
+            expires_us: None,
+        })
+    }
+
+    /// A later request for the same prefix has another id, and needs its own approvals.
+    fn id(&self) -> Digest {
+        sha256(&[
+            b"closing",
+            &self.asked_by.time_us.to_le_bytes(),
+            &self.prefix,
+        ])
+    }
+
+    fn to_item(&self, shown: &api::Closing, own_company: &str) -> InboxItem {
+        let title = match shown.prefix.as_str() {
+            "" => format!("Close all {}", shown.space),
+            prefix => format!("Close the {} whose keys begin with {prefix}", shown.space),
+        };
+        let signer = shown.asked_by.as_deref();
+        let company = signer.and_then(|name| name.split('/').next());
+        let partner = company.filter(|name| *name != own_company);
+
+        InboxItem {
+            id: shown.id,
+            kind: ItemKind::Closing,
+            title,
+            space: Some(shown.space.clone()),
+            key: None,
+            action: None,
+            proposal: None,
+            parties: BTreeSet::from_iter(partner.map(str::to_owned)),
+            amount: None,
+            since: Some(time::write(self.asked_by.time_us)),
+            due: self.expires_us.map(time::write),
+            due_date: None,
+            due_s: self
+                .expires_us
+                .map(|time_us| (time_us / 1_000_000).cast_signed()),
+            obstacle: None,
+            may_act: shown.may_decide,
+            is_private: false,
+        }
+    }
+
+    fn is_for(&self, caller: &Caller, book: &Book) -> bool {
+        let space = book.space_of(&self.prefix);
+        space.is_some_and(|space| caller.may(Right::Approve, book, &space.name))
+    }
+}
+
+impl Desk {
+    pub(crate) async fn add_closings(
+        &self,
+        inbox: &mut Inbox,
+        caller: &Caller,
+        book: &Book,
+    ) -> Result<(), Problem> {
+        for closing in self.closings_for(caller, book, LIST_AGE_MAX).await? {
+            let space = book.name_for(&closing.prefix).to_owned();
+            let spaces = BTreeSet::from([space.clone()]);
+            let needed = self.approvers_max(&space, book);
+            let approvers = self.approvals(&closing.id(), book, &spaces)?.by;
+            let shown = api::Closing {
+                id: closing.id(),
+                space,
+                prefix: book.short_key(&closing.prefix),
+                asked_by: closing.asked_by.signer.clone(),
+                may_decide: may_approve(caller, book, &spaces, needed)
+                    && awaits_approval_of(caller, &approvers, needed),
+                may_decline: !closing.is_frozen,
+                approved_by: approvers.into_iter().map(|person| person.name).collect(),
+            };
+            inbox.items.push(closing.to_item(&shown, &self.company));
+            inbox.closings.push(shown);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn closing_effect(
+        &self,
+        caller: &Caller,
+        id: Digest,
+    ) -> Result<ClosingEffect, Problem> {
+        let book = self.mirror.book();
+        let closing = self.find_closing(caller, &book, id).await?;
+        let effect = Box::pin(effects::of_closing(&self.ledger, &closing.prefix)).await?;
+
+        let reading = effect
+            .reading_spaces
+            .iter()
+            .filter_map(|prefix| book.space_of(prefix));
+        let mut reading_spaces = Vec::from_iter(reading.map(|space| space.name.clone()));
+        reading_spaces.retain(|name| caller.may(Right::Read, &book, name));
+        Ok(ClosingEffect {
+            records: effect.entries.total(),
+            reading_spaces,
+            agreements: effect.agreements.len(),
+            is_complete: effect.gaps.is_empty(),
+            obstacle: self.why_unfinished(&closing, &book).await?,
+        })
+    }
+
+    pub(crate) async fn consent_to_closing(
+        &self,
+        caller: &Caller,
+        id: Digest,
+    ) -> Result<ClosingDecided, Problem> {
+        let _turn = self.lock_case(&id).await;
+        let book = self.mirror.book();
+        let closing = self.find_closing(caller, &book, id).await?;
+        let space = book.name_for(&closing.prefix);
+        let spaces = BTreeSet::from([space.to_owned()]);
+        let needed = self.approvers_max(space, &book);
+
+        require_known(self.config.two_people_names(), &book)?;
+        if !may_approve(caller, &book, &spaces, needed) {
+            return Err(Code::Forbidden.because("two people must approve this closing"));
+        }
+        if let Some(reason) = self.why_unfinished(&closing, &book).await? {
+            return Err(Code::Rule.because(reason));
+        }
+
+        self.confirm(caller)?;
+        let mut approvals = self.approvals(&id, &book, &spaces)?;
+        approvals.add(caller, needed);
+        let approvals_missing = needed.saturating_sub(approvals.by.len());
+        if approvals_missing > 0 {
+            self.save_approvals(&id, approvals).await?;
+        } else {
+            let consent = Operation::AgreeToClosing(closing.prefix);
+            self.answer_closing(&consent, &approvals.by, &book).await?;
+        }
+        Ok(ClosingDecided { approvals_missing })
+    }
+
+    pub(crate) async fn decline_closing(
+        &self,
+        caller: &Caller,
+        id: Digest,
+    ) -> Result<ClosingDecided, Problem> {
+        let book = self.mirror.book();
+        let closing = self.find_closing(caller, &book, id).await?;
+        if closing.is_frozen {
+            return Err(
+                Code::Closed.because("the records are frozen, so ask their owner to cancel")
+            );
+        }
+
+        self.confirm(caller)?;
+        let refusal = Operation::CancelClosing(closing.prefix);
+        self.answer_closing(&refusal, std::slice::from_ref(caller), &book)
+            .await?;
+        Ok(ClosingDecided {
+            approvals_missing: 0,
+        })
+    }
+
+    async fn answer_closing(
+        &self,
+        answer: &Operation,
+        people: &[Caller],
+        book: &Book,
+    ) -> Result<(), Problem> {
+        self.sign_answer(answer, book).await?;
+
+        // These operations have no room for a person on the ledger.
+        tracing::info!(?answer, people = people_of(people), "answered a closing");
+        Ok(())
+    }
+
+    async fn why_unfinished(
+        &self,
+        closing: &Waiting,
+        book: &Book,
+    ) -> Result<Option<String>, Problem> {
+        if is_voted(&closing.asked_by) {
+            return Ok(None);
+        }
+
+        let found = Box::pin(unfinished(
+            &self.ledger,
+            book.rulebook.as_ref(),
+            &closing.prefix,
+        ))
+        .await;
+        let found = found.map_err(|error| Code::Unavailable.because(error))?;
+        Ok(found.map(|records| records.to_string()))
+    }
+
+    async fn find_closing(
+        &self,
+        caller: &Caller,
+        book: &Book,
+        id: Digest,
+    ) -> Result<Waiting, Problem> {
+        let all = self.closings_for(caller, book, Duration::ZERO).await?;
+        let found = all.into_iter().find(|closing| closing.id() == id);
+        found.ok_or_else(|| Code::NotFound.because("no such closing waits for your decision"))
+    }
+
+    async fn closings_for(
+        &self,
+        caller: &Caller,
+        book: &Book,
+        age_max: Duration,
+    ) -> Result<Vec<Waiting>, Problem> {
+        let cached = self.waiting_closings.0.lock().await.clone();
+        let sequence = self.mirror.last_known().next_sequence;
+        let mut all = match cached {
+            Some(cached) if cached.sequence == sequence && cached.read_at.elapsed() < age_max => {
+                cached.all
+            }
+            Some(_) | None => Box::pin(self.read_closings(sequence)).await?,
+        };
+        all.retain(|closing| closing.is_for(caller, book));
+        Ok(all)
+    }
+
+    async fn read_closings(&self, sequence: u64) -> Result<Vec<Waiting>, Problem> {
+        let mut all = Vec::new();
+        if let Some(identity) = self.ledger.signers().await?.key_of(&self.company) {
+            let own = [NamedMember::new(
+                MemberId::of(&identity),
+                self.company.clone(),
+            )];
+            let items = pending::closings(&self.ledger, &own).await?.into_iter();
+            all.extend(items.filter_map(|item| Waiting::of(item.matter)));
+        }
+
+        *self.waiting_closings.0.lock().await = Some(Cached {
+            read_at: Instant::now(),
+            sequence,
+            all: all.clone(),
+        });
+        Ok(all)
+    }
+}

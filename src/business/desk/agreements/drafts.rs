@@ -1,0 +1,325 @@
+//! Makes a draft of each proposal, and sends it once it has its approvals.
+//!
+//! If a request reaches two desks, each has a draft of it. Both have the request's id on the
+//! ledger, and move to the same next id only after the ledger has rejected one. At most one of them
+//! therefore takes effect while the ledger remembers that id, and the other is closed before then.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, sha256};
+use consortium_records::{Operation, Update, Who};
+use tokio::time::sleep;
+
+use super::case::{Draft, Stage, may_approve};
+use super::{decided, people_of};
+use crate::access::caller::Caller;
+use crate::api::{self, AgreementState as State, Decided};
+use crate::desk::Desk;
+use crate::problem::{Code, Problem};
+use crate::spaces::Book;
+use crate::store::Shelf;
+use crate::writes::journal::{Failure, Ticket, outcome_unknown};
+use crate::writes::plan::{Plan, encode, proposal_of, proposed_terms};
+
+const LIFETIME_DEFAULT_S: u32 = 7 * 86_400;
+/// The most drafts of one person or token that wait for approval.
+const DRAFTS_MAX: usize = 256;
+/// This gives many chances within the 24 hours for which the ledger remembers an id.
+const SETTLING_INTERVAL: Duration = Duration::from_secs(3600);
+
+impl Desk {
+    pub(crate) async fn propose(
+        &self,
+        caller: &Caller,
+        ticket: Ticket,
+        request: api::Proposal,
+    ) -> Result<Decided, Problem> {
+        let book = self
+            .book_for(|book| Plan::of(&request.changes, caller, book).is_ok())
+            .await?;
+        let allowed = async {
+            let terms = self.plan(&request.changes, caller, &book).await?.terms;
+            // A malformed request must not use up its idempotency key.
+            encode_proposal(&request, terms.clone(), &self.company)?;
+            Ok(terms)
+        };
+        let terms = match allowed.await {
+            Ok(terms) => terms,
+            Err(problem) => return self.refuse(ticket, problem).await,
+        };
+
+        let id = ticket.draft_id();
+        let proposed = self.once(ticket, async |attempt| {
+            let _turn = self.lock_case(&id).await;
+            if let Some(draft) = self.draft(&id)? {
+                return self.submit_draft(caller, draft, &book).await;
+            }
+
+            let trial = async {
+                self.check_records(&terms, &book).await?;
+                self.try_terms(&terms, &request.parties, &book).await
+            };
+            self.heed(trial.await, attempt).await?;
+
+            // The approvers must see the figures that will be signed.
+            let terms = self.with_filled(terms, &book).await?;
+            let operation = encode_proposal(&request, terms.clone(), &self.company)?;
+
+            let mut draft = Draft {
+                id,
+                operation: hex::encode(operation),
+                author: caller.identity.clone(),
+                created_s: attempt.begun_s,
+                stage: Stage::Waiting,
+                refusals: 0,
+                ledger_id: Some(attempt.id),
+                is_write: request.parties.is_empty(),
+                needs_two_people: self.needs_two_people(&terms, Some(caller), &book).await?,
+                erased: BTreeSet::new(),
+                erasable: Vec::new(),
+                is_purged: false,
+            };
+            Box::pin(self.watch_erasable(&mut draft, &book)).await?;
+            self.submit_draft(caller, draft, &book).await
+        });
+        Ok(proposed.await?)
+    }
+
+    /// Saves a new draft with its author's approval, if they may give one.
+    async fn submit_draft(
+        &self,
+        author: &Caller,
+        draft: Draft,
+        book: &Book,
+    ) -> Result<Decided, Failure> {
+        if let Stage::Sent { id } = draft.stage {
+            return Ok(decided(id, State::Open, 0));
+        }
+        if draft.stage == Stage::Unknown {
+            return Err(outcome_unknown().into());
+        }
+        if self.is_on_its_way(&draft).await? {
+            return Box::pin(self.send_draft(draft, &[], None, book)).await;
+        }
+
+        let case = self.case_of_draft(draft.clone(), book)?;
+        if !case.is_undecided() {
+            return Ok(decided(draft.id, case.state(), 0));
+        }
+        if let Err(reason) = &case.opened {
+            return Err(Code::Rejected.because(reason).into());
+        }
+
+        let needed = self.approvers_needed(&case, book).await?;
+        let is_approver = may_approve(author, book, &case.spaces, needed);
+        if needed > usize::from(is_approver) {
+            let open = self
+                .open_drafts(book)?
+                .into_iter()
+                .filter_map(|case| case.draft);
+            let own = open.filter(|other| other.author.subject == author.identity.subject);
+            if own.count() >= DRAFTS_MAX {
+                let message = format!("{DRAFTS_MAX} of your drafts already wait for approval");
+                return Err(Code::Busy.because(message).into());
+            }
+
+            self.require_unsent(&draft).await?;
+            self.confirm(author)?;
+            self.save_draft(&draft).await?;
+        }
+
+        if !is_approver {
+            return Ok(decided(draft.id, State::Draft, needed));
+        }
+        Box::pin(self.approve(author, &case, needed, None, None, book)).await
+    }
+
+    /// Returns whether `draft` was approved and signed, so that only its result is missing.
+    pub(super) async fn is_on_its_way(&self, draft: &Draft) -> Result<bool, Problem> {
+        let is_approved = matches!(draft.stage, Stage::Sending { .. });
+        Ok(is_approved && self.is_signed(draft.ledger_id(), true).await?)
+    }
+
+    /// Closes a waiting draft and fails, if another desk has sent its request.
+    pub(super) async fn require_unsent(&self, draft: &Draft) -> Result<(), Problem> {
+        if !self.is_signed(draft.ledger_id(), false).await? {
+            return Ok(());
+        }
+
+        let mut closed = draft.clone();
+        closed.stage = Stage::Unknown;
+        self.save_draft(&closed).await?;
+        Err(outcome_unknown())
+    }
+
+    /// Settles the drafts that were sent before a crash or by another desk.
+    pub(crate) async fn keep_settling_drafts(&self) -> ! {
+        loop {
+            // The store logs its own failures.
+            for (id, _) in self.store.all::<Draft>(Shelf::Draft).unwrap_or_default() {
+                if let Err(problem) = Box::pin(self.settle(id)).await {
+                    tracing::info!(draft = %id, code = ?problem.code, "a draft was not sent");
+                }
+            }
+            sleep(SETTLING_INTERVAL).await;
+        }
+    }
+
+    async fn settle(&self, id: Digest) -> Result<(), Problem> {
+        let _turn = self.lock_case(&id).await;
+        let Some(draft) = self.draft(&id)? else {
+            return Ok(());
+        };
+
+        if draft.stage == Stage::Waiting {
+            return self.require_unsent(&draft).await;
+        }
+        if self.is_on_its_way(&draft).await? {
+            self.send_draft(draft, &[], None, &self.mirror.book())
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// `seconds_left` is given if the draft has waited in the inbox. A draft that is on its way
+    /// needs neither that nor `approvers`.
+    pub(super) async fn send_draft(
+        &self,
+        mut draft: Draft,
+        approvers: &[Caller],
+        seconds_left: Option<u32>,
+        book: &Book,
+    ) -> Result<Decided, Failure> {
+        // The stage lets a repetition sign the same bytes.
+        if !approvers.is_empty() {
+            draft.stage = Stage::Sending {
+                people: people_of(approvers),
+                seconds_left,
+            };
+            self.save_draft(&draft).await?;
+        }
+        let Stage::Sending {
+            people,
+            seconds_left,
+        } = draft.stage.clone()
+        else {
+            unreachable!("a draft is sent only with approvals");
+        };
+
+        let mut proposal = draft.proposal()?;
+        if let Some(seconds_left) = seconds_left {
+            proposal.seconds = proposal.seconds.min(seconds_left);
+        }
+
+        let id = sha256(&[
+            b"draft\0",
+            draft.id.as_bytes(),
+            &draft.refusals.to_be_bytes(),
+        ]);
+        let ticket = Ticket {
+            id,
+            request: id,
+            ledger_id: draft.ledger_id(),
+        };
+        let mut keys = Vec::new();
+        let sent = self.once(ticket, async |attempt| {
+            if !draft.is_write {
+                self.confirm_approvers(approvers)?;
+                return self
+                    .sign_proposal(&proposal, &people, attempt, book)
+                    .await
+                    .map(Some);
+            }
+
+            let terms = proposed_terms(&proposal);
+            self.heed(self.check_write(&terms, book).await, attempt)
+                .await?;
+            self.confirm_approvers(approvers)?;
+            keys = self.sign_write(&terms, &people, attempt, book).await?.keys;
+            Ok(None)
+        });
+
+        let (stage, result) = match sent.await {
+            Ok(Some(id)) => (Stage::Sent { id }, decided(id, State::Open, 0)),
+            Ok(None) => (Stage::Written, decided(draft.id, State::Executed, 0)),
+            Err(failure) => {
+                return Err(self
+                    .note_failure(draft, failure, seconds_left.is_some())
+                    .await?);
+            }
+        };
+        draft.stage = stage;
+        self.save_draft(&draft).await?;
+        Ok(Decided {
+            keys: keys.iter().map(|key| book.short_key(key)).collect(),
+            ..result
+        })
+    }
+
+    /// The refusal is final, so that the draft forgets these people.
+    fn confirm_approvers(&self, approvers: &[Caller]) -> Result<(), Problem> {
+        if approvers
+            .iter()
+            .any(|approver| self.confirm(approver).is_err())
+        {
+            let message = "an approver's access has just ended or changed, so nothing was signed";
+            return Err(Code::Forbidden.because(message));
+        }
+        Ok(())
+    }
+
+    /// Saves what becomes of a draft that could not be sent, and returns what its caller is told.
+    async fn note_failure(
+        &self,
+        mut draft: Draft,
+        mut failure: Failure,
+        is_in_inbox: bool,
+    ) -> Result<Failure, Problem> {
+        let code = failure.problem().code;
+        if code.is_inconclusive() {
+            return Ok(failure);
+        }
+
+        if !is_in_inbox {
+            // Nobody has seen the draft, and the journal has the outcome for its author.
+            self.store.remove(Shelf::Draft, &draft.id).await?;
+            return Ok(failure);
+        }
+
+        if code == Code::KeyReused {
+            // Another desk has sent the same request, with other approvers or another deadline.
+            failure = outcome_unknown().into();
+        }
+        if failure.problem().code == Code::OutcomeUnknown {
+            draft.stage = Stage::Unknown;
+        } else {
+            // The cause may be temporary, such as a full quota, so the draft is kept.
+            draft.stage = Stage::Waiting;
+            draft.refusals += 1;
+        }
+        if matches!(failure, Failure::Verdict(_)) {
+            draft.ledger_id = Some(sha256(&[draft.ledger_id().as_bytes()]));
+        }
+
+        self.save_draft(&draft).await?;
+        Ok(failure)
+    }
+}
+
+/// Returns the operation that proposes `terms`. Without parties, it names our `own` company.
+fn encode_proposal(request: &api::Proposal, terms: Update, own: &str) -> Result<Bytes, Problem> {
+    let mut parties = request.parties.clone();
+    if parties.is_empty() {
+        parties.insert(Who::Member(own.into()));
+    }
+
+    let seconds = request.lifetime_s.unwrap_or(LIFETIME_DEFAULT_S);
+    let mut proposal = proposal_of(terms, parties, seconds);
+    if let Some(title) = request.title.as_ref().filter(|title| !title.is_empty()) {
+        let titled = proposal.with_title(title);
+        proposal = titled.map_err(|error| Code::Invalid.because(error))?;
+    }
+    encode(&Operation::Propose(proposal))
+}

@@ -1,0 +1,121 @@
+//! Deletes the terms of the drafts whose records may have been erased.
+//!
+//! Hiding them would leave the values in the desk's store, and would depend on traces of the
+//! erasure that a closing, a new rulebook or a removal of data can take away. A doubt is
+//! enough, because nobody can approve such a draft, and its author can make another.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use consortium_crypto::Digest;
+use consortium_records::{Operation, Transaction};
+use tokio::time::sleep;
+
+use super::case::{Draft, Stage};
+use crate::desk::Desk;
+use crate::problem::Problem;
+use crate::store::Shelf;
+use crate::writes::plan::{encode, only, proposal_of};
+
+/// The pause after each round, which bounds the work that a series of erasures causes.
+const PAUSE: Duration = Duration::from_secs(5);
+
+impl Desk {
+    /// Examines the drafts at the start, and again after each erasure.
+    pub(crate) async fn keep_purging_drafts(&self) -> ! {
+        let mut erasures = self.mirror.subscribe_to_erasures();
+        loop {
+            let outcome = Box::pin(self.purge_drafts()).await;
+            sleep(PAUSE).await;
+            if outcome.is_ok() {
+                erasures.changed().await.ok();
+            }
+        }
+    }
+
+    async fn purge_drafts(&self) -> Result<(), Problem> {
+        let mut drafts = self.store.all::<Draft>(Shelf::Draft)?;
+        drafts.extend(self.store.all::<Draft>(Shelf::DecidedDraft)?);
+
+        let mut outcome = Ok(());
+        for (id, _) in drafts {
+            outcome = self.purge_if_erased(id).await.and(outcome);
+        }
+        outcome
+    }
+
+    /// Leaves only the name on the ledger of each author who has been erased.
+    pub(crate) async fn remove_erased_authors(&self) -> Result<(), Problem> {
+        let mut drafts = self.store.all::<Draft>(Shelf::Draft)?;
+        drafts.extend(self.store.all::<Draft>(Shelf::DecidedDraft)?);
+
+        for (id, draft) in drafts {
+            if draft.author.subject.is_empty() || !self.files.is_erased(&draft.author)? {
+                continue;
+            }
+
+            let _turn = self.lock_case(&id).await;
+            if let Some(mut draft) = self.draft(&id)? {
+                draft.author.subject.clear();
+                self.save_draft(&draft).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn purge_if_erased(&self, id: Digest) -> Result<(), Problem> {
+        let _turn = self.lock_case(&id).await;
+        let Some(mut draft) = self.draft(&id)? else {
+            return Ok(());
+        };
+
+        if draft.is_purged || matches!(draft.stage, Stage::Sent { .. } | Stage::Unknown) {
+            return Ok(());
+        }
+
+        let book = self.mirror.book();
+        let mut case = self.case_of_draft(draft.clone(), &book)?;
+        Box::pin(self.hide_if_erased(&mut case, &book)).await?;
+        if case.opened.is_ok() {
+            return Ok(());
+        }
+
+        // A signed draft must keep its bytes until its result is known, which also drops its terms.
+        if self.is_on_its_way(&draft).await? {
+            Box::pin(self.send_draft(draft, &[], None, &book)).await?;
+            return Ok(());
+        }
+        if matches!(draft.stage, Stage::Sending { .. }) {
+            draft.stage = Stage::Waiting;
+        }
+
+        self.drop_terms(&mut draft)?;
+        self.save_draft(&draft).await
+    }
+
+    pub(super) fn drop_terms(&self, draft: &mut Draft) -> Result<(), Problem> {
+        let book = self.mirror.book();
+        let case = self.case_of_draft(draft.clone(), &book)?;
+
+        // The spaces must stay known, because they decide who may see and reject the draft.
+        let mut prefixes = BTreeSet::new();
+        for (key, _) in &case.sealed.outline().changes {
+            let space = book.space_of(key);
+            prefixes.insert(space.map_or(key, |space| &space.prefix).clone());
+        }
+        let mut stub = Transaction::default();
+        for prefix in prefixes {
+            stub = stub.delete(prefix);
+        }
+
+        let old = draft.proposal()?;
+        let mut proposal = proposal_of(only(stub), old.parties, old.seconds);
+        if let Some(title) = case.sealed.title() {
+            proposal = proposal.with_title(title).map_err(Problem::internal)?;
+        }
+        draft.operation = hex::encode(encode(&Operation::Propose(proposal))?);
+        draft.erasable.clear();
+        draft.is_purged = true;
+        Ok(())
+    }
+}

@@ -1,0 +1,177 @@
+//! Stores files at the members, and fetches those that a caller's records name.
+//!
+//! A download is checked against its digest before its first byte is sent, and it stays in memory.
+
+use bytes::Bytes;
+use consortium_client::entries::Content;
+use consortium_documents::Document;
+use consortium_procedures::documents::acceptance::{self, Proposed};
+use consortium_procedures::documents::fields::{self, Found};
+use consortium_procedures::documents::{self, Destination, Error};
+use consortium_records::{Agreement, Update};
+
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api;
+use crate::desk::Desk;
+use crate::json::Json;
+use crate::mirror::row::Row;
+use crate::problem::{Code, Problem};
+use crate::spaces::{Book, whole_key};
+
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+const NAME_BYTES_MAX: usize = 255;
+
+impl Desk {
+    /// `key` is that of the record which will get the document, if it is known.
+    pub(crate) async fn upload(
+        &self,
+        caller: &Caller,
+        space: &str,
+        key: Option<&str>,
+        name: &str,
+        file: &[u8],
+    ) -> Result<api::Document, Problem> {
+        let book = self.book_with(space).await?;
+        let space = caller.view(Right::Write, &book, space)?.space();
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+            return Err(Code::Invalid.because(format!(
+                "a file's name must have 1 to {NAME_BYTES_MAX} bytes, and no control characters"
+            )));
+        }
+
+        let keys = Vec::from_iter(key.map(|key| whole_key(space, key)));
+        let destination = Destination::of(space, &keys).map_err(explain)?;
+        self.confirm(caller)?;
+        let uploaded = documents::upload(&self.entries, &destination, name, file, drop).await;
+
+        // A document gives out its secret only as JSON.
+        let value = serde_json::to_value(uploaded.map_err(explain)?);
+        value
+            .and_then(serde_json::from_value)
+            .map_err(Problem::internal)
+    }
+
+    /// Returns the document with the digest `sha256` in a version of a record. Its `name` tells
+    /// identical files apart.
+    pub(crate) async fn stored_document(
+        &self,
+        caller: &Caller,
+        space: &str,
+        key: &str,
+        sha256: &str,
+        name: Option<&str>,
+        version: Option<u64>,
+    ) -> Result<Document, Problem> {
+        let book = self.book_with(space).await?;
+        let view = caller.view(Right::Read, &book, space)?;
+        let key = whole_key(view.space(), key);
+
+        let is_wanted = |document: &Document| {
+            document.sha256() == sha256 && name.is_none_or(|name| document.name() == name)
+        };
+        for entry in self.versions(&key, version, 1).await? {
+            let row = Row::of(entry, view.space());
+            let row = view.of(&row);
+            if let Some(record) = row.object().or_else(|| Json::parse(row.text()?)) {
+                let mut all = documents_in(&record).into_iter();
+                if let Some((_, found)) = all.find(|(_, document)| is_wanted(document)) {
+                    return Ok(found);
+                }
+            }
+        }
+        Err(Code::NotFound.because("the record has no such document"))
+    }
+
+    /// Fails unless the members have the documents of the decrypted `agreement`, so that nobody
+    /// accepts a delivery whose log cannot be opened.
+    pub(crate) async fn check_documents(&self, agreement: &Agreement) -> Result<(), Problem> {
+        let checked = acceptance::check(&self.entries, agreement, Default::default(), drop);
+        checked.await.map_err(explain)
+    }
+
+    /// Fails if `terms` give a record a document that was uploaded for another space. Its pieces
+    /// would be erased and closed with that space, and no partner would accept it.
+    pub(crate) async fn check_places(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+        for (key, value) in &terms.transaction.changes {
+            for found in fields::documents_in(value.as_deref().unwrap_or_default()) {
+                self.check_place(key, found, book).await?;
+            }
+        }
+        for set in &terms.sets {
+            for found in fields::documents_in(set.fields.as_bytes()) {
+                for key in &set.keys {
+                    self.check_place(key, found.clone(), book).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_place(&self, key: &Bytes, found: Found, book: &Book) -> Result<(), Problem> {
+        let proposed = Proposed {
+            keys: vec![key.clone()],
+            path: found.path,
+            document: found.document,
+        };
+        if proposed.document.at().is_none()
+            || acceptance::check_place(&proposed, book.rulebook.as_ref()).is_ok()
+        {
+            return Ok(());
+        }
+
+        // A record keeps its documents when its space gets another name or owner.
+        let entry = Box::pin(self.entries.read(key)).await?;
+        if let Content::Value(old) = &entry.content {
+            let kept = fields::documents_in(old);
+            if kept.iter().any(|old| old.document == proposed.document) {
+                return Ok(());
+            }
+        }
+
+        let field = proposed.path.split('.').find(|name| !name.is_empty());
+        let message = "the document was uploaded for another space, so upload it for this one";
+        let problem = Code::Rejected
+            .because(message)
+            .at_field(field.map(str::to_owned));
+        Err(book.locate(problem, key))
+    }
+
+    pub(crate) async fn download(&self, document: &Document) -> Result<Vec<u8>, Problem> {
+        if document.size() > DOCUMENT_BYTES_MAX as u64 {
+            let message = "the document is too large for the desk, so use `consortium file get`";
+            return Err(Code::TooLarge.because(message));
+        }
+
+        let mut file = Vec::new();
+        let fetched = documents::download(&self.entries, document, &mut file, drop).await;
+        fetched.map_err(explain)?;
+        Ok(file)
+    }
+}
+
+/// Returns the documents in `record`, each with the top-level field that has it.
+pub(crate) fn documents_in(record: &Json) -> Vec<(Option<String>, Document)> {
+    let parse = |value: &Json| {
+        value.get("sha256")?;
+        Document::from_json(value.to_string().as_bytes())
+    };
+
+    let mut found = Vec::from_iter(parse(record).map(|document| (None, document)));
+    for (name, value) in record.fields() {
+        value.walk(&mut |inner| {
+            found.extend(parse(inner).map(|document| (Some(name.to_string()), document)));
+        });
+    }
+    found
+}
+
+fn explain(error: Error) -> Problem {
+    if let Error::Entries(error) = error {
+        return error.into();
+    }
+    if let Error::Abandoned { source, .. } = error {
+        return explain(*source);
+    }
+    Code::Rejected.because(error)
+}

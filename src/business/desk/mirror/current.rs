@@ -1,0 +1,167 @@
+//! Decides whether the copy may answer a request.
+//!
+//! Only the members know whether the copy is current. A request therefore waits for a read that a
+//! quorum has confirmed, and then until the copy has all transactions of that state. Concurrent
+//! requests share such a read, so a desk has only one under way.
+//!
+//! Invariants:
+//! - An answer from the copy includes every write that had finished when its request arrived.
+//!   Enforced by `Current`, which only this module creates.
+//! - A request never shares a read that began before it arrived. Enforced by `confirmed_sequence`.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, RwLockReadGuard};
+use std::time::Duration;
+
+use consortium_client::Client;
+use consortium_records::{Query, RULEBOOK};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use super::Mirror;
+use super::copy::LocalCopy;
+use crate::desk::Desk;
+use crate::problem::{Code, Problem};
+use crate::spaces::Book;
+
+/// This outlasts a change of the leader, and stays below the timeouts of usual clients and proxies.
+const WAIT: Duration = Duration::from_secs(20);
+/// The wait of a request that has another way to go on.
+const BRIEF_WAIT: Duration = Duration::from_secs(2);
+
+/// Shows that the copy has reached a state which was current during this request.
+#[derive(Clone, Copy)]
+pub(crate) struct Current {
+    /// The number of transactions in that state.
+    sequence: u64,
+    deadline: Instant,
+}
+
+#[derive(Default)]
+pub(super) struct SharedReads {
+    begun_count: AtomicU64,
+    /// The number and the result of the last read that has ended. The next read holds the lock.
+    latest: Mutex<Option<(u64, Result<u64, Problem>)>>,
+}
+
+impl SharedReads {
+    /// Returns the number of transactions in a state that was current during this call.
+    async fn confirmed_sequence(&self, client: &Client) -> Result<u64, Problem> {
+        let earlier_count = self.begun_count.load(Ordering::SeqCst);
+        let mut latest = self.latest.lock().await;
+        if let Some((number, result)) = &*latest
+            && *number > earlier_count
+        {
+            return result.clone();
+        }
+
+        let number = self.begun_count.fetch_add(1, Ordering::SeqCst) + 1;
+        let page = Box::pin(client.query(Query::Get(RULEBOOK.into(), None))).await;
+        let result = page.map(|page| page.sequence).map_err(Problem::of_read);
+        *latest = Some((number, result.clone()));
+        result
+    }
+}
+
+impl Current {
+    pub(crate) fn sequence(self) -> u64 {
+        self.sequence
+    }
+
+    /// Returns whether the request has waited for as long as it may.
+    pub(crate) fn is_overdue(self) -> bool {
+        Instant::now() > self.deadline
+    }
+
+    /// Fails if `copy` has yet to list one of these spaces.
+    fn require(self, copy: &LocalCopy, spaces: &[&str]) -> Result<(), Problem> {
+        for name in spaces {
+            let is_listed = copy.tables.get(*name).is_some_and(|table| table.is_loaded);
+            let has_reached = is_listed && copy.cursor_for(name, 0) >= self.sequence;
+            if copy.book.named(name).is_some() && !has_reached {
+                return Err(not_current(&format!("the desk is still loading '{name}'")));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Desk {
+    /// Waits until the copy has all that the members have executed so far.
+    pub(crate) async fn current(&self) -> Result<Current, Problem> {
+        self.current_within(WAIT).await
+    }
+
+    /// Like [`Desk::current`], but gives up soon.
+    pub(crate) async fn current_soon(&self) -> Result<Current, Problem> {
+        self.current_within(BRIEF_WAIT).await
+    }
+
+    /// Returns the rulebook for a request that goes to the members anyway. It waits for a current
+    /// one only if the last known one does not `admit` the request, so that an old rulebook refuses
+    /// nothing, and an ordinary write needs no further round trip.
+    pub(crate) async fn book_for(
+        &self,
+        admit: impl FnOnce(&Book) -> bool,
+    ) -> Result<Arc<Book>, Problem> {
+        let book = self.mirror.book();
+        if admit(&book) {
+            return Ok(book);
+        }
+        self.current().await?;
+        Ok(self.mirror.book())
+    }
+
+    /// Like [`Desk::book_for`], for a request that needs the space `name`.
+    pub(crate) async fn book_with(&self, name: &str) -> Result<Arc<Book>, Problem> {
+        self.book_for(|book| book.named(name).is_some()).await
+    }
+
+    async fn current_within(&self, wait: Duration) -> Result<Current, Problem> {
+        let deadline = Instant::now() + wait;
+        let read = self.mirror.shared_reads.confirmed_sequence(&self.client);
+        let Ok(read) = timeout_at(deadline, read).await else {
+            return Err(not_current(
+                "too few members confirm that the desk is current",
+            ));
+        };
+        let sequence = read?;
+
+        let arrival = self.mirror.until(|copy| copy.next_sequence >= sequence);
+        if timeout_at(deadline, arrival).await.is_err() {
+            return Err(not_current("the desk is behind the ledger"));
+        }
+        Ok(Current { sequence, deadline })
+    }
+}
+
+impl Mirror {
+    /// Waits until [`Mirror::read_current`] succeeds for these spaces, or the request is overdue.
+    pub(crate) async fn await_spaces(&self, current: Current, spaces: &[&str]) {
+        let load = self.until(|copy| current.require(copy, spaces).is_ok());
+        timeout_at(current.deadline, load).await.ok();
+    }
+
+    /// Returns the copy, if it has the rows of these spaces.
+    pub(crate) fn read_current(
+        &self,
+        current: Current,
+        spaces: &[&str],
+    ) -> Result<RwLockReadGuard<'_, LocalCopy>, Problem> {
+        let copy = self.read();
+        current.require(&copy, spaces)?;
+        Ok(copy)
+    }
+
+    /// Returns whether the copy has all rows of the space of `key`.
+    pub(crate) fn covers(&self, current: Current, key: &[u8]) -> bool {
+        let copy = self.read();
+        let name = copy.book.name_for(key);
+        let is_whole = copy.tables.get(name).is_some_and(|table| !table.is_cut());
+        is_whole && current.require(&copy, &[name]).is_ok()
+    }
+}
+
+pub(crate) fn not_current(reason: &str) -> Problem {
+    Code::NotCurrent.because(format!("{reason}, so try again later"))
+}

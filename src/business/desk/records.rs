@@ -1,0 +1,266 @@
+//! Reads and proves single records, and shows them in the form of the API.
+
+use std::collections::BTreeMap;
+
+use consortium_blocks::proof::Proof;
+use consortium_blocks::time;
+use consortium_client::closing_query;
+use consortium_client::entries::{Breach, Entry, Hidden, HiddenField, QueryOptions};
+use consortium_client::unstable::erasure_condition;
+use consortium_records::{Condition, Query};
+use consortium_rulebook::Space;
+
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::access::view::{View, Visible};
+use crate::api::{self, HiddenReason};
+use crate::config::ALL_SPACES;
+use crate::desk::Desk;
+use crate::json::Json;
+use crate::mirror::row::{Row, dispute_of};
+use crate::problem::{Code, Problem};
+use crate::spaces::{Book, text_of, whole_key};
+
+const HISTORY_VERSIONS_MAX: u16 = 100;
+
+impl Desk {
+    pub(crate) async fn record(
+        &self,
+        caller: &Caller,
+        space: &str,
+        key: &str,
+    ) -> Result<api::Record, Problem> {
+        let book = self.book_with(space).await?;
+        let view = caller.view(Right::Read, &book, space)?;
+        let key = whole_key(view.space(), key);
+
+        // The count is read first, so that it never covers an erasure of the values that are shown.
+        let mut erasures = None;
+        let space = view.space();
+        let is_erasable =
+            space.settings.is_forgettable || space.groups.iter().any(|group| group.is_erasable);
+        if is_erasable
+            && let (_, Condition::Version(count @ 1..)) =
+                Box::pin(erasure_condition(&self.entries, &key))
+                    .await
+                    .map_err(Problem::of_read)?
+        {
+            erasures = Some(count);
+        }
+
+        let entry = self.read_current(&key).await?;
+        let version = entry.version;
+        let dispute = dispute_of(&entry, space);
+        let row = Row::of(entry, space);
+        let mut record = self.show_row(view.of(&row));
+        if view.shows_breaches() {
+            record.dispute = dispute.map(|breach| self.show_dispute(&breach, view.of(&row)));
+        }
+        record.version = version;
+        record.erasures = erasures;
+        if record.state == api::RecordState::Present && !space.totals.is_empty() {
+            record.totals = Some(Box::pin(self.totals_of(&key, space, caller, &book)).await?);
+        }
+        if !space.actions.is_empty() {
+            record.actions = Some(Box::pin(self.open_actions(caller, &row, space, &book)).await?);
+        }
+        Ok(record)
+    }
+
+    /// Returns the totals of the record `key` whose inputs are all visible to `caller`.
+    async fn totals_of(
+        &self,
+        key: &[u8],
+        space: &Space,
+        caller: &Caller,
+        book: &Book,
+    ) -> Result<Vec<api::Total>, Problem> {
+        let mut values = BTreeMap::from_iter(self.entries.totals(key).await?);
+
+        let shown = caller.totals(book, space).map(|total| api::Total {
+            name: total.name.clone(),
+            value: values.remove(&total.name).flatten(),
+        });
+        Ok(shown.collect())
+    }
+
+    pub(crate) async fn read_current(&self, key: &[u8]) -> Result<Entry, Problem> {
+        self.entries.read(key).await.map_err(Problem::of_read)
+    }
+
+    pub(crate) async fn history(
+        &self,
+        caller: &Caller,
+        space: &str,
+        key: &str,
+        from: Option<u64>,
+    ) -> Result<api::History, Problem> {
+        let book = self.book_with(space).await?;
+        let view = caller.view(Right::Read, &book, space)?;
+
+        let key = whole_key(view.space(), key);
+        let mut all = self.versions(&key, from, HISTORY_VERSIONS_MAX + 1).await?;
+        let more = all.split_off(all.len().min(HISTORY_VERSIONS_MAX.into()));
+        let is_closed = match all.first() {
+            Some(entry) => Box::pin(self.is_closed(entry)).await,
+            None => false,
+        };
+
+        let versions = all.into_iter().map(|entry| self.show_entry(entry, &view));
+        Ok(api::History {
+            versions: versions.collect(),
+            next: more.first().and_then(|entry| entry.version),
+            is_closed: is_closed.then_some(true),
+        })
+    }
+
+    /// Returns whether a closing has frozen the key of `entry`. A ledger that cannot be asked about
+    /// closings counts as having none.
+    async fn is_closed(&self, entry: &Entry) -> bool {
+        // The members must not learn a hidden name, so they are asked about the stored key.
+        let key = &entry.stored_key;
+        let Some(query) = closing_query(&Query::Get(key.clone(), None)) else {
+            return false;
+        };
+        let Ok(page) = self.client.query(query).await else {
+            return false;
+        };
+
+        let mut closings = page.answer.closings.iter();
+        closings.any(|closing| key.starts_with(&closing.prefix))
+    }
+
+    /// Returns at most `limit` versions of `key`, from the number `from` downwards.
+    pub(crate) async fn versions(
+        &self,
+        key: &[u8],
+        from: Option<u64>,
+        limit: u16,
+    ) -> Result<Vec<Entry>, Problem> {
+        let key = key.to_vec().into();
+        let query = Query::History { key, from, limit };
+        let listing = self.entries.query(query, QueryOptions::default()).await;
+        let mut listing = listing.map_err(Problem::of_read)?;
+
+        let mut versions = Vec::new();
+        while versions.len() < limit.into()
+            && let Some(entry) = listing.next().await.map_err(Problem::of_read)?
+        {
+            versions.push(entry);
+        }
+        Ok(versions)
+    }
+
+    /// Returns the text of a file for `consortium verify`.
+    pub(crate) async fn proof(
+        &self,
+        caller: &Caller,
+        space: &str,
+        key: &str,
+    ) -> Result<String, Problem> {
+        let book = self.book_with(space).await?;
+        let space = caller.view(Right::Prove, &book, space)?.space();
+        let key = whole_key(space, key);
+
+        if caller.may(Right::Prove, &book, ALL_SPACES) {
+            return Ok(self.entries.prove(&key).await?.file);
+        }
+
+        // The full proof has the whole page of the record, which can have any other key. The
+        // proof of the stored value has no other record, but neither does it name the signers.
+        let refusal = Code::Forbidden.because(
+            "this record's proof also shows the records that the ledger stores next to it, so ask \
+             a colleague who may read all spaces ('*')",
+        );
+        if !space.is_enforced() {
+            return Err(refusal);
+        }
+
+        // The proof of a missing or closed key has a page too.
+        let found = self.client.get(&key).await?;
+        let is_of_value = matches!(&found.proof, Proof::State(state) if state.key == key);
+        if found.value.is_none() || !is_of_value {
+            return Err(refusal);
+        }
+        let mut proof = found.proof;
+        self.ledger.complete(&mut proof).await?;
+        Ok(proof.to_json())
+    }
+
+    fn show_entry(&self, entry: Entry, view: &View<'_>) -> api::Record {
+        let version = entry.version;
+        let row = Row::of(entry, view.space());
+        api::Record {
+            version,
+            ..self.show_row(view.of(&row))
+        }
+    }
+
+    pub(crate) fn show_row(&self, row: Visible<'_>) -> api::Record {
+        let signers = row
+            .signers()
+            .map(|(name, person)| self.show_signer(name, person));
+        api::Record {
+            key: text_of(row.key()),
+            state: row.state(),
+            fields: row.object().and_then(|object| object.to_fields()),
+            text: row.text().map(|text| text_of(text)),
+            version: None,
+            height: row.height(),
+            time: row.time_us().map(time::write),
+            signers: signers.collect(),
+            hidden_fields: row.unreadable_fields().map(show_hidden).collect(),
+            breach: row.breach().map(str::to_owned),
+            dispute: None,
+            erasures: None,
+            totals: None,
+            actions: None,
+        }
+    }
+
+    fn show_dispute(&self, breach: &Breach, row: Visible<'_>) -> api::Dispute {
+        // A breach names only the keys, but the row knows the people if it is the same write.
+        let mut people = BTreeMap::new();
+        if breach.time_us == row.time_us() {
+            people.extend(row.signers());
+        }
+        let signers = breach.signers.iter().map(|name| {
+            let person = people.get(name.as_str()).copied().flatten();
+            self.show_signer(name, person)
+        });
+
+        let record = breach.disputed.as_deref().and_then(Json::parse_object);
+        api::Dispute {
+            version: breach.version,
+            signers: signers.collect(),
+            time: breach.time_us.map(time::write),
+            is_unchecked: breach.is_unchecked,
+            fields: record.and_then(|record| record.to_fields()),
+        }
+    }
+
+    pub(crate) fn show_signer(&self, name: &str, person: Option<&str>) -> api::Signer {
+        // Any other key could state one of our pseudonyms, and would get that person's name shown.
+        let own = if name == self.signer { person } else { None };
+        api::Signer {
+            name: name.to_owned(),
+            person: person.map(str::to_owned),
+            person_name: own.and_then(|person| self.files.resolve(person)),
+        }
+    }
+}
+
+pub(crate) fn show_hidden(field: &HiddenField) -> api::HiddenField {
+    let reason = match field.reason {
+        Hidden::NotParty => HiddenReason::NotParty,
+        Hidden::NoKey => HiddenReason::NoKey,
+        Hidden::Forgotten => HiddenReason::Forgotten,
+        Hidden::Withheld => HiddenReason::Withheld,
+        Hidden::Unavailable => HiddenReason::Unavailable,
+        Hidden::Unreadable | _ => HiddenReason::Unreadable,
+    };
+    api::HiddenField {
+        name: field.name.clone(),
+        reason,
+    }
+}

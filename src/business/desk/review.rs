@@ -1,0 +1,162 @@
+//! Compares the desk's settings and its key with the rulebook, which the partners can change while
+//! the desk runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use consortium_client::confidential::{ConfidentialError, Keyring};
+use consortium_records::Who;
+use consortium_rulebook::Space;
+
+use crate::access::rights::{Denial, Right};
+use crate::config::{ALL_SPACES, Config};
+use crate::desk::Desk;
+use crate::json::is_numeric;
+use crate::problem::Problem;
+use crate::spaces::Book;
+
+/// Returns a space or field that the settings protect, but that does not fit the rulebook.
+pub(crate) fn unknown_name<'c>(config: &'c Config, book: &'c Book) -> Option<&'c String> {
+    let unhideable = config
+        .groups
+        .values()
+        .find_map(|grant| grant.unhideable(book));
+    unknown_space(config.two_people_names(), book).or(unhideable)
+}
+
+pub(crate) fn unknown_space<'c>(
+    mut names: impl Iterator<Item = &'c String>,
+    book: &Book,
+) -> Option<&'c String> {
+    names.find(|name| is_unknown(name, book))
+}
+
+/// Returns a sentence for each setting that does not do what it seems to.
+pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
+    let mut doubts = BTreeSet::new();
+    if let Some(name) = unknown_space(config.two_people_names(), book) {
+        doubts.insert(format!("two_people names '{name}', which is not a space"));
+    }
+    for (name, threshold) in &config.two_people_for {
+        if let (Some(space), Some(amount)) = (book.named(name), &threshold.field)
+            && !space
+                .fields
+                .iter()
+                .any(|field| field.name == *amount && is_numeric(field))
+        {
+            doubts.insert(format!(
+                "'{name}' has no number '{amount}', so all its changes need two people"
+            ));
+        }
+    }
+    if config.lacks_provider_groups() {
+        doubts.insert(format!(
+            "desk.toml lacks [provider_groups], so the provider's groups {:?} get the rights of \
+             the groups with the same names. See docs/operate/desk.md#sign-in-and-tls",
+            config.provider_groups().keys()
+        ));
+    }
+
+    for (group, grant) in &config.groups {
+        let named = grant.read.iter().chain(&grant.write).chain(&grant.approve);
+        for name in named.filter(|name| is_unknown(name, book)) {
+            doubts.insert(format!(
+                "the group {group} names '{name}', which is not a space"
+            ));
+        }
+
+        if let Some(path) = grant.unhideable(book) {
+            doubts.insert(format!(
+                "the group {group} has no rights, because it hides '{path}', which is not a \
+                 SPACE.FIELD of the rulebook, or is part of a key"
+            ));
+        }
+
+        for name in book.spaces().iter().map(|space| &space.name) {
+            for right in [Right::Write, Right::Approve] {
+                if let Err(Denial::Rules { input, .. } | Denial::Hidden(input)) =
+                    grant.decide(right, book, name)
+                {
+                    let verb = if right == Right::Write {
+                        "write"
+                    } else {
+                        "approve"
+                    };
+                    doubts.insert(format!(
+                        "the group {group} cannot {verb} in '{name}' unless it may also read \
+                         '{input}'"
+                    ));
+                }
+            }
+        }
+    }
+    doubts
+}
+
+/// Returns a sentence for everything in `spaces` that the company may read, but the desk cannot.
+pub(crate) async fn unreadable(
+    desk: &Desk,
+    spaces: &[&Space],
+) -> Result<BTreeSet<String>, ConfidentialError> {
+    let keyring = Keyring::new(&desk.client, Some(desk.keystore.clone()));
+    let mut found = BTreeSet::new();
+
+    if spaces.iter().any(|space| space.has_private_fields()) {
+        let readers = keyring.company_readers(&desk.company).await?;
+        if !readers.iter().any(|who| who.to_string() == desk.signer) {
+            let client = desk.signer.rsplit('/').next().unwrap_or_default();
+            found.insert(format!(
+                "the desk's key is not a reader of the private fields, so its operator must run \
+                 `consortium desk setup --client {client}` on the member's machine"
+            ));
+        }
+    }
+
+    for space in spaces {
+        let is_ours = |who: &Who| desk.answers_for(who);
+        if space.readers.iter().flatten().any(is_ours)
+            && let Some(stored) = keyring.space(&space.prefix).await?
+            && !stored.readers.contains_key(&desk.client.public())
+        {
+            found.insert(format!(
+                "the desk's key is not a reader of '{}', so the rulebook must list {} among its \
+                 readers, and the space's owner must approve that",
+                space.name, desk.signer
+            ));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns each company whose new identity key the desk has not accepted, with a line for the log.
+pub(crate) async fn replaced_identities(
+    desk: &Desk,
+    book: &Book,
+) -> Result<BTreeMap<String, String>, Problem> {
+    let mut found = BTreeMap::new();
+    if !book.spaces().iter().any(|space| space.has_private_fields()) {
+        return Ok(found);
+    }
+
+    let keyring = Keyring::new(&desk.client, Some(desk.keystore.clone()));
+    let names = desk.ledger.signers().await?;
+    for company in book.members() {
+        let known = keyring.remembered_key(&Who::Member(company.as_str().into()))?;
+        if let Some(key) = names.key_of(company)
+            && known.is_some_and(|known| known != key)
+        {
+            let advice = format!(
+                "{company} has the new identity key {key}. Confirm it with them. Then run \
+                 `consortium client accept {company} {key} --key NAME --api URL --genesis FILE` \
+                 with the desk's own options, user and CONSORTIUM_HOME, as in \
+                 docs/operate/desk.md#run-as-a-service"
+            );
+            found.insert(company.clone(), advice);
+        }
+    }
+    Ok(found)
+}
+
+/// Before the first rulebook, the settings may name the spaces that it will have.
+fn is_unknown(name: &str, book: &Book) -> bool {
+    book.rulebook.is_some() && name != ALL_SPACES && book.named(name).is_none()
+}

@@ -1,0 +1,193 @@
+//! Tries and writes the changes that need neither a partner nor a second person.
+
+pub(crate) mod derived;
+pub(crate) mod journal;
+pub(crate) mod plan;
+pub(crate) mod rejection;
+pub(crate) mod signed;
+mod signing;
+pub(crate) mod trial;
+pub(crate) mod unconfirmed;
+
+use consortium_client::unstable::{assume_new_id, plan_for_id, read_ahead};
+use consortium_records::{Condition, Update};
+use consortium_rulebook::Space;
+
+use self::derived::final_key;
+use self::journal::{Failure, Ticket};
+use self::plan::{Plan, signed_by};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
+use crate::api::{Change, Trial, Written};
+use crate::desk::Desk;
+use crate::json::Json;
+use crate::problem::{Code, Problem};
+use crate::spaces::Book;
+
+impl Desk {
+    pub(crate) async fn dry_run(
+        &self,
+        caller: &Caller,
+        changes: &[Change],
+    ) -> Result<Trial, Problem> {
+        let book = self
+            .book_for(|book| Plan::of(changes, caller, book).is_ok())
+            .await?;
+        let mut tried = Plan::default();
+        let trial = async {
+            tried = self.plan(changes, caller, &book).await?;
+            self.check_records(&tried.terms, &book).await?;
+            self.try_alone(&tried.terms, &book).await?;
+            let terms = self.with_filled_amounts(tried.terms.clone(), &book).await?;
+            self.require_one_person(&terms, caller, &book).await
+        };
+
+        let verdicts = [
+            Code::Rule,
+            Code::Rejected,
+            Code::Changed,
+            Code::NeedsApproval,
+        ];
+        let problem = match trial.await {
+            Ok(()) => None,
+            Err(problem) if verdicts.contains(&problem.code) => Some(problem),
+            Err(problem) => return Err(problem),
+        };
+
+        // If the figures cannot be computed, the verdict says why.
+        let mut all = match self.filled(&tried.terms, &book).await {
+            Err(problem) if problem.code.is_inconclusive() => return Err(problem),
+            all => all.unwrap_or_default(),
+        };
+        let mut keys = Vec::new();
+        let mut filled = Vec::new();
+        for (given_key, change) in tried.keys.iter().zip(changes) {
+            let view = caller.view(Right::Read, &book, &change.space)?;
+            let is_single = change.key.iter().count() + change.keys.iter().flatten().count() <= 1;
+            let found = all.remove(given_key);
+            keys.push(book.short_key(found.as_ref().map_or(given_key, |found| &found.key)));
+
+            let mut fields = found.map(|found| found.fields).unwrap_or_default();
+            fields.retain(|(name, _)| is_single && view.shows(name));
+            filled.extend(Json::Object(fields).to_fields());
+        }
+
+        Ok(Trial {
+            is_accepted: problem.is_none(),
+            problem,
+            keys,
+            filled: filled
+                .iter()
+                .any(|fields| !fields.is_empty())
+                .then_some(filled),
+        })
+    }
+
+    pub(crate) async fn write(
+        &self,
+        caller: &Caller,
+        ticket: Ticket,
+        changes: &[Change],
+    ) -> Result<Written, Problem> {
+        let book = self
+            .book_for(|book| Plan::of(changes, caller, book).is_ok())
+            .await?;
+        let allowed = async {
+            let mut plan = self.plan(changes, caller, &book).await?;
+            plan.terms = self.with_filled_amounts(plan.terms, &book).await?;
+            self.require_one_person(&plan.terms, caller, &book).await?;
+            Ok(plan)
+        };
+        let Plan {
+            terms,
+            keys,
+            all_keys,
+            ..
+        } = match allowed.await {
+            Ok(plan) => plan,
+            Err(problem) => return self.refuse(ticket, problem).await,
+        };
+
+        let written = self.once(ticket, |attempt| async move {
+            let id = attempt.id.to_string();
+            let is_ruled_out = !attempt.is_repeated && dry_run_detects_repeat(&terms, &book);
+            read_ahead(&self.entries, &terms, (!is_ruled_out).then_some(&id));
+            plan_for_id(&id).await;
+
+            // The client repeats no dry run of exactly the terms that it signs.
+            let person = &caller.identity.person;
+            let named = signed_by(terms.clone(), person)?;
+            let checked = self.check_write(&named, &book).await;
+            if is_ruled_out && checked.is_ok() {
+                assume_new_id(&id).await;
+            }
+            self.heed(checked, attempt).await?;
+
+            self.confirm(caller)?;
+            match self.sign_write(&terms, person, attempt, &book).await {
+                Ok(written) => {
+                    let keys = keys
+                        .iter()
+                        .map(|key| final_key(key, &written.keys, &all_keys, &book));
+                    Ok(Written {
+                        height: written.height.map(|height| height.0),
+                        keys: keys.map(|key| book.short_key(key)).collect(),
+                    })
+                }
+                Err(failure) => Err(self.explain(failure, &terms, &book).await),
+            }
+        });
+
+        // The dry run and the write share their reads.
+        Ok(self.client.preparing(true, Box::pin(written)).await?)
+    }
+
+    /// Makes the checks that must not be left to the ledger.
+    pub(crate) async fn check_write(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+        self.check_records(terms, book).await?;
+
+        // The parties could decrypt a rejected write, even one that needed their approval.
+        let changes = &terms.outline().changes;
+        if changes.iter().any(|(key, _)| is_private(key, book)) {
+            Box::pin(self.try_alone(terms, book)).await?;
+        }
+        Ok(())
+    }
+
+    /// Describes a failed write. For a broken rule, a dry run finds the record and the partners.
+    async fn explain(&self, mut failure: Failure, terms: &Update, book: &Book) -> Failure {
+        let (Failure::Verdict(problem) | Failure::Local(problem)) = &mut failure;
+        if problem.code == Code::Rejected && Box::pin(self.client.seems_revoked()).await {
+            let message = "the desk's key was revoked or replaced, so its operator must restart it \
+                           with a current one";
+            return Code::Unavailable.because(message).into();
+        }
+
+        if problem.code == Code::Rule
+            && let Err(detailed) = Box::pin(self.try_alone(terms, book)).await
+            && detailed.code == Code::Rule
+        {
+            *problem = detailed;
+        }
+        failure
+    }
+}
+
+fn is_private(key: &[u8], book: &Book) -> bool {
+    book.space_of(key).is_some_and(Space::has_private_fields)
+}
+
+/// Returns whether [`Desk::check_write`] fails for `terms` once they have taken effect. It does if
+/// they name the version of a private record, because writing it raises that version.
+fn dry_run_detects_repeat(terms: &Update, book: &Book) -> bool {
+    let outline = terms.outline();
+    let is_written = |key: &[u8]| {
+        let mut changes = outline.changes.iter();
+        changes.any(|(changed, value)| changed == key && value.is_some())
+    };
+
+    let mut conditions = terms.transaction.conditions.iter();
+    conditions.any(|(key, condition)| {
+        matches!(condition, Condition::Version(_)) && is_private(key, book) && is_written(key)
+    })
+}

@@ -1,0 +1,302 @@
+//! Completes and tries changes without signing them, and finds the partners whose signatures would
+//! help.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+use consortium_client::failed_key_of;
+use consortium_client::unstable::erasure_condition;
+use consortium_records::{Condition, FieldSet, Operation, PARTIES_MAX, Update, Who};
+use consortium_rulebook::{Kind, Space};
+
+use super::plan::{Plan, check_types, encode, proposal_of, write_of};
+use super::rejection;
+use crate::access::caller::Caller;
+use crate::api::Change;
+use crate::desk::Desk;
+use crate::json::Json;
+use crate::problem::{Code, Problem};
+use crate::spaces::{Book, text_of, whole_key};
+
+/// The lifetime of a proposal that is only tried.
+pub(crate) const TRIAL_SECONDS: u32 = 3600;
+
+impl Desk {
+    /// Returns the terms for `changes`, if the caller may make them.
+    pub(crate) async fn plan(
+        &self,
+        changes: &[Change],
+        caller: &Caller,
+        book: &Book,
+    ) -> Result<Plan, Problem> {
+        let mut plan = Plan::of(changes, caller, book)?;
+        for (key, condition) in &plan.terms.transaction.conditions {
+            let mut sets = plan.terms.sets.iter_mut();
+            if let Condition::Version(number) = condition
+                && let Some(set) = sets.find(|set| set.keys.len() == 1 && set.keys.contains(key))
+                && let Some(space) = book
+                    .space_of(key)
+                    .filter(|space| space.has_private_fields())
+            {
+                Box::pin(self.name_readers(set, key, *number, space, book)).await?;
+            }
+        }
+
+        for set in mem::take(&mut plan.terms.sets) {
+            Box::pin(self.add_set(&mut plan.terms, set, book)).await?;
+        }
+
+        // The counts come from the request, so no retry or draft can undo a later erasure.
+        for (key, count) in &plan.erasures {
+            let (count_key, _) = erasure_condition(&self.entries, key).await?;
+            let condition = (count_key, Condition::Version(*count));
+            plan.terms.transaction.conditions.push(condition);
+        }
+        Ok(plan)
+    }
+
+    /// Checks what the members cannot see in the records of `terms`.
+    pub(crate) async fn check_records(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+        Box::pin(self.check_places(terms, book)).await?;
+        Box::pin(self.check_secret_sets(terms, book)).await
+    }
+
+    /// Adds `set` to `terms`, as a put if it removes an undeclared field. The ledger's set would
+    /// store the null, and the client removes such a field only in a space with private fields.
+    async fn add_set(&self, terms: &mut Update, set: FieldSet, book: &Book) -> Result<(), Problem> {
+        let given = Json::parse(set.fields.as_bytes()).unwrap_or(Json::Null);
+        let first = set.keys.first().cloned().unwrap_or_default();
+        let space = book.space_of(&first).filter(|space| {
+            let has_removal = given.unknown_field(&space.fields, false).is_some();
+            has_removal && !space.fields.is_empty() && !space.has_private_fields()
+        });
+        let Some(space) = space else {
+            terms.sets.push(set);
+            return Ok(());
+        };
+
+        // The version also makes a repeated request sign the same bytes.
+        let mut conditions = terms.transaction.conditions.iter();
+        let number = match conditions.find(|(key, _)| *key == first) {
+            Some((_, Condition::Version(number))) if set.keys.len() == 1 => *number,
+            Some(_) | None => {
+                let message = "a set that removes a field needs one key with its version";
+                return Err(book.locate(Code::Invalid.because(message), &first));
+            }
+        };
+
+        let changed = || book.locate(rejection::changed_meanwhile(), &first);
+        let found = self.versions(&first, Some(number), 1).await?.pop();
+        let Some(entry) = found.filter(|entry| entry.version == Some(number)) else {
+            return Err(changed());
+        };
+        let merged = set.apply(entry.value()?.map(|old| &old[..])).ok();
+        let Some(Json::Object(mut fields)) = merged.and_then(|value| Json::parse(&value)) else {
+            return Err(changed());
+        };
+
+        fields.retain(|(name, value)| {
+            *value != Json::Null || space.fields.iter().any(|field| field.name == **name)
+        });
+        let value = Json::Object(fields).to_string();
+        check_types(space, &first, value.as_bytes())
+            .map_err(|problem| book.locate(problem, &first))?;
+        terms.transaction.changes.push((first, Some(value.into())));
+        Ok(())
+    }
+
+    /// Makes `set` expect the readers that version `number` of its record has. A client encrypts
+    /// only for readers that its caller has named, which this caller has done through the version.
+    async fn name_readers(
+        &self,
+        set: &mut FieldSet,
+        key: &[u8],
+        number: u64,
+        space: &Space,
+        book: &Book,
+    ) -> Result<(), Problem> {
+        let found = self.versions(key, Some(number), 1).await?.pop();
+        let Some(entry) = found.filter(|entry| entry.version == Some(number)) else {
+            return Err(book.locate(rejection::changed_meanwhile(), key));
+        };
+        let old = entry.value()?.and_then(|value| Json::parse(value));
+
+        let given = Json::parse(set.expected.as_bytes()).unwrap_or(Json::Null);
+        let mut expected = given.fields().to_vec();
+        let names = space.groups.iter().flat_map(|group| &group.reader_fields);
+        for name in BTreeSet::from_iter(names.filter(|name| given.get(name).is_none())) {
+            let value = old.as_ref().and_then(|old| old.get(name));
+            expected.push((name.as_str().into(), value.cloned().unwrap_or(Json::Null)));
+        }
+        set.expected = Json::Object(expected).to_string();
+        Ok(())
+    }
+
+    /// Fails if `terms` would be rejected now, even if the `parties` accepted them.
+    pub(crate) async fn try_terms(
+        &self,
+        terms: &Update,
+        parties: &BTreeSet<Who>,
+        book: &Book,
+    ) -> Result<(), Problem> {
+        let explain = |error| rejection::of_error(error, terms, book);
+        let mut public = terms.clone();
+        if !terms.sets.is_empty() {
+            let merged = self.entries.without_secret_sets(public, None);
+            public = Box::pin(merged).await.map_err(explain)?;
+        }
+
+        let operation = encode(&if parties.is_empty() {
+            write_of(public)
+        } else {
+            Operation::Propose(proposal_of(public, parties.clone(), TRIAL_SECONDS))
+        })?;
+        let tried = self
+            .entries
+            .dry_run(operation.clone())
+            .await
+            .map_err(explain)?;
+        if tried.result.code == 0 {
+            return Ok(());
+        }
+
+        let named = tried.failed.as_ref();
+        let named = named.and_then(|failed| failed.encoding.read(&failed.key));
+        let key = named.or_else(|| Some(failed_key_of(&operation, &tried)?.to_vec()));
+        let mut problem = rejection::of_outcome(&tried.result, terms, key.as_deref(), book);
+        if problem.code == Code::Rule
+            && let Some((key, name)) = self.leftover_field(terms, book)
+        {
+            problem.message = format!(
+                "{}. {} still has the field '{name}', which the rulebook no longer declares, so \
+                 set it to null",
+                problem.message,
+                text_of(key)
+            );
+        }
+        Err(problem)
+    }
+
+    /// Returns a record in which a set of `terms` would leave an undeclared field, and that field.
+    fn leftover_field<'t>(&self, terms: &'t Update, book: &Book) -> Option<(&'t [u8], String)> {
+        for set in &terms.sets {
+            let given = Json::parse(set.fields.as_bytes())?;
+            for key in &set.keys {
+                if let Some(space) = book.space_of(key)
+                    && let Some(row) = self.mirror.last_known_row(key)
+                    && let Some(old) = row.fields()
+                {
+                    for (name, _) in old.fields() {
+                        let is_declared = space.fields.iter().any(|field| field.name == **name);
+                        if !is_declared && given.get(name).is_none() {
+                            return Some((&key[..], name.to_string()));
+                        }
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    /// Like [`Desk::try_terms`] for our signature alone, but names the partners that would help.
+    pub(crate) async fn try_alone(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+        let mut problem = match self.try_terms(terms, &BTreeSet::new(), book).await {
+            Err(problem) if problem.code == Code::Rule => problem,
+            outcome => return outcome,
+        };
+
+        let mut partners = self.candidates(terms, book);
+        if partners.is_empty() {
+            return Err(problem);
+        }
+        match self.try_terms(terms, &partners, book).await {
+            Ok(()) => {}
+            // This rule is broken whoever signs, so it is the one to correct first.
+            Err(other) if other.code == Code::Rule || other.code.is_inconclusive() => {
+                return Err(other);
+            }
+            Err(other) if matches!(other.code, Code::Invalid | Code::TooLarge) => {
+                return Err(Code::Rejected.because(format!(
+                    "the changes break the rule '{}' without a partner, and cannot be proposed \
+                     together: {}",
+                    problem.message, other.message
+                )));
+            }
+            Err(_) => return Err(problem),
+        }
+
+        for candidate in partners.clone() {
+            partners.remove(&candidate);
+            if partners.is_empty() || self.try_terms(terms, &partners, book).await.is_err() {
+                partners.insert(candidate);
+            }
+        }
+        problem.place.partners = partners.iter().map(Who::to_string).collect();
+        Err(problem)
+    }
+
+    /// Checks the types of the records whose fields `terms` set, where the members cannot.
+    async fn check_secret_sets(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+        for set in &terms.sets {
+            for key in &set.keys {
+                let Some(space) = book.space_of(key).filter(|space| !space.is_enforced()) else {
+                    continue;
+                };
+
+                // The write itself reports a record that is missing or has other values.
+                let entry = Box::pin(self.entries.read(key)).await?;
+                if let Ok(new) = set.apply(entry.value()?.map(|old| &old[..])) {
+                    check_types(space, key, &new).map_err(|problem| book.locate(problem, key))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the other companies, as many as an agreement can have. Those that the changes, their
+    /// records or their rules mention come first.
+    fn candidates(&self, terms: &Update, book: &Book) -> BTreeSet<Who> {
+        let mut texts = Vec::new();
+        let mut spaces = BTreeSet::new();
+        let mut keys = BTreeSet::new();
+        for (key, value) in terms.outline().changes {
+            let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
+            texts.push(fields.to_string());
+            spaces.insert(book.name_for(&key));
+
+            // The parties of a new record can be computed from one that it refers to.
+            for field in book
+                .space_of(&key)
+                .into_iter()
+                .flat_map(|space| &space.fields)
+            {
+                if let Kind::Reference { space } = &field.kind
+                    && let Some(named) = fields.get(&field.name).and_then(Json::text)
+                {
+                    keys.extend(book.named(space).map(|space| whole_key(space, named)));
+                }
+            }
+            keys.insert(key);
+        }
+
+        for row in keys
+            .iter()
+            .filter_map(|key| self.mirror.last_known_row(key))
+        {
+            texts.extend(row.fields().map(Json::to_string));
+        }
+        for space in spaces.into_iter().filter_map(|name| book.named(name)) {
+            texts.extend(space.written_rules.iter().map(|(_, text)| text.clone()));
+        }
+
+        let mut others = Vec::from_iter(book.members().filter(|name| **name != self.company));
+        others.sort_by_cached_key(|name| {
+            let quoted = format!("\"{name}\"");
+            !texts.iter().any(|text| text.contains(&quoted))
+        });
+        let chosen = others.into_iter().take(PARTIES_MAX);
+        chosen
+            .map(|name| Who::Member(name.as_str().into()))
+            .collect()
+    }
+}

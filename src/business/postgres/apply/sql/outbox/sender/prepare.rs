@@ -1,0 +1,247 @@
+//! Decides whether a request is signed, held back or refused, and which bytes are signed for it.
+
+use bytes::Bytes;
+use consortium_client::committee::Height;
+use consortium_client::confidential::ConfidentialError;
+use consortium_client::entries::{self, Content, Unreadable};
+use consortium_records::unstable::is_total_key;
+use tokio_postgres::types::Type;
+
+use super::Sender;
+use crate::Halt;
+use crate::apply::sql::outbox::holds;
+use crate::apply::sql::outbox::request::{
+    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload, refused,
+    transaction_of,
+};
+use crate::apply::sql::{json, problem_of_read};
+
+/// What to do with a request now.
+pub(super) enum Prepared {
+    Send(Bytes),
+    /// The operation may have to be planned again, so no later request may share its group.
+    SendLast(Bytes),
+    /// The operation depends on earlier requests, which are not settled yet.
+    AfterEarlier,
+    Held,
+}
+
+impl Sender<'_> {
+    /// Decides what to sign for a request. `is_waiting` says that earlier ones are not settled.
+    pub(super) async fn prepare(
+        &mut self,
+        request: &Request,
+        is_waiting: bool,
+    ) -> Result<Prepared, Halt> {
+        match request.status {
+            Status::Cancelled => return Ok(Prepared::Send(empty_operation())),
+            Status::Unknown => return Ok(self.hold(request)),
+            Status::Ready | Status::Waiting => {}
+        }
+        if let Some(reason) = self.reason_to_hold(request) {
+            self.note(request, Some(("waiting", &reason))).await?;
+            return Ok(self.hold(request));
+        }
+
+        let mut refusal = self.suspects.get(&request.name()).cloned().flatten();
+        loop {
+            if let Some(UnsentReason { code, message }) = &refusal {
+                self.note(request, Some((code, message))).await?;
+                return Ok(Prepared::Send(empty_operation()));
+            }
+
+            match self.try_to_prepare(request, is_waiting).await {
+                Ok(Prepared::AfterEarlier) => return Ok(Prepared::AfterEarlier),
+                Ok(prepared) => {
+                    if request.status == Status::Waiting {
+                        self.note(request, None).await?;
+                    }
+                    return Ok(prepared);
+                }
+                Err(Unsent::Failed(halt)) => return Err(halt),
+                Err(Unsent::Blocked(error)) => return self.on_blocked(request, &error).await,
+                Err(Unsent::Refused(why)) if self.is_fresh => refusal = Some(why),
+                // The reason may be that a member lags, or shows an old state on purpose.
+                Err(Unsent::Refused(_)) => self.refresh().await?,
+            }
+        }
+    }
+
+    fn reason_to_hold(&self, request: &Request) -> Option<String> {
+        if self.holds.is_empty() {
+            return None;
+        }
+
+        // A blocked space still allows erasures.
+        let keys = request.keys();
+        let of_keys = self.holds.reason_of_keys(&keys);
+        if request.is_forget() {
+            return of_keys;
+        }
+        self.holds.reason_of_spaces(&keys).or(of_keys)
+    }
+
+    async fn on_blocked(
+        &mut self,
+        request: &Request,
+        error: &ConfidentialError,
+    ) -> Result<Prepared, Halt> {
+        let reason = holds::explain(error, &self.plan.sql);
+        // The proposer has chosen what an acceptance refers to, and must not stop other writes.
+        if !request.is_acceptance() {
+            self.holds.add_space(error, &reason);
+        }
+
+        self.note(request, Some(("waiting", &reason))).await?;
+        Ok(self.hold(request))
+    }
+
+    fn hold(&mut self, request: &Request) -> Prepared {
+        let has_waited = request.status != Status::Ready;
+        self.holds
+            .add(request.name(), &request.id, request.keys(), has_waited);
+        Prepared::Held
+    }
+
+    /// Sets or clears the code and the message of a pending request.
+    async fn note(&self, request: &Request, note: Option<(&str, &str)>) -> Result<(), Halt> {
+        let (code, message) = note.unzip();
+        if request.status == Status::Waiting && message == request.message.as_deref() {
+            return Ok(());
+        }
+
+        let update = "UPDATE consortium.requests SET code = $2, message = $3
+            WHERE sequence = $1 AND state || '' = 'pending' AND executed IS NULL
+                AND code IS DISTINCT FROM 'cancelled'";
+        let values = [
+            (&request.sequence as _, Type::INT8),
+            (&code as _, Type::TEXT),
+            (&message as _, Type::TEXT),
+        ];
+        self.client.execute_typed(update, &values).await?;
+        Ok(())
+    }
+
+    /// Returns the bytes to sign, unless they depend on requests that are not settled.
+    async fn try_to_prepare(
+        &self,
+        request: &Request,
+        is_waiting: bool,
+    ) -> Result<Prepared, Unsent> {
+        // An erasure must not overtake the upload of a value.
+        let expected = request.expected_json();
+        let reads_records = request.sets_confidential_fields();
+        if is_waiting
+            && (expected.is_some() || reads_records || request.is_forget())
+            && self.follows_write(request).await.map_err(Unsent::Failed)?
+        {
+            return Ok(Prepared::AfterEarlier);
+        }
+
+        if request.is_forget()
+            && let Some(erasure) = self.forget_parts(request).await?
+        {
+            let prepared = self.keyring.prepare(erasure, &request.seed).await?;
+            return Ok(Prepared::Send(prepared));
+        }
+
+        let mut has_guards = false;
+        let plain = match expected {
+            Some(expected) => {
+                let old = self.stored_text_of(request, expected).await?;
+                Bytes::from(request.cas(Some(old.as_bytes()))?)
+            }
+            None if request.is_acceptance() => {
+                let ledger = &self.plan.ledger;
+                let checked = request.acceptance(ledger, self.keyring, &self.entries, self.floor);
+                let (operation, is_guarded) = Box::pin(checked).await?;
+                has_guards = is_guarded;
+                operation
+            }
+            None => request.operation(self.keyring, self.floor).await?,
+        };
+
+        let write = request.queued(plain, self.keyring, &self.entries);
+        let depends = write.dependencies().await?;
+        if depends.reads_records || depends.derives_fields {
+            if is_waiting
+                && (depends.derives_fields
+                    || self.follows_write(request).await.map_err(Unsent::Failed)?)
+            {
+                return Ok(Prepared::AfterEarlier);
+            }
+            self.entries.include(Height(self.floor));
+        }
+
+        let prepared = write.prepare().await.map_err(Unsent::from);
+        let may_change = match &prepared {
+            // The client itself compares a value that the members cannot see.
+            Ok(prepared) => depends.compares_values && *prepared != write.operation,
+            // A private rule can read another record, which an earlier request may write.
+            Err(Unsent::Refused(_)) => depends.compares_values || depends.reads_records,
+            Err(Unsent::Blocked(_) | Unsent::Failed(_)) => depends.compares_values,
+        };
+        if is_waiting && may_change {
+            return Ok(Prepared::AfterEarlier);
+        }
+        let prepared = prepared?;
+
+        // An upload after a crash could not compute the same values again.
+        if reads_records && needs_upload(&prepared) {
+            return Err(invalid(
+                "a request cannot both set confidential fields and write a forgettable value, so \
+                 use ledger.cas or a put with the whole value",
+            ));
+        }
+
+        let conditions = transaction_of(&prepared).conditions;
+        let may_lose_race = has_guards || conditions.iter().any(|(key, _)| is_total_key(key));
+        Ok(match (may_lose_race, is_waiting) {
+            (false, _) => Prepared::Send(prepared),
+            (true, false) => Prepared::SendLast(prepared),
+            (true, true) => Prepared::AfterEarlier,
+        })
+    }
+
+    /// Returns whether an earlier request that may write a key of `request` is on its way.
+    async fn follows_write(&self, request: &Request) -> Result<bool, Halt> {
+        let ask = "SELECT FROM consortium.requests WHERE state = 'pending' AND settled_at IS NULL
+            AND id IS NOT NULL AND number < $1 AND (key = $2) IS NOT FALSE
+            AND code IS DISTINCT FROM 'waiting' LIMIT 1";
+        let key = request.key();
+        let values = [(&request.number as _, Type::INT8), (&key as _, Type::TEXT)];
+        Ok(self.client.execute_typed(ask, &values).await? > 0)
+    }
+
+    /// Returns the text that the key of `request` has now if that is the same JSON value as
+    /// `expected`, and otherwise `expected`. The ledger compares only bytes.
+    async fn stored_text_of(&self, request: &Request, expected: String) -> Result<String, Unsent> {
+        self.entries.include(Height(self.floor));
+        let key = request.key().unwrap_or_default();
+        let content = match Box::pin(self.entries.read(key)).await {
+            Ok(entry) => entry.content,
+            Err(entries::Error::Read(error)) => {
+                problem_of_read(error).map_err(Unsent::Failed)?;
+                return Ok(expected);
+            }
+            Err(entries::Error::Confidential(error)) => return Err(error.into()),
+            Err(error) => return Err(Unsent::Failed(error.into())),
+        };
+        if content == Content::Unreadable(Unreadable::Breach) {
+            let why = "the record is in breach, so it has no value. Correct it with ledger.put";
+            return Err(refused("invalid_record", why));
+        }
+        let Content::Value(stored) = content else {
+            return Ok(expected);
+        };
+        let Ok(stored) = json::check(&stored) else {
+            return Ok(expected);
+        };
+
+        let ask = "SELECT WHERE $1::jsonb = $2::jsonb";
+        let values = [(&stored as _, Type::TEXT), (&expected as _, Type::TEXT)];
+        let equal = self.client.execute_typed(ask, &values).await;
+        let is_equal = equal.map_err(|error| Unsent::Failed(error.into()))? > 0;
+        Ok(if is_equal { stored.into() } else { expected })
+    }
+}

@@ -1,0 +1,3 @@
+//! The business ledger's tasks with several steps.
+
+pub use consortium_procedures::*;

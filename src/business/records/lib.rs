@@ -1,0 +1,3 @@
+//! The application of the business ledger.
+
+pub use consortium_application::records::*;

@@ -1,0 +1,325 @@
+//! Runs the test cases of a space. Each step of a case sees the records of the accepted ones.
+
+use std::collections::BTreeMap;
+
+use consortium_records::unstable::{Measure, ZERO_TOTAL, is_total_key};
+use consortium_records::{Mode, Who, raw_fields};
+use consortium_rules::{Case, Example, Rule, names_signer};
+
+use super::{Finding, Report};
+use crate::book::Rulebook;
+use crate::derive::rules::formula_message;
+use crate::derive::{Fields, Incomplete, is_same};
+use crate::private::{Group, PrivateWrite, View};
+use crate::read::{Step, TestCase, Values};
+use crate::space::Space;
+
+pub(super) fn run(book: &Rulebook, space: &Space, report: &mut Report) {
+    for test in &space.cases {
+        match run_steps(book, test) {
+            Ok(()) => report.passed += 1,
+            Err(reason) => {
+                let message = format!("case \"{}\": {reason}", test.name);
+                let failure = Finding::new(space, test.line, &message);
+                report.failures.push(failure);
+            }
+        }
+    }
+
+    // A rule about a total rejects the writes of other spaces.
+    let cases = book.spaces.iter().flat_map(|space| &space.cases);
+    let steps = cases.flat_map(|test| &test.steps);
+    let concerns = |step: &&Step| {
+        step.space == space.name || space.totals.iter().any(|total| total.source == step.space)
+    };
+    let rejections = Vec::from_iter(steps.filter(concerns).flat_map(|step| &step.case.rejected));
+
+    for ((message, _), line) in space.written_rules.iter().zip(&space.rule_lines) {
+        if !rejections.contains(&message) {
+            let message = format!("no case is rejected by the rule \"{message}\"");
+            report.uncovered.push(Finding::new(space, *line, &message));
+        }
+    }
+}
+
+/// The imagined ledger of one case.
+struct Ledger<'a> {
+    book: &'a Rulebook,
+    records: Values,
+    /// When each record was written.
+    times: BTreeMap<String, i64>,
+}
+
+fn run_steps(book: &Rulebook, test: &TestCase) -> Result<(), String> {
+    let mut records = book.case_state.clone();
+    records.extend(test.state.clone());
+    let times = records.keys().map(|key| (key.clone(), test.now)).collect();
+    let mut ledger = Ledger {
+        book,
+        records,
+        times,
+    };
+
+    for (step, number) in test.steps.iter().zip(1..) {
+        match ledger.take(step) {
+            Err(reason) if test.has_steps => return Err(format!("step {number}: {reason}")),
+            outcome => outcome?,
+        }
+        ledger.check_expected(step)?;
+    }
+    Ok(())
+}
+
+impl Ledger<'_> {
+    /// Tries the write of `step`, and keeps it if it is accepted.
+    fn take(&mut self, step: &Step) -> Result<(), String> {
+        let space = self.book.space(&step.space);
+        let mut case = step.case.clone();
+        let example = &mut case.example;
+        if step.uses_state {
+            example.old = self.records.get(&example.key).cloned();
+        } else {
+            store(&mut self.records, &example.key, &example.old);
+        }
+        if let Some(set) = &step.set {
+            example.new = Some(apply(space, example.old.as_deref(), set)?);
+        }
+
+        let before = totals_of(self.book, &self.records);
+        example.state = self.records.clone();
+        example.state.extend(before);
+        example.written = self.times.clone();
+        if let Err(problem) = complete(space, example) {
+            return match &case.rejected {
+                Some(expected) if *expected == problem => Ok(()),
+                Some(expected) => Err(format!("expected rule \"{expected}\", but {problem}")),
+                None => Err(format!("expected the write to be accepted, but {problem}")),
+            };
+        }
+
+        let mut after = self.records.clone();
+        let mut changes = example.changes.clone();
+        changes.insert(example.key.clone(), example.new.clone());
+        for (key, value) in &changes {
+            store(&mut after, key, value);
+        }
+        for (key, total) in totals_of(self.book, &after) {
+            example.state.entry(key.clone()).or_insert_with(zero);
+            example.changes.insert(key, Some(total));
+        }
+        for key in example
+            .state
+            .keys()
+            .filter(|key| is_total_key(key.as_bytes()))
+        {
+            example
+                .changes
+                .entry(key.clone())
+                .or_insert_with(|| Some(zero()));
+        }
+
+        outcome(&mut case, space)?;
+        if case.rejected.is_none() && case.example.forgetting.is_none() {
+            self.records = after;
+            let written = changes.into_keys().map(|key| (key, case.example.now));
+            self.times.extend(written);
+        }
+        Ok(())
+    }
+
+    /// Compares the fields and totals that `step` expects with those after it.
+    fn check_expected(&self, step: &Step) -> Result<(), String> {
+        let totals = totals_of(self.book, &self.records);
+        for (key, expected) in &step.expected {
+            let (Some(space), Some(record)) =
+                (self.book.space_of(key.as_bytes()), self.records.get(key))
+            else {
+                return Err(format!("expected the record {key}, but there is none"));
+            };
+
+            let fields = Fields::parse(record.as_bytes());
+            for (name, wanted) in raw_fields(expected.as_bytes()).unwrap_or_default() {
+                let total = space.total(&name).and_then(|declared| {
+                    totals.get(&(declared.total.key_prefix() + &key[space.prefix.len()..]))
+                });
+                let total = total.map(|total| Fields::parse(total.as_bytes()));
+                let found = match &total {
+                    Some(total) => total.get("total"),
+                    None => fields.get(&name),
+                };
+
+                if !is_same(found, Some(&wanted)) {
+                    let found = found.unwrap_or("absent");
+                    return Err(format!(
+                        "expected {name} of {key} to be {wanted}, but it is {found}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn store(records: &mut Values, key: &str, value: &Option<String>) {
+    match value {
+        Some(value) => records.insert(key.into(), value.clone()),
+        None => records.remove(key),
+    };
+}
+
+fn zero() -> String {
+    String::from_utf8_lossy(ZERO_TOTAL).into()
+}
+
+/// Returns `old` with the fields of `set`, and without the computed ones that `set` does not state.
+fn apply(space: &Space, old: Option<&str>, set: &str) -> Result<String, String> {
+    let old = old.ok_or("set needs the key of a record that exists")?;
+    let mut fields = Fields::parse(old.as_bytes());
+    for field in space.fields.iter().filter(|field| field.is_computed()) {
+        fields.remove(&field.name);
+    }
+    for (name, value) in raw_fields(set.as_bytes()).unwrap_or_default() {
+        fields.set(&name, &value);
+    }
+    Ok(String::from_utf8_lossy(&fields.to_json()).into())
+}
+
+/// Returns the entries of all totals over `records`, including a zero for each record's own.
+fn totals_of(book: &Rulebook, records: &Values) -> Values {
+    let mut entries = Values::new();
+    for space in &book.spaces {
+        let declared = space.totals.iter().map(|declared| &declared.total);
+        for total in declared.chain(&space.kept_totals) {
+            let mut groups = BTreeMap::new();
+            for (key, record) in records {
+                if let Some(name) = key.as_bytes().strip_prefix(&space.prefix[..]) {
+                    groups.entry(name.to_vec()).or_insert(0);
+                }
+                if let Some((group, units)) = total.contribution(key.as_bytes(), record.as_bytes())
+                {
+                    let sum = groups.entry(group.into()).or_insert(0);
+                    *sum = match total.measure {
+                        Measure::Highest => units.max(*sum),
+                        Measure::Sum { .. } | Measure::Count { .. } | Measure::Writes { .. } => {
+                            units + *sum
+                        }
+                    };
+                }
+            }
+
+            let prefix = total.key_prefix();
+            for (group, units) in groups {
+                let key = format!("{prefix}{}", String::from_utf8_lossy(&group));
+                entries.insert(key, String::from_utf8_lossy(&total.to_value(units)).into());
+            }
+        }
+    }
+    entries
+}
+
+/// Fills in the derived fields and the key of the write, as a client would. Otherwise returns the
+/// message of the rule that it would break, or another reason.
+fn complete(space: &Space, example: &mut Example) -> Result<(), String> {
+    if !space.has_derived_fields() || example.new.is_none() {
+        return Ok(());
+    }
+
+    let view = |value: Option<&String>| match value {
+        Some(json) => View::Value {
+            json: json.clone().into(),
+            hidden: [].into(),
+        },
+        None => View::Absent,
+    };
+    let mut write = PrivateWrite {
+        key: example.key.clone().into(),
+        old: view(example.old.as_ref()),
+        new: view(example.new.as_ref()),
+        now: example.now,
+        ..PrivateWrite::default()
+    };
+
+    loop {
+        let key = match space.complete(&write) {
+            Ok(completed) => {
+                example.key = String::from_utf8_lossy(&completed.key).into();
+                example.new = Some(String::from_utf8_lossy(&completed.json).into());
+                return Ok(());
+            }
+            Err(Incomplete::Needs(key)) => key,
+            Err(Incomplete::Invalid(mismatch)) => return Err(mismatch.message),
+            Err(Incomplete::Wrong { field, .. }) => {
+                let message = space.field(&field).and_then(formula_message);
+                return Err(message.unwrap_or(field));
+            }
+        };
+
+        let name = String::from_utf8_lossy(&key).into_owned();
+        let total = is_total_key(&key).then(zero);
+        let before = example.state.get(&name).or(total.as_ref());
+        let after = example.changes.get(&name).map_or(before, Option::as_ref);
+        if let Some(time) = example.written.get(&name) {
+            write.written.insert(key.clone(), *time);
+        }
+        write.others.insert(key, (view(before), view(after)));
+    }
+}
+
+fn outcome(case: &mut Case, space: &Space) -> Result<(), String> {
+    let Some(expected) = &case.rejected else {
+        case.run(&space.whole_rules)?;
+        return match refusal(&case.example, space) {
+            Some(why) => Err(format!("expected the write to be accepted, but {why}")),
+            None => Ok(()),
+        };
+    };
+
+    // An author need not know whether a generated rule is false or fails for a wrong value.
+    let is_expected = |rule: &Rule| rule.message() == expected;
+    let generated = &space.whole_rules.rules()[..space.generated_count()];
+    let result = case.run(&space.whole_rules);
+    if result.is_err() && generated.iter().any(is_expected) {
+        case.is_error = !case.is_error;
+        return case.run(&space.whole_rules).or(result);
+    }
+    result
+}
+
+/// Returns why the ledger would refuse the write before it comes to the rules. A case that names no
+/// signers leaves open who writes.
+fn refusal(write: &Example, space: &Space) -> Option<&'static str> {
+    if write.forgetting.is_some() {
+        return None;
+    }
+
+    let has_signed = |writer: &Who| {
+        let name = writer.to_string();
+        *writer == Who::Everybody || write.signers.iter().any(|who| names_signer(&name, who))
+    };
+    if !write.signers.is_empty() && !space.settings.writers.iter().any(has_signed) {
+        return Some("none of its signers is a writer of the space");
+    }
+
+    if !write.signers.is_empty()
+        && let (None, Some(new)) = (&write.old, &write.new)
+        && !space
+            .groups
+            .iter()
+            .all(|group| group.may_begin(new, &write.signers))
+    {
+        return Some("only a reader of a private field can give it its first value");
+    }
+
+    let old = write.old.as_deref()?;
+    let lacks_reader = |group: &Group| !group.may_change(old, write.new.as_deref(), &write.signers);
+    if !write.signers.is_empty() && space.groups.iter().any(lacks_reader) {
+        return Some("only a reader of a private field can change it or its readers");
+    }
+
+    let grows = write.new.as_ref().is_some_and(|new| new.starts_with(old));
+    match space.settings.mode {
+        Mode::Once => Some("an entry of this space can be written only once"),
+        Mode::Grow if !grows => Some("the space is append-only"),
+        Mode::Grow | Mode::Change => None,
+    }
+}

@@ -1,0 +1,82 @@
+//! The companion spaces in which the members store the pieces of documents.
+//!
+//! A space with a field of the type `document` declares a second space, `OWNER/_documents/NAME/`.
+//! It is not one of [`Rulebook::spaces`], because it has no records.
+
+use consortium_records::{Mode, Rules, SpaceTerms};
+
+use crate::book::{Rulebook, SPACES_MAX};
+use crate::field::{Field, Kind};
+use crate::kind::has_kind;
+use crate::space::Space;
+
+impl Space {
+    /// Returns the prefix of the space that holds the pieces of this space's documents. There is
+    /// none if it has no field of the type `document`, or if its owner is a bare key.
+    pub fn documents_prefix(&self) -> Option<String> {
+        if !self.fields.iter().any(has_document) {
+            return None;
+        }
+
+        // No other company can take a prefix that begins with the owner's name.
+        let first_owner = self.owner.member()?.split(',').next()?;
+        Some(format!("{first_owner}/_documents/{}/", self.name))
+    }
+
+    /// Returns the terms of the space at [`Space::documents_prefix`].
+    pub fn documents_terms(&self) -> Option<SpaceTerms> {
+        let settings = Rules {
+            writers: self.settings.actual_writers().cloned().collect(),
+            mode: Mode::Once,
+            is_forgettable: true,
+            ..Rules::default()
+        };
+        let prefix = self.documents_prefix()?.into();
+        Some(SpaceTerms::new(prefix, self.owner.clone(), settings))
+    }
+}
+
+impl Rulebook {
+    /// Returns the space whose documents have their pieces at `key`.
+    pub fn space_with_documents_at(&self, key: &[u8]) -> Option<&Space> {
+        self.spaces.iter().find(|space| {
+            let prefix = space.documents_prefix();
+            prefix.is_some_and(|prefix| key.starts_with(prefix.as_bytes()))
+        })
+    }
+}
+
+fn has_document(field: &Field) -> bool {
+    has_kind(field, &|kind| *kind == Kind::Document)
+}
+
+/// Returns the index of the first space whose companion cannot exist, and the reason.
+pub(crate) fn find_obstacle(spaces: &[Space]) -> Option<(usize, String)> {
+    let mut count = spaces.len();
+    for (index, space) in spaces.iter().enumerate() {
+        let Some(prefix) = space.documents_prefix() else {
+            continue;
+        };
+
+        count += 1;
+        if count > SPACES_MAX {
+            let reason =
+                "a rulebook can have at most 64 spaces, and one with documents counts twice";
+            return Some((index, reason.into()));
+        }
+
+        let overlaps = |other: &&Space| {
+            other.prefix.starts_with(prefix.as_bytes())
+                || prefix.as_bytes().starts_with(&other.prefix)
+        };
+        if let Some(other) = spaces.iter().find(overlaps) {
+            let reason = format!(
+                "the documents of this space are stored under '{prefix}', which overlaps the space \
+                 {}: give that one another prefix",
+                other.name
+            );
+            return Some((index, reason));
+        }
+    }
+    None
+}
