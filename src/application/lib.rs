@@ -16,6 +16,7 @@
 //! - An operation that fails changes nothing. It stays in its block with a non-zero result code.
 //! - No operation causes a panic, whatever its bytes are.
 
+pub mod forgettable;
 pub mod kv;
 pub mod map;
 mod read;
@@ -48,7 +49,7 @@ pub use self::records::Image;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 pub use self::registry::{code_name, offers};
 pub use self::saving::UnstoredPages;
-pub use self::services::{KeyAccess, Reach, Service};
+pub use self::services::{KeyAccess, Reach, Service, Unprovided};
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
 pub use self::tree::Piece;

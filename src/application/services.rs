@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use consortium_blocks::WriteLimit;
 
+use crate::Application;
+
 /// Something that a member provides only if the application [offers](crate::Application::offers)
 /// it. All but the first need the state and the [`Reader`](crate::Reader) of `records`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +20,47 @@ pub enum Service {
     ForgettableValues,
     /// Values under `_private/` are encrypted, so a member never signs one for a caller.
     ConfidentialSpaces,
+}
+
+impl Service {
+    /// Returns the only one of the `registered` implementations of this service, or `None` if
+    /// `application` does not offer the service.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the application offers the service, but there is no implementation or several.
+    pub fn provider<T>(
+        self,
+        application: &dyn Application,
+        registered: impl IntoIterator<Item = T>,
+    ) -> Result<Option<T>, Unprovided> {
+        if !application.offers(self) {
+            return Ok(None);
+        }
+
+        let mut registered = Vec::from_iter(registered);
+        match registered.len() {
+            1 => Ok(registered.pop()),
+            count => Err(Unprovided {
+                service: self,
+                count,
+            }),
+        }
+    }
+}
+
+/// The error for a service that an application offers, but that the program cannot provide.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the application offers the service {service:?}, but this program has {count} implementations \
+     of it instead of one. Build it with the feature `business` of the crate `consortium`"
+)]
+#[non_exhaustive]
+pub struct Unprovided {
+    /// The service.
+    pub service: Service,
+    /// The number of implementations that are registered.
+    pub count: usize,
 }
 
 /// The keys that one operation uses. A key prefix stands for all keys that start with it.

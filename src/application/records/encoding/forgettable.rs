@@ -8,7 +8,9 @@
 //! and members would have to keep the value for that key after its owner had asked to erase it.
 
 use bytes::Bytes;
-use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_crypto::Digest;
+
+use crate::forgettable::salted_digest;
 
 /// The prefix of the text that the ledger stores instead of an erasable value. The salted digest
 /// follows as 64 lower-case hex digits.
@@ -19,12 +21,7 @@ pub(crate) const STAND_IN_BYTES: usize = MARK.len() + 64;
 /// Returns the salted digest (stand-in) that the ledger stores under `key` instead of `value`.
 /// `salt` must be random and secret.
 pub fn stand_in(key: &[u8], salt: &[u8; 32], value: &[u8]) -> Bytes {
-    let mut hasher = Hasher::new(Domain::Map);
-    hasher
-        .update(&[8])
-        .update(&(key.len() as u32).to_le_bytes());
-    let digest = hasher.update(key).update(salt).update(value).finish();
-    format!("{MARK}{digest}").into()
+    format!("{MARK}{}", salted_digest(key, salt, value)).into()
 }
 
 /// Returns the salted digest in `value`, if it has the form of a [`stand_in`].

@@ -7,6 +7,7 @@ use consortium_crypto::Digest;
 
 use super::wanted::{PAGE_ROWS, StandIns, forgettable_space, read_rows};
 use crate::Reader;
+use crate::forgettable::ProposedValue;
 use crate::records::encoding::erasable::{ENVELOPE_SALT, proposed_prefix};
 use crate::records::encoding::rows::{self, CONFIDENTIAL, PROPOSED};
 
@@ -34,18 +35,6 @@ pub fn is_proposed(reader: &dyn Reader, key: &[u8], digest: &Digest) -> bool {
     !read_rows(reader, &prefix, prefix.len(), 1).is_empty()
         && forgettable_space(reader, key).is_some()
         && !StandIns::of(reader, key).is_some_and(has_had)
-}
-
-/// A value that an open agreement would write.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ProposedValue {
-    /// The stored key.
-    pub key: Bytes,
-    /// The value's salted digest.
-    pub digest: Digest,
-    /// The position after this value.
-    pub next: Vec<u8>,
 }
 
 /// Returns one page of the proposed values from the position `from`, which is empty at first.

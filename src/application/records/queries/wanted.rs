@@ -14,6 +14,8 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::closed::Source;
+use super::{catalog, envelopes};
+use crate::forgettable::{self, Forgettable, ProposedValue, Versions};
 use crate::read::cursor_over;
 use crate::records::encoding::closing::{Closing, Erasure, Phase, marker};
 use crate::records::encoding::forgettable::digest_in;
@@ -369,5 +371,80 @@ impl<'a> StandIns<'a> {
         let newest = includes_newest.then(|| self.head.version.clone());
         let versions = newest.into_iter().chain(earlier);
         versions.filter_map(|version| Some((version.number, digest_in(&version.value?)?)))
+    }
+}
+
+/// The forgettable spaces of `records`, as a member sees them.
+struct ForgettableSpaces;
+
+inventory::submit!(forgettable::Registration(&ForgettableSpaces));
+
+impl Forgettable for ForgettableSpaces {
+    fn prefixes(&self, state: &dyn Reader) -> Box<dyn forgettable::Prefixes> {
+        Box::new(Prefixes::of(state))
+    }
+
+    fn stand_ins<'a>(
+        &self,
+        state: &'a dyn Reader,
+        key: &'a [u8],
+    ) -> Option<Box<dyn forgettable::StandIns + 'a>> {
+        Some(Box::new(StandIns::of(state, key)?))
+    }
+
+    fn is_unsealed(&self, state: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8]) -> bool {
+        envelopes::is_unsealed(state, key, salt, value)
+    }
+
+    fn is_released(&self, state: &dyn Reader, key: &[u8]) -> bool {
+        is_released(state, key)
+    }
+
+    fn has_released(&self, state: &dyn Reader) -> bool {
+        has_released(state)
+    }
+
+    fn admits_proposals(&self, state: &dyn Reader) -> bool {
+        catalog::confidential_spaces(state).next().is_some()
+    }
+
+    fn is_proposed(&self, state: &dyn Reader, key: &[u8], digest: &Digest) -> bool {
+        envelopes::is_proposed(state, key, digest)
+    }
+
+    fn proposed(&self, state: &dyn Reader, from: &[u8]) -> Vec<ProposedValue> {
+        envelopes::proposed(state, from)
+    }
+}
+
+impl forgettable::Prefixes for Prefixes {
+    fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
+        self.touched(changes)
+    }
+
+    fn keys(&self, state: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
+        self.keys(state, from)
+    }
+}
+
+impl forgettable::StandIns for StandIns<'_> {
+    fn floor(&self) -> u64 {
+        self.floor()
+    }
+
+    fn newest(&self) -> u64 {
+        self.newest()
+    }
+
+    fn forgotten(&self) -> u64 {
+        self.forgotten()
+    }
+
+    fn admits(&self, number: u64, value_bytes: u64) -> bool {
+        self.admits(number, value_bytes)
+    }
+
+    fn digests(&self, numbers: RangeInclusive<u64>) -> Versions<'_> {
+        Box::new(self.digests(numbers))
     }
 }
