@@ -6,7 +6,6 @@
 use std::path::PathBuf;
 
 use consortium_util::without_secrets;
-use object_store::path::Path as Key;
 use url::Url;
 
 /// The supported URL schemes.
@@ -16,8 +15,8 @@ const SCHEMES: [&str; 8] = ["file", "s3", "s3a", "gs", "az", "azure", "abfs", "a
 pub(super) enum Location {
     /// A local directory.
     Folder(PathBuf),
-    /// A cloud store, given by the URL scheme and the prefix of all object names.
-    Cloud(String, Key),
+    /// A bucket of a cloud store.
+    Cloud,
 }
 
 /// Parses an address. The error is a message for the user.
@@ -54,8 +53,20 @@ pub(super) fn parse_address(address: &str) -> Result<Location, String> {
     if bucket.is_empty() {
         return Err(format!("the bucket is missing: {scheme}://BUCKET/PREFIX"));
     }
-    let prefix = Key::parse(prefix).map_err(|error| error.to_string())?;
-    Ok(Location::Cloud(scheme, prefix))
+    check_name(prefix)?;
+    Ok(Location::Cloud)
+}
+
+/// Checks that the name of an object, or a prefix of names, stays inside the archive and means the
+/// same in every store. The error is a message for the user.
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    let segments = name.strip_prefix('/').unwrap_or(name).split_terminator('/');
+    for segment in segments {
+        if matches!(segment, "" | "." | "..") || segment.contains(|c: char| c.is_ascii_control()) {
+            return Err(format!("{segment:?} cannot be a part of an object's name"));
+        }
+    }
+    Ok(())
 }
 
 /// Converts the part after `file:` to a path, or returns `None` if it names another host.

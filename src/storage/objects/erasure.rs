@@ -8,9 +8,8 @@ use std::fs::File;
 use std::io;
 
 use consortium_crypto::{Digest, Domain};
-use object_store::{Error, GetOptions};
 
-use super::refusal::{DELETION, LOCKED, PLAIN, RIGHTS};
+use super::advice::{DELETION, LOCKED, PLAIN, RIGHTS};
 use super::{Objects, ObjectsError};
 
 /// The operation that the error of a failed erasure names.
@@ -47,7 +46,6 @@ impl Objects {
 
         // Delete the file's name first, and then overwrite its contents through a handle that was
         // opened earlier. In the opposite order, a reader could find an object full of zeros.
-        self.key(name)?;
         let path = folder.join(name);
         let file = File::options().write(true).open(&path);
         self.remove(name).map_err(as_failed_erasure)?;
@@ -71,11 +69,10 @@ impl Objects {
             return self.erase(name);
         }
 
-        let key = self.key(name)?;
-        let Some(current) = self.act("look at", name, self.version(&key))? else {
+        let Some(current) = self.version(name)? else {
             return self.erase(name);
         };
-        let Some(version) = current.version else {
+        let Some(version) = current.id else {
             return self.erase_without_version(name, notes);
         };
         let (note, text) = note_of(notes, name, &version);
@@ -120,8 +117,7 @@ impl Objects {
 
     /// A server that does not support deletion may respond to it with "not found".
     fn check_absent(&self, name: &str) -> Result<(), ObjectsError> {
-        let key = self.key(name)?;
-        if self.act("look at", name, self.version(&key))?.is_none() {
+        if self.version(name)?.is_none() {
             return Ok(());
         }
 
@@ -168,14 +164,8 @@ impl Objects {
     }
 
     fn has_version(&self, name: &str, version: &str) -> Result<bool, ObjectsError> {
-        let key = self.key(name)?;
-        let options = GetOptions::new()
-            .with_head(true)
-            .with_version(Some(version));
-        let head = async { Ok::<_, Error>(self.store.get_opts(&key, options).await?.meta) };
-
-        match self.act("look at", name, head) {
-            Ok(_) => Ok(true),
+        match self.act("look at", name, |store| store.check_version(name, version)) {
+            Ok(()) => Ok(true),
             Err(ObjectsError::Missing { .. }) => Ok(false),
             // Some stores report ids although they do not implement versions.
             Err(ObjectsError::Refused { next, .. }) if next == PLAIN => Ok(false),

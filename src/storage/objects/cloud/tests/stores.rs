@@ -5,6 +5,7 @@ use std::io::Write;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::thread;
 
 use object_store::aws::AmazonS3Builder;
 use rustls::ServerConfig;
@@ -93,6 +94,10 @@ fn says(status: u16, code: &str) -> Reply {
 }
 
 fn s3(server: &Server, more: &[(&str, &str)]) -> Result<Objects, ObjectsError> {
+    Objects::in_cloud("s3://kept/of", &s3_settings(server, more))
+}
+
+fn s3_settings(server: &Server, more: &[(&str, &str)]) -> Environment {
     let endpoint = format!("http://{}", server.address);
     let settings = [
         ("AWS_ACCESS_KEY_ID", "key"),
@@ -105,8 +110,7 @@ fn s3(server: &Server, more: &[(&str, &str)]) -> Result<Objects, ObjectsError> {
     let settings = settings.iter().chain(more);
     let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let settings: BTreeMap<String, String> = settings.collect();
-    let environment: Environment = settings.into_iter().collect();
-    Objects::open_with("s3://kept/of", Access::Write, &environment)
+    settings.into_iter().collect()
 }
 
 fn azure(server: &Server) -> Objects {
@@ -120,7 +124,7 @@ fn azure(server: &Server) -> Objects {
     ];
     let settings = settings.map(|(name, value)| (name.to_owned(), value));
     let environment: Environment = settings.into_iter().collect();
-    Objects::open_with("az://kept/of", Access::Write, &environment).expect("settings")
+    Objects::in_cloud("az://kept/of", &environment).expect("settings")
 }
 
 #[test]
@@ -185,7 +189,7 @@ fn the_rest_of_an_object_that_stops_coming_is_asked_for() {
         .with_skip_signature(true)
         .with_http_connector(transport);
     let store = Arc::new(store.build().expect("settings"));
-    let client = Objects::of(store, Key::default()).expect("a runtime");
+    let client = Objects::of(Cloud::new(store, "").expect("a runtime"), String::new());
     assert_eq!(client.get("a", 8).expect("whole"), &b"12345678"[..]);
 }
 
@@ -345,8 +349,14 @@ fn where_no_service_gives_credentials_the_settings_are_named() {
         ("AWS_SECRET_ACCESS_KEY", ""),
         ("AWS_METADATA_ENDPOINT", &endpoint),
     ];
-    let mut client = s3(&server, &none).expect("settings");
-    pause_clock(&mut client);
+
+    // The clock stands still while any task runs, and jumps when all of them wait.
+    let settings = s3_settings(&server, &none);
+    let (mut cloud, location) = Cloud::open("s3://kept/of", &settings).expect("settings");
+    let mut builder = Builder::new_current_thread();
+    cloud.runtime = builder.enable_all().start_paused(true).build().unwrap();
+    let client = Objects::of(cloud, location);
+
     let off = [&none[..], &[("AWS_EC2_METADATA_DISABLED", "true")]].concat();
     for error in [client.list("chain").err(), s3(&server, &off).err()] {
         let told = match error {

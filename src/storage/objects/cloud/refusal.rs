@@ -10,6 +10,7 @@ use consortium_outbound::cause;
 use hyper::{HeaderMap, StatusCode};
 
 use self::Retry::{Later, Never, Now};
+use crate::objects::advice::{LOCKED, NO_BUCKET, PLAIN, RIGHTS};
 
 /// When a failed request may succeed if it is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,21 +37,11 @@ pub(super) struct StoreRefusal {
     pub(super) region: Option<String>,
 }
 
-pub(super) const RIGHTS: &str = "the key needs permission to list, read and write objects; \
-    docs/operate/archive.md lists the permissions for each store";
-pub(super) const DELETION: &str = "an erasure needs permission to delete objects (s3:DeleteObject \
-    in S3, `d` in Azure, storage.objects.delete in Google Cloud), and no lock may forbid it";
-pub(super) const NO_BUCKET: &str =
-    "check the address, or create the bucket or container; archive only creates objects";
 const KEY: &str = "check the key, its expiry date and this machine's clock";
 const REGION: &str = "AWS_REGION must be the region of the bucket";
 const COLD: &str = "the object was moved to cold storage; restore it, and exclude the archive \
                     from such lifecycle rules";
-pub(super) const LOCKED: &str = "the object is locked, but the archive's newest blocks must be \
-    replaceable; docs/operate/archive.md lists the locks that work with archives";
 const LEASED: &str = "another client holds a lease on the object; end the lease";
-pub(super) const PLAIN: &str =
-    "the store must support conditional writes; see docs/operate/archive.md";
 const BUSY: &str = "the store is busy with another operation; try again in a minute";
 
 /// The error codes for a request that was sent to the wrong region.

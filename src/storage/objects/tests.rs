@@ -1,11 +1,8 @@
-//! Objects in a folder and in memory: there whole, and made once.
+//! The behaviour that a directory and a cloud store share, and the addresses of both.
 
 use std::thread;
 
 use super::*;
-
-mod server;
-mod stores;
 
 fn places() -> Vec<(Vec<Objects>, Option<tempfile::TempDir>)> {
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -16,16 +13,6 @@ fn places() -> Vec<(Vec<Objects>, Option<tempfile::TempDir>)> {
         (Objects::in_memory(8), None),
         ((0..8).map(client).collect(), Some(folder)),
     ]
-}
-
-/// Gives `objects` a clock that stands still while any task runs, and jumps when all of them wait.
-fn pause_clock(objects: &mut Objects) {
-    let mut builder = Builder::new_current_thread();
-    objects.runtime = builder
-        .enable_all()
-        .start_paused(true)
-        .build()
-        .expect("a runtime");
 }
 
 #[test]
@@ -118,28 +105,6 @@ fn what_another_one_wrote_since_it_was_looked_at_is_not_replaced() {
 }
 
 #[test]
-fn who_waits_for_a_lock_in_vain_says_who_holds_it() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let address = folder.path().to_str().expect("text");
-    let mut client = Objects::open(address, Access::Write).expect("it is there");
-    pause_clock(&mut client);
-    let write = |text: &'static str| {
-        let bytes = Bytes::from_static(text.as_bytes());
-        client.advance("chain/tail", &bytes, || Ok(true))
-    };
-    assert!(write("1").expect("it is made"));
-    let path = folder.path().join("chain/tail#0");
-    let stopped = File::create(&path).expect("made");
-    stopped.lock().expect("nobody else does");
-    let told = write("2").expect_err("it is held").to_string();
-    let holder = format!("another archiver holds the lock {}", path.display());
-    assert!(told.contains(&holder), "{told}");
-    drop(stopped);
-    assert!(write("3").expect("nobody holds it"));
-    assert_eq!(client.get("chain/tail", 4).expect("there"), &b"3"[..]);
-}
-
-#[test]
 fn what_an_upload_that_died_leaves_in_a_folder_is_not_listed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = format!("file://{}", folder.path().display());
@@ -218,19 +183,52 @@ fn an_address_that_is_none_is_refused_and_no_secret_is_told() {
 }
 
 #[test]
-fn what_an_error_quotes_is_no_secret() {
-    for (said, ours) in [
-        ("GET http://me:secret@host/a in 1ms", "GET http://… in 1ms"),
-        (
-            "GET https://host/a?sig=secret in 1ms",
-            "GET https://host/a in 1ms",
-        ),
-        ("<?xml?><Code>None</Code>", "<?xml?><Code>None</Code>"),
-        (
-            "invalid type: string \"a \"secret\" key\", expected struct Key at line 1",
-            "invalid type: string …, expected struct Key at line 1",
-        ),
-    ] {
-        assert_eq!(error_text(&std::io::Error::other(said)), ours);
+fn a_directory_has_one_location_however_it_is_addressed() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
+    std::fs::create_dir(root.join("books")).unwrap();
+    std::os::unix::fs::symlink("books", root.join("link")).unwrap();
+
+    let root = root.display();
+    for address in [format!("{root}/link/"), format!("file://{root}/books")] {
+        let want = format!("{}:{root}/books", host::name());
+        assert_eq!(
+            Objects::open(&address, Access::Read).unwrap().location(),
+            want
+        );
+    }
+}
+
+#[test]
+fn a_name_cannot_leave_the_archive() {
+    for (clients, _folder) in places() {
+        for name in [
+            "../a",
+            "chain/../../a",
+            "chain//a",
+            "chain/./a",
+            "chain/a\n",
+        ] {
+            let created = clients[0].create(name, "1".into());
+            let is_refused = matches!(created, Err(ObjectsError::Failed { act: "name", .. }));
+            assert!(is_refused, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_listing_of_one_level_leaves_out_deeper_objects() {
+    for (clients, _folder) in places() {
+        let client = &clients[0];
+        for name in ["top", "chain/a", "chain/deep/b", "chains/c"] {
+            assert!(client.create(name, "1".into()).unwrap());
+        }
+
+        let names = |listed: Result<Vec<Listed>, ObjectsError>| -> Vec<String> {
+            listed.unwrap().into_iter().map(|one| one.name).collect()
+        };
+        assert_eq!(names(client.list_level("")), ["top"]);
+        assert_eq!(names(client.list_level("chain/")), ["chain/a"]);
+        assert_eq!(names(client.list("chain")), ["chain/a", "chain/deep/b"]);
     }
 }

@@ -8,8 +8,6 @@
 //! - A location contains no credentials. Tested by
 //!   `a_location_names_the_account_and_the_server_but_no_secret`.
 
-use std::path::Path;
-
 use consortium_util::text_file;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3};
 use object_store::azure::{AzureConfigKey as Azure, MicrosoftAzureBuilder};
@@ -18,15 +16,11 @@ use serde_json::Value;
 use url::{Host, Url};
 
 use super::environment::Environment;
+use crate::objects::host;
 
 /// The server and the account that `object_store` assumes for Azure's emulator.
 const EMULATOR_URL: &str = "http://127.0.0.1:10000";
 const EMULATOR_ACCOUNT: &str = "devstoreaccount1";
-
-/// Returns the location of the directory `path`, which must be canonical.
-pub(super) fn of_directory(path: &Path) -> String {
-    format!("{}:{}", host_name(), path.display())
-}
 
 pub(super) fn of_s3(address: &str, builder: &AmazonS3Builder) -> String {
     let setting = |key| builder.get_config_value(&key);
@@ -94,7 +88,7 @@ pub(super) fn of_google(address: &str, builder: &GoogleCloudStorageBuilder) -> S
 }
 
 /// Returns the bucket and the prefix of a cloud's address.
-fn split(address: &str) -> (&str, &str) {
+pub(super) fn split(address: &str) -> (&str, &str) {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     (bucket, prefix.trim_matches('/'))
@@ -120,47 +114,16 @@ fn describe(bucket: &str, prefix: &str, endpoint: Option<String>) -> String {
     };
 
     if is_on_this_machine {
-        format!("{place} at {server} on {}", host_name())
+        format!("{place} at {server} on {}", host::name())
     } else {
         format!("{place} at {server}")
     }
 }
 
-/// Returns this machine's name, with its domain if the machine knows that. It asks no name server,
-/// because the result must not change during an outage.
-fn host_name() -> String {
-    let read =
-        |path: &str| text_file::read(path.as_ref(), text_file::BYTES_MAX).unwrap_or_default();
-    let name = read("/proc/sys/kernel/hostname");
-    if name.trim().is_empty() {
-        return "localhost".into();
-    }
-    with_domain(name.trim(), &read("/etc/hosts")).to_owned()
-}
-
-/// Looks for the full form of the host name `name` in the contents of `/etc/hosts`.
-fn with_domain<'a>(name: &'a str, hosts: &'a str) -> &'a str {
-    let start = format!("{name}.");
-    for line in hosts.lines() {
-        let entry = line.split('#').next().unwrap_or_default();
-        let mut names = entry.split_whitespace().skip(1);
-
-        // Without the short name beside it, the line may be about a partner's machine.
-        if names.clone().any(|alias| alias == name)
-            && let Some(full) = names.find(|alias| alias.starts_with(&start))
-        {
-            return full;
-        }
-    }
-    name
-}
-
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
-    use super::super::{Access, Objects};
     use super::*;
+    use crate::objects::Objects;
 
     /// Opening a store sends no request, so nothing is contacted here.
     fn location(address: &str, settings: &str) -> String {
@@ -171,7 +134,7 @@ mod tests {
         let variables = variables.filter_map(|variable| variable.split_once('='));
         let environment = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
 
-        let objects = Objects::open_with(address, Access::Read, &environment.collect());
+        let objects = Objects::in_cloud(address, &environment.collect());
         objects.expect(address).location()
     }
 
@@ -219,7 +182,7 @@ mod tests {
                 "gs://books/a at https://127.0.0.1:2",
             ),
         ] {
-            let want = format!("{want} on {}", host_name());
+            let want = format!("{want} on {}", host::name());
             assert_eq!(location(address, settings), want);
         }
     }
@@ -237,27 +200,5 @@ mod tests {
             let location = of_azure("az://books/a", &builder, &Environment::default());
             assert_eq!(location, "az://books@maker/a");
         }
-    }
-
-    #[test]
-    fn a_directory_has_one_location_however_it_is_addressed() {
-        let dir = tempfile::tempdir().unwrap();
-        let root = dir.path().canonicalize().unwrap();
-        fs::create_dir(root.join("books")).unwrap();
-        std::os::unix::fs::symlink("books", root.join("link")).unwrap();
-
-        let root = root.display();
-        for address in [format!("{root}/link/"), format!("file://{root}/books")] {
-            let want = format!("{}:{root}/books", host_name());
-            assert_eq!(location(&address, ""), want);
-        }
-    }
-
-    #[test]
-    fn a_short_host_name_gets_the_domain_from_its_own_line() {
-        let partner = "10.0.0.2 ledger.haulier.example # ledger\n";
-        let hosts = format!("{partner}127.0.1.1 ledger.maker.example ledger\n");
-        assert_eq!(with_domain("ledger", &hosts), "ledger.maker.example");
-        assert_eq!(with_domain("ledger", partner), "ledger");
     }
 }

@@ -7,11 +7,11 @@ use std::str::FromStr;
 
 /// The environment variables that have a non-empty value.
 #[derive(Clone, Default)]
-pub(super) struct Environment(BTreeMap<String, String>);
+pub(in crate::objects) struct Environment(BTreeMap<String, String>);
 
 impl Environment {
     /// Reads the environment of this process.
-    pub(super) fn read() -> Self {
+    pub(in crate::objects) fn read() -> Self {
         let variables = std::env::vars_os();
         let text = variables.filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
