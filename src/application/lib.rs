@@ -24,8 +24,10 @@ pub mod records;
 mod registry;
 mod saving;
 mod services;
+mod state_machine;
 mod store;
 mod tree;
+pub mod typed;
 mod usage;
 pub mod words;
 #[cfg_attr(not(feature = "workers"), path = "no_workers.rs")]
@@ -41,15 +43,18 @@ use bytes::Bytes;
 use consortium_blocks::GENESIS_VERSION;
 pub use consortium_blocks::{LedgerRules, Outcome, Signer, Signers};
 use consortium_crypto::Digest;
+/// The crate with which a program registers a [`Plugin`].
+pub use inventory;
 use serde_json::Value;
 
-pub use self::kv::{Handled, Handler, State};
+pub use self::kv::{Handled, Handler, QueryHandler, State};
 pub use self::read::ReadError;
 pub use self::records::Image;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 pub use self::registry::{code_name, offers};
 pub use self::saving::UnstoredPages;
 pub use self::services::{KeyAccess, Reach, Service, Unprovided};
+pub use self::state_machine::{Context, Replicated, StateMachine};
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
 pub use self::tree::Piece;
@@ -537,6 +542,9 @@ pub enum RestoreError {
         /// The maximum size in bytes.
         max: u64,
     },
+    /// A [`StateMachine`] cannot decode its snapshot, or an operation that it has applied since.
+    #[error("the application cannot decode its saved state: {0}")]
+    Machine(Box<dyn std::error::Error + Send + Sync>),
     /// Reading the data failed, so the data itself may be valid.
     #[error("cannot read the state: {0}")]
     Source(#[from] io::Error),

@@ -6,6 +6,7 @@
 //! `docs/use/write-an-application.md` is a tutorial.
 
 use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,11 +17,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::super::{
-    Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Outcome, Reader,
-    RestoreError, Signer, Signers, Snapshot, TableEntries, VerifyError, newest_rules,
+    Application, Block, Change, CheckError, Chunks, Context, Executed, LedgerRules, Outcome, Reach,
+    Reader, RestoreError, Signer, Signers, Snapshot, TableEntries, VerifyError, newest_rules,
 };
 use super::json::check_error;
+use super::scan::{KeyIndex, Scan, prefix_end};
 use super::{Code, KEY, Kv, VALUE, entry_bytes, outcome};
+use crate::typed::{self, Interface, ResultBudget};
 
 /// The result code for an operation that would make the state larger than
 /// [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX).
@@ -90,13 +93,37 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
+/// A [`Handler`] that also answers queries. Wrap it with [`Handled::with_queries`].
+///
+/// The members order a query among the operations and certify its answer, so it must be as
+/// deterministic as an operation.
+pub trait QueryHandler: Handler {
+    /// A request to read the state.
+    type Query: Serialize + DeserializeOwned;
+    /// The result of a query, whose JSON can have [`typed::RESULT_BYTES_MAX`] bytes.
+    type Answer: Serialize + DeserializeOwned;
+
+    /// Answers `query`.
+    fn query(&self, query: Self::Query, state: &State<'_>) -> Self::Answer;
+
+    /// Checks whether `query` is valid under `rules`, whatever the state is.
+    ///
+    /// # Errors
+    ///
+    /// Return an error that tells the submitter what to correct. A query that a revision adds must
+    /// be an error under all earlier revisions.
+    fn check_query(&self, query: &Self::Query, rules: LedgerRules) -> Result<(), CheckError> {
+        let _ = (query, rules);
+        Ok(())
+    }
+}
+
 /// The state as one operation sees it, including that operation's own writes.
 #[derive(Debug)]
 pub struct State<'a> {
     kv: &'a Kv,
-    timestamp_us: u64,
-    rules: LedgerRules,
-    signer: &'a Signer,
+    index: &'a KeyIndex,
+    context: Context<'a>,
     changes: BTreeMap<Bytes, Option<Bytes>>,
     /// The size of the whole state after this operation's writes, in the bytes that count towards
     /// the state's size limit.
@@ -104,12 +131,11 @@ pub struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    fn new(kv: &'a Kv, timestamp_us: u64, rules: LedgerRules, signer: &'a Signer) -> Self {
+    fn new(kv: &'a Kv, index: &'a KeyIndex, context: Context<'a>) -> Self {
         Self {
             kv,
-            timestamp_us,
-            rules,
-            signer,
+            index,
+            context,
             changes: BTreeMap::new(),
             bytes: kv.bytes,
         }
@@ -118,18 +144,18 @@ impl<'a> State<'a> {
     /// Returns the block time in microseconds since the Unix epoch. This is the only clock that is
     /// the same on all members.
     pub fn timestamp_us(&self) -> u64 {
-        self.timestamp_us
+        self.context.timestamp_us()
     }
 
     /// Returns the rules under which the operation executes.
     pub fn rules(&self) -> LedgerRules {
-        self.rules
+        self.context.rules()
     }
 
     /// Returns who authorised the operation. This is normally the signing key, with its registered
     /// name if it has one. An operation that the members approved by ballot has no signing key.
     pub fn signer(&self) -> &'a Signer {
-        self.signer
+        self.context.signer()
     }
 
     /// Returns the value of `key`.
@@ -138,6 +164,36 @@ impl<'a> State<'a> {
         match changed {
             Some(changed) => changed.as_ref(),
             None => self.kv.map().get(key),
+        }
+    }
+
+    /// Returns the keys from `keys.start` up to but excluding `keys.end` with their values, in
+    /// ascending order of their bytes. Use `rev` for descending order, and `take` to bound the work.
+    ///
+    /// The first scan after a member has started sorts all keys, and keeps them in memory.
+    pub fn range<K: AsRef<[u8]>>(
+        &self,
+        keys: Range<K>,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'_, K> {
+        let end = Bytes::copy_from_slice(keys.end.as_ref());
+        self.scan(keys.start.as_ref(), Bound::Excluded(end))
+    }
+
+    /// Like [`State::range`], for the keys that start with `prefix`.
+    pub fn with_prefix<K: AsRef<[u8]>>(
+        &self,
+        prefix: K,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'_, K> {
+        self.scan(prefix.as_ref(), prefix_end(prefix.as_ref()))
+    }
+
+    fn scan(&self, start: &[u8], end: Bound<Bytes>) -> Scan<'_> {
+        Scan {
+            kv: self.kv,
+            keys: self.index.keys(self.kv),
+            writes: &self.changes,
+            start: Bound::Included(Bytes::copy_from_slice(start)),
+            end,
         }
     }
 
@@ -191,14 +247,73 @@ fn refused(code: u16, reason: String) -> Outcome {
 pub struct Handled<H> {
     handler: H,
     kv: Kv,
+    index: KeyIndex,
+    queries: Option<Queries<H>>,
+}
+
+/// The methods of a [`QueryHandler`], for code that knows only that `H` is a [`Handler`].
+#[derive(Clone, Debug)]
+struct Queries<H> {
+    check: fn(&H, LedgerRules, &[u8]) -> Result<(), CheckError>,
+    answer: fn(&H, &[u8], &State<'_>) -> Outcome,
 }
 
 impl<H: Handler> Handled<H> {
     /// Creates the application with an empty state at height 0.
     pub fn new(handler: H) -> Self {
-        let kv = Kv::new();
-        Self { handler, kv }
+        Self {
+            handler,
+            kv: Kv::new(),
+            index: KeyIndex::default(),
+            queries: None,
+        }
     }
+}
+
+impl<H: QueryHandler> Handled<H> {
+    /// Like [`Handled::new`], but the application also accepts queries.
+    pub fn with_queries(handler: H) -> Self {
+        let queries = Queries::<H> {
+            check: |handler, rules, query| read_query(handler, rules, query).map(drop),
+            answer: |handler, query, state| match read_query(handler, state.rules(), query) {
+                Ok(query) => typed::outcome(0, &handler.query(query, state)),
+                Err(_) => refused(UNFIT, "the query is invalid".to_owned()),
+            },
+        };
+        Self {
+            queries: Some(queries),
+            ..Self::new(handler)
+        }
+    }
+}
+
+impl<H: QueryHandler> Interface for Handled<H> {
+    type Operation = H::Operation;
+    type Reply = Bytes;
+    type Error = Outcome;
+    type Query = H::Query;
+    type Answer = H::Answer;
+
+    const APPLICATION: Option<&'static str> = None;
+
+    fn decode(outcome: &Outcome) -> Option<Result<Bytes, Outcome>> {
+        match outcome.code {
+            0 => Some(Ok(outcome.bytes.clone())),
+            1..=FULL => Some(Err(outcome.clone())),
+            _ => None,
+        }
+    }
+}
+
+/// Decodes the JSON of a query, and checks it with `handler`.
+fn read_query<H: QueryHandler>(
+    handler: &H,
+    rules: LedgerRules,
+    json: &[u8],
+) -> Result<H::Query, CheckError> {
+    let query = typed::parse(json)?;
+    handler.check_query(&query, rules)?;
+    Ok(query)
 }
 
 /// Decodes an operation, and checks it with `handler`.
@@ -221,22 +336,22 @@ fn read<H: Handler>(
 fn apply<H: Handler>(
     handler: &H,
     kv: &mut Kv,
+    index: &mut KeyIndex,
     operation: &[u8],
-    timestamp_us: u64,
-    rules: LedgerRules,
-    signer: &Signer,
+    context: Context<'_>,
 ) -> Outcome {
-    let Ok(operation) = read(handler, rules, operation) else {
+    let Ok(operation) = read(handler, context.rules(), operation) else {
         // This should not happen, because correct members reject an invalid operation before it
         // enters a block.
         return refused(UNFIT, "it is no operation".to_owned());
     };
 
-    let mut state = State::new(kv, timestamp_us, rules, signer);
+    let mut state = State::new(kv, index, context);
     match handler.apply(operation, &mut state) {
         Ok(bytes) => {
             let changes = state.changes;
             for (key, value) in changes {
+                index.update(&key, value.is_some());
                 kv.change(key, value);
             }
             outcome(Code::Done, bytes)
@@ -252,7 +367,11 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
-        read(&self.handler, rules, operation).map(|_| ())
+        match (&self.queries, typed::as_query(operation)) {
+            (Some(queries), Some(query)) => (queries.check)(&self.handler, rules, query),
+            (None, Some(_)) => Err(check_error("this application has no queries")),
+            (_, None) => read(&self.handler, rules, operation).map(drop),
+        }
     }
 
     fn revision(&self) -> u32 {
@@ -260,7 +379,8 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn check_submitted(&self, operation: &[u8]) -> Result<(), CheckError> {
-        json::parse::<IgnoredAny>(operation).map_err(check_error)?;
+        let json = typed::as_query(operation).unwrap_or(operation);
+        json::parse::<IgnoredAny>(json).map_err(check_error)?;
         self.check(operation)
     }
 
@@ -269,24 +389,41 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
-        let handler = &self.handler;
-        let rules = signers.rules();
-        let mut index = 0;
+        let mut budget = ResultBudget::default();
+        let mut position = 0;
         self.kv.execute_by(block, |kv, operation| {
-            let signer = signers.of(index);
-            index += 1;
-            apply(handler, kv, operation, block.timestamp_us, rules, signer)
+            let context = Context::new(block.timestamp_us, signers.of(position), signers.rules());
+            position += 1;
+
+            if let Some(queries) = &self.queries
+                && let Some(query) = typed::as_query(operation)
+            {
+                let state = State::new(kv, &self.index, context);
+                let answer = || (queries.answer)(&self.handler, query, &state);
+                return budget.spend(context.signer(), answer);
+            }
+            apply(&self.handler, kv, &mut self.index, operation, context)
         })
     }
 
     fn operation_to_json(&self, operation: &[u8]) -> Value {
-        serde_json::from_slice(operation).unwrap_or_else(|_| hex::encode(operation).into())
+        typed::request_to_json(operation)
     }
 
     fn operation_from_json(&self, operation: &Value) -> Result<Vec<u8>, CheckError> {
+        if let Some(query) = typed::query_from_json(operation) {
+            let bytes = typed::encode_query(query).map_err(check_error)?;
+            self.check_under(newest_rules(self), &bytes)?;
+            return Ok(bytes);
+        }
+
         let read = H::Operation::deserialize(operation).map_err(check_error)?;
         self.handler.check_under(newest_rules(self), &read)?;
         serde_json::to_vec(&read).map_err(check_error)
+    }
+
+    fn reach(&self, operation: &[u8]) -> Reach {
+        typed::reach(operation)
     }
 
     fn first_operation(&self) -> Option<Value> {
@@ -327,6 +464,7 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError> {
+        self.index = KeyIndex::default();
         self.kv.restore(chunks)
     }
 
@@ -339,6 +477,7 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError> {
+        self.index = KeyIndex::default();
         self.kv.load(entries, height)
     }
 }
@@ -410,6 +549,67 @@ mod tests {
         );
         assert_eq!(keys(&application), ["b", "d"]);
         assert!(application.drain_changes().is_empty());
+    }
+
+    /// Puts and removes keys like `Words`, and returns all keys as it sees them afterwards.
+    struct Lister;
+
+    fn listed(entries: impl Iterator<Item = (Bytes, Bytes)>) -> String {
+        let keys = entries.map(|(key, _)| String::from_utf8_lossy(&key).into_owned());
+        keys.collect::<Vec<_>>().join(" ")
+    }
+
+    impl Handler for Lister {
+        type Operation = Text;
+
+        fn apply(&self, text: Text, state: &mut State<'_>) -> Result<Bytes, Outcome> {
+            Words.apply(text, state)?;
+            Ok(listed(state.with_prefix("")).into())
+        }
+    }
+
+    impl QueryHandler for Lister {
+        type Query = (String, String);
+        type Answer = [String; 3];
+
+        fn query(&self, (start, end): Self::Query, state: &State<'_>) -> Self::Answer {
+            [
+                listed(state.range(&start..&end)),
+                listed(state.range(&start..&end).rev()),
+                listed(state.with_prefix(&start)),
+            ]
+        }
+    }
+
+    #[test]
+    fn scans_see_earlier_operations_and_own_writes_in_key_order() {
+        let mut unscanned = Handled::new(Words);
+        run(&mut unscanned, &["d b ba"]);
+        let mut application = Handled::with_queries(Lister);
+        execute(&mut application, true, &[br#""forgotten""#.to_vec()]);
+        let mut entries = unscanned.entries().map(Ok);
+        application.load(&mut entries, 1).expect("load");
+
+        let cases = [
+            (r#""c -d a""#, "a b ba c"),
+            (r#""e -a no""#, "no"),
+            (r#""-c bb""#, "a b ba bb"),
+            (r#"?["b", "bb"]"#, r#"["b ba","ba b","b ba bb"]"#),
+            (r#"?["b", "b"]"#, r#"["","","b ba bb"]"#),
+            (r#"?["z", "a"]"#, r#"["","",""]"#),
+        ];
+        let requests = cases.map(|(request, _)| request.as_bytes().to_vec());
+        let results = execute(&mut application, true, &requests).results;
+        for ((request, want), result) in cases.iter().zip(results) {
+            assert_eq!(result.bytes, want, "{request}");
+        }
+    }
+
+    #[test]
+    fn a_handler_without_queries_rejects_them() {
+        let query = br#"?["a", "b"]"#;
+        assert!(Handled::new(Lister).check(query).is_err());
+        assert_eq!(Handled::with_queries(Lister).check_submitted(query), Ok(()));
     }
 
     /// Returns the name of its operation's signer.

@@ -9,6 +9,7 @@
 mod handler;
 pub(super) mod json;
 mod operation;
+mod scan;
 mod snapshot;
 pub(super) mod view;
 
@@ -23,7 +24,7 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher};
 use serde_json::Value;
 
-pub use self::handler::{FULL, Handled, Handler, State, UNFIT};
+pub use self::handler::{FULL, Handled, Handler, QueryHandler, State, UNFIT};
 pub use self::operation::{Code, Operation};
 pub use self::snapshot::SNAPSHOT_VERSION;
 pub use self::view::Answer;
@@ -99,6 +100,14 @@ impl Kv {
         }
     }
 
+    /// Creates an empty state whose size the caller limits.
+    pub(crate) fn unlimited() -> Self {
+        Self {
+            state_bytes_max: u64::MAX,
+            ..Self::new()
+        }
+    }
+
     /// Returns the authenticated map as of the last block.
     pub fn map(&self) -> &Map {
         &self.view.map
@@ -143,13 +152,18 @@ impl Kv {
         block: &Block<'_>,
         mut apply: impl FnMut(&mut Self, &[u8]) -> Outcome,
     ) -> Executed {
+        let operations = block.operations.iter();
+        let results = operations.map(|operation| apply(self, operation)).collect();
+        self.finish_block(block, results)
+    }
+
+    /// Applies the changes that the operations of `block` have made, and seals it if necessary.
+    pub(crate) fn finish_block(&mut self, block: &Block<'_>, results: Vec<Outcome>) -> Executed {
         assert!(
             block.height > self.view.height,
             "blocks must be executed once each, in order of height"
         );
 
-        let operations = block.operations.iter();
-        let results = operations.map(|operation| apply(self, operation)).collect();
         self.apply_edits();
         assert_eq!(
             self.bytes,
@@ -166,7 +180,7 @@ impl Kv {
     }
 
     /// Returns the latest value of `key`, including pending changes.
-    fn value(&self, key: &[u8]) -> Option<Bytes> {
+    pub(crate) fn value(&self, key: &[u8]) -> Option<Bytes> {
         // `changes` always has the latest value, whether or not it has been applied to the map.
         match self.changes.get(key) {
             Some(changed) => changed.clone(),
@@ -194,7 +208,7 @@ impl Kv {
     }
 
     /// Sets or removes `key`, and returns whether it existed. The caller must enforce the limits.
-    fn change(&mut self, key: Bytes, value: Option<Bytes>) -> bool {
+    pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) -> bool {
         let (was_there, bytes) = self.counts_with(&key, value.as_deref());
         if value.is_some() || was_there {
             self.edit(key, value, bytes);
