@@ -106,10 +106,7 @@ const VOTER: &str = "src/committee/voter.rs";
 const UNTIL: &str = "tests/testing/lib.rs";
 
 /// Tests that may sleep, because they pause tokio's clock.
-const VIRTUAL_CLOCKS: &[&str] = &[
-    "src/business/client/tests/mod.rs",
-    "src/business/client/read/tail/tests.rs",
-];
+const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests/mod.rs", "src/client/read/tail/tests.rs"];
 
 /// The other files that sign, and what they sign. None may name a ballot or the tag of a vote.
 const SIGNERS: &[(&str, &str)] = &[
@@ -137,12 +134,9 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/business/client/confidential/signatures.rs",
         "reading keys and lists of readers",
     ),
+    ("src/client/connect/discovery/mod.rs", "short-lived tokens"),
     (
-        "src/business/client/connect/discovery/mod.rs",
-        "short-lived tokens",
-    ),
-    (
-        "src/business/client/connect/discovery/session.rs",
+        "src/client/connect/discovery/session.rs",
         "the tokens of sessions",
     ),
     (

@@ -124,8 +124,8 @@ use crate::map::paged::MapCache;
 use crate::tree::{Cache, Piece};
 use crate::{
     Application, Block, Change, CheckError, Chunks, Executed, KeyAccess, LedgerRules, Outcome,
-    Paged, Pieces, Plugin, Reach, Reader, Registration, ResourceUse, RestoreError, SavedEntries,
-    Service, Signers, Snapshot, Store, TableEntries, Usage, VerifyError,
+    Paged, Pieces, Plugin, ProvedQuery, Reach, Reader, Registration, ResourceUse, RestoreError,
+    SavedEntries, Service, Signers, Snapshot, Store, TableEntries, Usage, VerifyError,
 };
 
 /// The plug-in that a genesis file selects with the name `records`.
@@ -458,6 +458,17 @@ impl Application for Records {
 
         let (tree, ..) = proof::check(root, &Bytes::copy_from_slice(proof))?;
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
+    }
+
+    fn proved_query(&self, root: &Digest, proof: &Bytes) -> Result<ProvedQuery, VerifyError> {
+        let (query, mut answer) = check_answer(root, proof)?;
+        let mut proved = ProvedQuery::default();
+        proved.height = query.height();
+        if let Query::Get(key, None) = query {
+            proved.key = Some(key);
+            proved.value = answer.entries.pop().and_then(|entry| entry.version?.value);
+        }
+        Ok(proved)
     }
 
     /// The operations that came after format 2 are shown in hex, because clients reject an event

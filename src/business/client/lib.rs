@@ -1,4 +1,4 @@
-//! The Rust client, which submits transactions, reads the ledger and verifies the responses.
+//! The business ledger's client, which submits transactions, reads and verifies the responses.
 //!
 //! - [`entries`] writes, reads, lists, follows and proves entries in every kind of space.
 //! - [`Client`] signs and submits operations with one key.
@@ -11,9 +11,9 @@
 //! - [`confidential`] creates confidential spaces, and changes their readers.
 //! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
 //!
-//! Operations that arrive while a request is in flight are batched into one *transaction group*,
-//! which has a single signature. If a member fails, the client sends the same signed bytes to
-//! another one. The ledger recognises the duplicate, so a transaction executes at most once.
+//! It builds on `consortium-engine-client`, which signs, batches and retries, and whose items it
+//! re-exports. [`Client`] and [`Members`] wrap the engine's types of those names, and add what
+//! needs `records`.
 //!
 //! The crate contains no server code. It re-exports the types that its functions take and return in
 //! [`api`], [`application`], [`blocks`], [`committee`] and [`crypto`], so a program needs only this
@@ -48,15 +48,11 @@
 // | Module | Subject |
 // |---|---|
 // | `compiled_once` | An attribute for large `async` functions |
-// | `error` | The errors of an operation, and of one request |
-// | `invisible` | Making the text of other users safe to print |
-// | `mutex` | Locking shared values |
 // | `private_prefix` | Which keys and ledgers can be confidential |
-// | `keystore` | The files with keys, and with the transactions that have an id |
-// | `verify` | `TrustRoot`, and checking certificates and proofs without any request |
-// | `connect` | `Api` and `Members`, which find the members and send requests |
-// | `read` | Verified reads and events, which need no key |
-// | `write` | `Client` and its shared state, and checking, signing and submitting |
+// | `verify` | Checking the proofs of queries without any request |
+// | `members` | `Members`, which wraps that of the engine |
+// | `read` | Queries, closed keys and forgettable values, which need no key |
+// | `write` | `Client` and its shared state, and checking and salting operations |
 // | `client_reads` | The reads of a `Client`, which also use what its writes have learned |
 // | `confidential` | Encrypting, decrypting, and changing the readers of a space |
 // | `feed` | The changes of keys that events stand for |
@@ -65,74 +61,43 @@
 
 mod client_reads;
 pub mod confidential;
-mod connect;
 pub mod entries;
-mod error;
 pub mod feed;
-mod invisible;
-mod keystore;
-mod mutex;
+mod members;
 mod private_prefix;
 mod read;
 pub mod unstable;
 mod verify;
 mod write;
 
-#[cfg(test)]
-mod tests;
-
-// The body of an `async fn` is compiled again in every crate that awaits it, with all that it
-// awaits in turn. This attribute returns the future as a trait object instead, so that only this
-// crate compiles it. Use it on large private functions that the public ones await.
+// The engine's client explains this attribute.
 use async_recursion::async_recursion as compiled_once;
-#[doc(no_inline)]
-pub use bytes::Bytes;
-#[doc(no_inline)]
-pub use {
-    consortium_api as api, consortium_application as application, consortium_blocks as blocks,
-    consortium_committee as committee, serde_json,
+#[doc(inline)]
+pub use consortium_engine_client::{
+    Api, AskError, Asked, CertifiedValue, ClientError, Credentials, CredentialsFile, Discovery,
+    EXPIRY_BLOCKS, EventStream, HttpTransport, ID_BYTES_MAX, IDS_MAX, Kept, Keystore, LastKnown,
+    Options, ProofFile, Proved, QUEUE_MAX, Roots, Shown, StatusDetails, TIMEOUT_MS_MAX,
+    TIMEOUT_MS_MIN, Tail, Transport, TrustRoot, check_proof, check_proof_file, crypto, event_check,
+    freshness, is_invisible, is_map_absence, not_current, other_ledger, printable, sequence_of,
+    walk_views,
 };
+#[doc(no_inline)]
+pub use consortium_engine_client::{Bytes, api, blocks, committee, serde_json};
 
-pub use self::connect::credentials::{Credentials, CredentialsFile};
-pub use self::connect::discovery::Discovery;
-pub use self::connect::event_stream::EventStream;
-pub use self::connect::last_known::LastKnown;
-pub use self::connect::member_api::{Api, StatusDetails};
-pub use self::connect::members::Members;
-pub use self::connect::roots::Roots;
-pub use self::connect::transport::{Asked, HttpTransport, Transport};
-pub use self::connect::views::walk_views;
-pub use self::error::{AskError, ClientError};
-pub use self::error::{not_current, other_ledger};
-pub use self::invisible::is_invisible;
-pub use self::invisible::printable;
-pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
-use self::mutex::lock;
-pub use self::read::certified::CertifiedValue;
+pub use self::members::Members;
 pub use self::read::closed::{closing_query, dropped_at};
-pub use self::read::freshness;
-pub use self::read::freshness::Proved;
-pub use self::read::tail::Tail;
 pub use self::read::withheld::PageContents;
-pub use self::verify::event_check;
 pub use self::verify::page::Page;
 pub use self::verify::pages_file::{PagesFile, ProvedAnswer};
-pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};
-pub use self::verify::trust_root::{Shown, TrustRoot, check_proof};
 pub use self::write::agreements::{AgreementEvent, AgreementStep};
+pub use self::write::client::Client;
 use self::write::client::Shared;
-pub use self::write::client::{Client, EXPIRY_BLOCKS, Options, QUEUE_MAX};
 pub use self::write::failed_key::failed_key_of;
 pub use self::write::guard::new_forgettable_space;
-pub use self::write::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 pub use self::write::salting::ForgettableSpace;
 
-/// Digests, keys and signatures.
-pub mod crypto {
-    // The items are listed, so that `consortium_crypto::internal` stays out of reach.
-    #[doc(inline)]
-    pub use consortium_crypto::{
-        Check, Digest, Domain, Hasher, ParseDigestError, PublicKey, SIGN_VERSION, SecretKey,
-        SignBytes, Signature, Tag, UnpackedKeys, Verified, Verifier, sha256, threshold,
-    };
+/// The interface of applications, with the business ledger's application `records`.
+pub mod application {
+    #[doc(no_inline)]
+    pub use {consortium_application::*, consortium_records as records};
 }

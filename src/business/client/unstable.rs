@@ -1,5 +1,7 @@
 //! Helpers for our own crates. They are not part of the public API, and can change in any release.
 
+pub use consortium_engine_client::unstable::{IdStore, with_id_store};
+
 #[cfg(feature = "confidential")]
 pub use crate::entries::acceptance::Acceptance;
 pub use crate::entries::entry::has_erasable_value;
@@ -18,6 +20,5 @@ pub use crate::entries::read_ahead::{plan_for_id, read_ahead};
 pub use crate::entries::retries::require_no_effect;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::feed::position::{amid_removal, is_amid_removal};
-pub use crate::keystore::{IdStore, with_id_store};
 pub use crate::write::failed_key::rejection_of;
 pub use crate::write::first_attempt::assume_new_id;

@@ -6,7 +6,7 @@ use consortium_crypto::{Digest, PublicKey};
 use consortium_records::{LIMIT, Moment, Query, Range};
 
 use crate::read::closed::frozen_page;
-use crate::read::records::PageRequest;
+use crate::read::records::{PageRequest, prove_page};
 use crate::read::withheld::PageContents;
 use crate::{Client, ClientError, Page};
 
@@ -146,8 +146,11 @@ impl Client {
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
         let link = &self.shared.link();
         let known = self.shared.known_height();
-        let prove = |to_member| link.prover.page(to_member, request);
-        let found = self.read_from(link, request.state(known), prove).await;
+        let prove = |to_member| prove_page(&link.prover, to_member, request);
+        let found = self
+            .shared
+            .read_from(link, request.state(known), prove)
+            .await;
         if !found.as_ref().is_err_and(ClientError::is_closed_key) {
             return found;
         }
@@ -155,8 +158,10 @@ impl Client {
             return found;
         };
 
-        let prove_closing = |to_member| link.prover.page(to_member, asked);
-        let closings = self.read_from(link, asked.state(known), prove_closing);
+        let prove_closing = |to_member| prove_page(&link.prover, to_member, asked);
+        let closings = self
+            .shared
+            .read_from(link, asked.state(known), prove_closing);
         let Ok(closings) = closings.await else {
             return found;
         };

@@ -4,27 +4,20 @@ use bytes::Bytes;
 use consortium_api::ProblemCode;
 use consortium_records::Query;
 
+use crate::read::closed::{take_confirmation, value_in};
 use crate::{CertifiedValue, Client, ClientError};
 
 impl Client {
     /// Returns the current value of `key`, verified against the genesis file.
     ///
-    /// A write that [`Client::submit`] has reported only as ordered or executed may still be
-    /// missing for a moment.
-    ///
-    /// A token that may read only a prefix gets no proof for an absent key, so this method then
-    /// fails with the code `proof_withheld`. Use [`Client::get_value`] with such a token.
+    /// Unlike the engine's [`get`](consortium_engine_client::Client::get), it also reads a closed
+    /// key, and proves that an absent one is not closed.
     ///
     /// # Errors
     ///
-    /// Returns [`ClientError::Unproved`] if the client's [`crate::TrustRoot`] has no
-    /// genesis file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the
-    /// request or all deny access, [`ClientError::NotCurrent`] if no quorum confirms the value, and
-    /// otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
+    /// Fails like the engine's `get`.
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
-        let link = &self.shared.link();
-        let prove = |request| link.prover.certified(request, key);
-        let found = self.read_from(link, self.newest_state(), prove).await;
+        let found = self.shared.map_value(key).await;
         self.confirmed(key, found).await
     }
 
@@ -40,19 +33,11 @@ impl Client {
     /// Fails like [`Client::get`].
     pub async fn get_value(&self, key: &[u8]) -> Result<Option<Bytes>, ClientError> {
         match self.get(key).await {
-            Err(ClientError::Refused { problem }) if problem.code == ProblemCode::ProofWithheld => {
+            Err(error) if error.has_code(ProblemCode::ProofWithheld) => {
+                self.shared.withheld_value(key, self.get(key)).await
             }
-            Err(error) if error.is_closed_key() => return self.closed_value(key, error).await,
-            found => return Ok(found?.value),
-        }
-
-        let members = self.members()?;
-        let shared = &self.shared;
-        let absence = members.agreed_absence(key, shared.rules.faults(), shared.known_height());
-        match absence.await.map_err(|error| self.failed(error))? {
-            Some(_) => Ok(None),
-            // The key has just been written, so it has a proof now.
-            None => Ok(self.get(key).await?.value),
+            Err(error) if error.is_closed_key() => self.closed_value(key, error).await,
+            found => Ok(found?.value),
         }
     }
 
@@ -86,9 +71,9 @@ impl Client {
     ) -> Result<CertifiedValue, ClientError> {
         let rules = &self.shared.rules;
         if let Ok(absence) = &mut found
-            && let Some(page) = absence.take_confirmation(key, rules)
+            && let Some(page) = take_confirmation(absence, key, rules)
         {
-            return Ok(CertifiedValue::of_page(page, found.ok(), rules));
+            return Ok(value_in(page, found.ok(), rules));
         }
 
         let is_unsure = match &found {
@@ -101,7 +86,7 @@ impl Client {
 
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         match self.query(query).await {
-            Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
+            Ok(page) => Ok(value_in(page, found.ok(), rules)),
             Err(error) if error.is_closed_key() || error.is_not_current() => Err(error),
             // A custom transport need not support queries.
             Err(_) if self.shared.link().transport.doors().is_empty() => found,

@@ -1,10 +1,10 @@
 //! Proposes and accepts agreements that have confidential keys.
 
 use consortium_api::{Submitted, Wait};
+use consortium_engine_client::unstable::invalid;
 use consortium_records::{Agreement, Operation, Proposal, is_for_fields};
 
 use super::{ConfidentialError, Keyring};
-use crate::error::invalid;
 use crate::write::agreements::refuse_update;
 
 impl Keyring {

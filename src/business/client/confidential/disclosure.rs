@@ -6,10 +6,10 @@ use bytes::Bytes;
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
 use consortium_confidential::Disclosure;
 use consortium_crypto::Digest;
+use consortium_engine_client::unstable::unproved;
 use consortium_records::{ENVELOPE_SALT, Query, Version, stand_in};
 use serde::{Deserialize, Serialize};
 
-use crate::error::unproved;
 use crate::verify::file_kind::is_of_kind;
 use crate::{ClientError, Page, TrustRoot};
 

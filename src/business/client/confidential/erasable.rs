@@ -20,6 +20,7 @@ use consortium_api::{Problem, ProblemCode, Submitted};
 use consortium_committee::Height;
 use consortium_confidential::{Names, Space};
 use consortium_crypto::{Digest, PublicKey, sha256};
+use consortium_engine_client::unstable::{Execution, random_bytes};
 use consortium_records::{
     Agreement, Code, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in,
     stand_in, with_size_class,
@@ -28,8 +29,6 @@ use consortium_records::{
 use super::memory::Memory;
 use super::opener::Fetched;
 use super::{ConfidentialError, Keyring, Sealer, forms, is_private};
-use crate::keystore::random_bytes;
-use crate::write::first_attempt::Execution;
 use crate::write::salting::Salted;
 use crate::{ClientError, Keystore};
 
@@ -264,7 +263,7 @@ impl Keyring {
 
         // The ledger's verdict tells the caller for certain what became of its id. Only an erasure
         // guarantees a rejection, because another write could remove any other reason meanwhile.
-        let tried = client.dry_run_unchecked(&saved).await;
+        let tried = client.shared.dry_run_unchecked(&saved).await;
         if tried.is_ok_and(|tried| tried.result.code == Code::Erased as u16) {
             return Ok(());
         }

@@ -16,6 +16,7 @@ use consortium_api::{Signers, Submitted, Wait};
 use consortium_committee::Height;
 use consortium_confidential::EpochKeys;
 use consortium_crypto::PublicKey;
+use consortium_engine_client::unstable::{lock, timed_out};
 use consortium_records::{Answer, ConfidentialSpace, Operation, Query, Transaction, Version, Who};
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
@@ -24,8 +25,7 @@ use super::memory::Memory;
 use super::opener::{Fetched, Opener, Pages, SPACE_AGE, Seen};
 use super::pins::Pins;
 use super::{ConfidentialError, DisclosureFile, OpenedAnswer, Sealer, Unreadable, is_private};
-use crate::error::timed_out;
-use crate::{Client, ClientError, Keystore, Page, lock};
+use crate::{Client, ClientError, Keystore, Page};
 
 /// How long a read waits for the certificate of a block that the members have executed.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);

@@ -10,13 +10,12 @@ use std::time::Duration;
 use std::{fs, io};
 
 use consortium_crypto::Digest;
+use consortium_engine_client::unstable::{bad_file, lock, random_bytes};
 use consortium_util::fs::{FileMode, lock_at, write_then_rename};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::bad_file;
-use crate::keystore::random_bytes;
-use crate::{ClientError, Keystore, lock};
+use crate::{ClientError, Keystore};
 
 const DIRECTORY: &str = "confidential";
 const LOCK_FILE: &str = "lock";

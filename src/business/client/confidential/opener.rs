@@ -14,6 +14,7 @@ use consortium_api::ProblemCode;
 use consortium_committee::Height;
 use consortium_confidential::{Disclosure, EpochKeys, Header, Names, Opened, PRIVATE, Space};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_engine_client::unstable::lock;
 use consortium_records::{
     ConfidentialSpace, ENVELOPE_SALT, LIMIT_MAX, Query, Range, StoredGrant, digest_in,
     sealed_epoch, stand_in, without_epoch,
@@ -21,7 +22,7 @@ use consortium_records::{
 use tokio::time::{Instant, sleep};
 
 use super::{ConfidentialError, is_private};
-use crate::{AskError, Members, Page, Proved, TrustRoot, lock};
+use crate::{AskError, Members, Page, Proved, TrustRoot};
 
 /// How long what was read of a space is used. This bounds how long a writer can miss a new epoch.
 pub(super) const SPACE_AGE: Duration = Duration::from_secs(5);
@@ -153,7 +154,7 @@ impl Verified {
             if found.header().height >= floor {
                 return Ok(found);
             }
-            if start.elapsed() >= self.members.limit {
+            if start.elapsed() >= self.members.limit() {
                 return Err(AskError::Silent);
             }
 

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_confidential::{EpochKeys, Names, ReadingKey, ReadingSecret};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_engine_client::unstable::random_bytes;
 use consortium_records::{
     GRANTS_MAX, Grant, NewConfidential, NewSpace, Operation, Query, ReaderChange, Rules, Who,
 };
@@ -23,7 +24,6 @@ use super::opener::Seen;
 use super::signatures::{List, Readers, ReadingKeys, key_statement};
 use super::{ConfidentialError, Keyring};
 use crate::ClientError;
-use crate::keystore::random_bytes;
 
 /// A change to the readers of a confidential space. The default changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,12 +6,12 @@
 
 use bytes::Bytes;
 use consortium_api::{ProblemCode, Submitted};
+use consortium_engine_client::unstable::{id_in_use, id_of_attempt};
 use consortium_records::{Condition, LIMIT_MAX, Query, Version, sealed_epoch, without_epoch};
 
 use super::sealing::{Earlier, Write};
 use super::{ConfidentialError, Keyring, forms, is_private};
-use crate::write::first_attempt::{GUESSES_MAX, id_in_use, may_hide_retry};
-use crate::write::ids::id_of_attempt;
+use crate::write::first_attempt::{GUESSES_MAX, may_hide_retry};
 use crate::{ClientError, Keystore};
 
 /// How many epochs are tried for a forgettable value, whose history does not show its epoch.

@@ -14,6 +14,9 @@ use consortium_application::kv;
 use consortium_application::map::value_digest;
 use consortium_confidential::{EpochKeys, Sealed};
 use consortium_crypto::{PublicKey, sha256};
+use consortium_engine_client::unstable::{
+    ATTEMPTS_MAX, Execution, ask_ahead, id_of_attempt, lock, random_bytes,
+};
 use consortium_records::{
     Code, Condition, FieldSpace, Operation, Query, Transaction, sealed_epoch,
 };
@@ -25,11 +28,7 @@ use super::opener::{SPACE_AGE, Seen, covering};
 use super::pins::Predecessors;
 use super::retry::doubtful;
 use super::{ConfidentialError, Keyring, is_private};
-use crate::keystore::random_bytes;
-use crate::write::first_attempt::Execution;
-use crate::write::ids::{ATTEMPTS_MAX, id_of_attempt};
-use crate::write::preparation::ask_ahead;
-use crate::{Client, ClientError, ForgettableSpace, Keystore, lock};
+use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// A condition that no key fulfils.
 const NEVER: Condition = Condition::Version(u64::MAX);

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
+use consortium_engine_client::unstable::forget_answers;
 use consortium_records::unstable::{Cause, guarded_acceptance};
 use consortium_records::{Agreement, Transaction};
 
@@ -12,7 +13,6 @@ use super::operations::has_private_key;
 use super::retries::ROUNDS_MAX;
 use super::{Entries, Error};
 use crate::write::failed_key::rejection_of;
-use crate::write::preparation::forget_answers;
 
 /// An agreement that has passed the checks of [`Entries::check_acceptance`].
 #[derive(Debug)]

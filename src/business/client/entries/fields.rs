@@ -14,6 +14,7 @@
 
 use bytes::Bytes;
 use consortium_api::Submitted;
+use consortium_engine_client::unstable::id_in_use;
 use consortium_records::unstable::Cause;
 use consortium_records::{Condition, FieldError, FieldSet, Operation, Query, Update};
 
@@ -22,7 +23,7 @@ use super::write::Action;
 use super::{Content, Entries, Error, Unreadable, Written};
 use crate::confidential::is_private;
 use crate::write::failed_key::rejection_of;
-use crate::write::first_attempt::{FirstAttempt, id_in_use};
+use crate::write::first_attempt::FirstAttempt;
 
 /// The most secret records of one update. Each takes two of an agreement's 256 conditions and
 /// changes, and a request in every round.

@@ -18,14 +18,15 @@ use bytes::Bytes;
 use consortium_blocks::Feature;
 use consortium_committee::Height;
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_engine_client::unstable::lock;
 use consortium_records::{self as records, Query, digest_in, without_epoch};
 
 use super::source::Origin;
 use super::{Content, Entry, Error, Unreadable};
+use crate::TrustRoot;
 use crate::confidential::{
     ConfidentialError, Fetched, Header, Opener, Place, is_possible, is_private,
 };
-use crate::{TrustRoot, lock};
 
 /// The number of remembered forgettable spaces at which the cache starts over.
 const PREFIXES_MAX: usize = 1024;

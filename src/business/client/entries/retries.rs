@@ -13,13 +13,12 @@
 
 use consortium_api::ProblemCode;
 use consortium_crypto::sha256;
+use consortium_engine_client::unstable::{id_in_use, id_of_attempt};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
 use crate::confidential::{ConfidentialError, split};
-use crate::write::first_attempt::id_in_use;
-use crate::write::ids::id_of_attempt;
 use crate::{Client, ClientError, Keystore};
 
 /// The most rounds of one write. Each lost round means that another write to the record succeeded.

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_engine_client::unstable::is_preparing;
 use consortium_records::{Closing, Query, Range, digest_in};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::Error;
 use crate::confidential::{Fetched, Pages, Verified};
-use crate::write::preparation::is_preparing;
 use crate::{
     AskError, CertifiedValue, Client, ClientError, Members, Page, TrustRoot, closing_query,
     dropped_at,
@@ -81,7 +81,7 @@ pub(super) struct ClosedValue {
 impl Live {
     /// Returns the members, or fails if the client's transport has no addresses for them.
     pub(super) fn members(&self) -> Result<&Members, Error> {
-        if self.client.is_some() && self.pages.members.apis.is_empty() {
+        if self.client.is_some() && self.pages.members.current_apis().is_empty() {
             return Err(Error::unsupported(
                 "entries need a transport with the HTTP addresses of the members",
             ));

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_crypto::SecretKey;
+use consortium_engine_client::unstable::malformed;
 
 use super::{Change, UNKNOWN_NAME, unreadable};
 use crate::confidential::{ConfidentialError, Name, Opener, Verified};
-use crate::error::malformed;
 use crate::{AskError, Members, TrustRoot};
 
 /// The number of remembered hidden names at which the cache starts over.

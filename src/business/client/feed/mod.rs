@@ -30,6 +30,7 @@ use consortium_application::kv;
 use consortium_blocks::time;
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
+use consortium_engine_client::unstable::{invalid, malformed, since};
 use consortium_records::{record_of_part, without_epoch};
 
 pub use self::change::{Cause, Change, Kind};
@@ -38,8 +39,6 @@ pub(crate) use self::effects::before_tag;
 pub use self::position::{ParsePositionError, Position};
 use self::votes::UnrelatedBallots;
 use crate::confidential::{Header, is_possible, is_private};
-use crate::error::{invalid, malformed};
-use crate::read::withheld::since;
 use crate::{Api, AskError, Client, ClientError, Members, Proved, Tail, TrustRoot};
 
 const UNKNOWN_NAME: &str = "the hidden name of a deleted key does not open";
@@ -405,7 +404,7 @@ async fn removals(
     rules: &TrustRoot,
     floor: Height,
 ) -> Result<(bool, Height), AskError> {
-    let limit = members.limit;
+    let limit = members.limit();
     let ask = |api: Api| async move {
         let usage = since(floor, || api.usage(limit), |usage: &Usage| usage.height).await?;
         Ok((usage.removals > 0, usage.height))

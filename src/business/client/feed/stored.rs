@@ -6,10 +6,10 @@ use consortium_api::Event;
 use consortium_blocks::time;
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
+use consortium_engine_client::unstable::malformed;
 
 use super::effects::Interest;
 use super::{Change, Kind, removals};
-use crate::error::malformed;
 use crate::{AskError, Members, TrustRoot};
 
 impl Change {

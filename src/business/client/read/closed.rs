@@ -15,28 +15,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{ForgettableValue, ProblemCode, Records, Value, first_key};
 use consortium_application::kv::KEY_BYTES_MAX;
-use consortium_application::{Service, offers};
 use consortium_blocks::Feature;
 use consortium_blocks::proof::{Proof, StateProof};
 use consortium_committee::{Height, Sizes};
 use consortium_crypto::Digest;
+use consortium_engine_client::unstable;
+use consortium_engine_client::unstable::{
+    Attested, Hedge, Patience, Plan, ProofReader, Request, Response, gather, malformed, since,
+    take_query_proof, value_of_query,
+};
 use consortium_records::{Closing, Next, Phase, Query, Range, digest_in, stand_in};
 
-use super::prover::{Prover, Request};
 use super::records::PageRequest;
-use super::withheld::since;
-use crate::connect::challenge::Attested;
-use crate::connect::gather::{self, Patience, Plan, Response, gather};
-use crate::connect::hedge::Hedge;
-use crate::error::malformed;
-use crate::{Api, AskError, CertifiedValue, ClientError, Members, Page, Proved, TrustRoot};
-
-impl ClientError {
-    /// Returns whether the members no longer have the key, because its prefix is closed.
-    pub fn is_closed_key(&self) -> bool {
-        matches!(self, Self::Refused { problem } if problem.code == ProblemCode::Closed)
-    }
-}
+use crate::{Api, AskError, CertifiedValue, Members, Page, TrustRoot};
 
 /// Returns the query for the closing in which `query` starts.
 pub fn closing_query(query: &Query) -> Option<Query> {
@@ -106,63 +97,38 @@ fn lowest_of_equal(responses: &[Value], needed: usize) -> Option<&Value> {
     agreed.min_by_key(|response| response.height)
 }
 
-impl CertifiedValue {
-    /// Returns whether this is an absence that the ordered tree must confirm.
-    pub(crate) fn may_be_closed(&self, rules: &TrustRoot) -> bool {
-        let application = rules
-            .genesis()
-            .map(|genesis| genesis.parameters.application_name());
-        self.value.is_none() && application.is_some_and(|name| offers(name, Service::Queries))
-    }
-
-    /// Returns the ordered tree's page for `key`, if a valid one came with this absence. It is from
-    /// the same state, so it is just as current.
-    pub(crate) fn take_confirmation(&mut self, key: &[u8], rules: &TrustRoot) -> Option<Page> {
-        let map = const_hex::decode(self.record_map.take()?).ok()?;
-        let Proof::State(mut proof) = self.proof.clone() else {
-            return None;
-        };
-        proof.key = Bytes::new();
-        proof.map = map.into();
-
-        let page = Page::of(Proof::State(proof), rules).ok()?;
-        let is_asked = page.query == Query::Get(Bytes::copy_from_slice(key), None);
-        is_asked.then_some(page)
-    }
-
-    /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
-    /// ledger that was founded without closings, the map's proof is kept, because it suffices.
-    pub(crate) fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
-        let value = page
-            .answer
-            .entries
-            .pop()
-            .and_then(|entry| entry.version?.value);
-        let is_older = rules
-            .genesis()
-            .is_some_and(|genesis| !genesis.rules().has(Feature::Closings));
-        if let Some(absence) = absence
-            && is_older
-            && value.is_none()
-        {
-            return absence;
-        }
-
-        Self {
-            value,
-            height: page.height,
-            state_root: page.header().state.unwrap_or_default(),
-            proof: page.proof,
-            record_map: None,
-        }
-    }
+/// Returns the ordered tree's page for `key`, if a valid one came with `absence`. It is from the
+/// same state, so it is just as current.
+pub(crate) fn take_confirmation(
+    absence: &mut CertifiedValue,
+    key: &[u8],
+    rules: &TrustRoot,
+) -> Option<Page> {
+    let page = Page::of(take_query_proof(absence)?, rules).ok()?;
+    let is_asked = page.query == Query::Get(Bytes::copy_from_slice(key), None);
+    is_asked.then_some(page)
 }
 
-impl TrustRoot {
-    /// Verifies the certificate of an anchor, and returns its state root.
-    pub fn anchor_root(&self, anchor: &StateProof) -> Result<Digest, ClientError> {
-        self.certified_root(anchor)
+/// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
+/// ledger that was founded without closings, the map's proof is kept, because it suffices.
+pub(crate) fn value_in(
+    mut page: Page,
+    absence: Option<CertifiedValue>,
+    rules: &TrustRoot,
+) -> CertifiedValue {
+    let entry = page.answer.entries.pop();
+    let value = entry.and_then(|entry| entry.version?.value);
+    let is_older = rules
+        .genesis()
+        .is_some_and(|genesis| !genesis.rules().has(Feature::Closings));
+    if let Some(absence) = absence
+        && is_older
+        && value.is_none()
+    {
+        return absence;
     }
+
+    value_of_query(value, page.proof)
 }
 
 impl Page {
@@ -181,17 +147,24 @@ impl Page {
 }
 
 impl Members {
-    /// Reads `key` through the ordered tree, if the map calls it absent or closed.
-    pub(crate) async fn confirmed(
+    /// Returns the current value of `key` in the ledger of `rules`. It is read through the ordered
+    /// tree if the Merkle map calls it absent or closed.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`ask`](consortium_engine_client::Members::ask), and with
+    /// [`AskError::Malformed`] if a proof is invalid and no member gives a valid one. If no quorum
+    /// confirms the value, the error [`is_not_current`](AskError::is_not_current).
+    pub async fn certified(
         &self,
         key: &[u8],
-        mut found: Result<CertifiedValue, AskError>,
         rules: &TrustRoot,
     ) -> Result<CertifiedValue, AskError> {
+        let mut found = ProofReader::new(self, rules).map_value(key).await;
         if let Ok(absence) = &mut found
-            && let Some(page) = absence.take_confirmation(key, rules)
+            && let Some(page) = take_confirmation(absence, key, rules)
         {
-            return Ok(CertifiedValue::of_page(page, found.ok(), rules));
+            return Ok(value_in(page, found.ok(), rules));
         }
 
         let height = match &found {
@@ -202,7 +175,7 @@ impl Members {
 
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         match self.query_since(height, query, rules).await {
-            Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
+            Ok(page) => Ok(value_in(page, found.ok(), rules)),
             Err(error) if error.is_not_current() => Err(error),
             Err(error) => Err(found.err().unwrap_or(error)),
         }
@@ -217,7 +190,7 @@ impl Members {
         rules: &TrustRoot,
         known: Height,
     ) -> Option<Value> {
-        let apis = self.current().apis;
+        let apis = self.current_apis();
         let listed = apis.len();
         let needed = rules.faults().max(Sizes::of(listed.max(1)).f) + 1;
         if listed < needed || !apis.iter().any(Api::may_be_scoped) {
@@ -242,18 +215,18 @@ impl Members {
             agreed = lowest_of_equal(&values, needed).cloned();
 
             if agreed.is_some() || failures > listed - needed {
-                return gather::Next::Done;
+                return unstable::Next::Done;
             }
-            gather::Next::AskAll(Patience::Full)
+            unstable::Next::AskAll(Patience::Full)
         };
-        gather(Plan::all(0..listed, self.limit), ask, rule).await;
+        gather(Plan::all(0..listed, self.limit()), ask, rule).await;
         agreed
     }
 
     /// Returns whether enough members say that `key` is closed. A credential for a prefix may not
     /// ask for the closings, which would prove that.
     pub(crate) async fn agree_on_closing(&self, key: &[u8], faults: usize) -> bool {
-        let limit = self.limit;
+        let limit = self.limit();
         let question = |api: Api| async move {
             match api.value(key, true, limit).await {
                 Err(error) if error.has_code(ProblemCode::Closed) => Ok(true),
@@ -272,9 +245,9 @@ impl Members {
         rules: &TrustRoot,
         check: impl Fn(StateProof) -> Result<T, String>,
     ) -> Result<T, AskError> {
-        let members = self.current();
         let check = &check;
-        let prover = &Prover::of(&members.apis, rules.clone().with_complete_proofs());
+        let reader = ProofReader::new(self, &rules.clone().with_complete_proofs());
+        let prover = &reader.prover;
         let path = &format!("/v1/book?prefix={}&certified=true", hex::encode(prefix));
 
         let ask = |member, limit| async move {
@@ -284,7 +257,7 @@ impl Members {
                 Some(Proof::Transaction(_)) | None => Err(malformed("it contains no anchor")),
             }
         };
-        let (_, checked) = members.hedge.first(self.limit, ask).await?;
+        let (_, checked) = reader.hedge.first(self.limit(), ask).await?;
         Ok(checked)
     }
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{ForgettableValue, ProblemCode};
 use consortium_committee::{Height, Sizes};
+use consortium_engine_client::unstable::malformed;
 use consortium_records::{LIMIT_MAX, Query, digest_in, stand_in};
 
-use crate::error::malformed;
 use crate::{Api, AskError, Members, TrustRoot};
 
 type SaltAndValue = ([u8; 32], Bytes);
@@ -71,7 +71,7 @@ impl Members {
                 error.has_code(ProblemCode::Absent) || error.has_code(ProblemCode::Closed)
             }
         };
-        let listed = self.current().apis.len();
+        let listed = self.current_apis().len();
         let is_one_enough = listed <= 1 || faults.max(Sizes::of(listed).f) == 0;
         if !is_gone || is_one_enough {
             return found;
@@ -79,7 +79,7 @@ impl Members {
 
         let path = &download_path(key, stored)?;
         let question = |api| async move {
-            match download(api, path, key, stored, self.limit).await {
+            match download(api, path, key, stored, self.limit()).await {
                 Err(error) if error.is_rejection() => Ok(Err(error)),
                 answer => answer.map(Ok),
             }

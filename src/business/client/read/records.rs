@@ -6,13 +6,13 @@
 use consortium_api::ProblemCode;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
+use consortium_engine_client::unstable::{
+    Attested, ProofReader, Prover, Request, State, malformed,
+};
 use consortium_records::{Moment, Query};
 
 use super::closed::{closing_query, current_since_us, frozen_page};
-use super::freshness::{Proved, State};
-use super::prover::{Prover, Request};
-use crate::connect::challenge::Attested;
-use crate::error::malformed;
+use crate::Proved;
 use crate::{AskError, Members, Page, TrustRoot};
 
 impl Page {
@@ -113,16 +113,14 @@ impl PageRequest {
     }
 }
 
-impl Prover {
-    /// Requests a page from one member, and verifies it.
-    pub(crate) async fn page(
-        &self,
-        request: Request,
-        page: &PageRequest,
-    ) -> Result<Attested<Page>, AskError> {
-        let found = self.records(request, &page.path()).await?;
-        found.try_map(|proof| Page::from_response(proof, page, &self.rules))
-    }
+/// Requests a page from one member, and verifies it.
+pub(crate) async fn prove_page(
+    prover: &Prover,
+    request: Request,
+    page: &PageRequest,
+) -> Result<Attested<Page>, AskError> {
+    let found = prover.records(request, &page.path()).await?;
+    found.try_map(|proof| Page::from_response(proof, page, &prover.rules))
 }
 
 impl Members {
@@ -186,10 +184,10 @@ impl Members {
         request: &PageRequest,
         rules: &TrustRoot,
     ) -> Result<Page, AskError> {
-        let members = self.current();
-        let prover = &Prover::of(&members.apis, rules.clone());
-        let prove = |to_member| prover.page(to_member, request);
-        let found = members.read(rules, request.state(known), prove).await;
+        let reader = ProofReader::new(self, rules);
+        let prover = &reader.prover;
+        let prove = |to_member| prove_page(prover, to_member, request);
+        let found = reader.read(request.state(known), prove).await;
 
         if !found
             .as_ref()
@@ -201,12 +199,12 @@ impl Members {
             return found;
         };
 
-        let prove_closing = |to_member| prover.page(to_member, asked);
-        let closings = members.read(rules, asked.state(known), prove_closing);
+        let prove_closing = |to_member| prove_page(prover, to_member, asked);
+        let closings = reader.read(asked.state(known), prove_closing);
         let Ok(closings) = closings.await else {
             return found;
         };
-        frozen_page(request, &closings, &members.hedge, self.limit, prove)
+        frozen_page(request, &closings, &reader.hedge, self.limit(), prove)
             .await
             .map_or(found, Ok)
     }

@@ -14,15 +14,16 @@ use consortium_application::Application;
 use consortium_committee::Height;
 use consortium_confidential::PRIVATE;
 use consortium_crypto::PublicKey;
+use consortium_engine_client::unstable::{EventGate, since, with_gate};
 use consortium_machine::business_mutants::Bug;
 use consortium_membership::register::is_own;
 use consortium_records::Records;
 
-use super::withheld::since;
-use crate::{Api, AskError, Members};
+use crate::private_prefix::is_possible;
+use crate::{Api, AskError, Asked, Members, Tail, TrustRoot};
 
 /// Tracks whether a follower's key still has its name, according to the members.
-pub(super) struct KeyWatch {
+struct KeyWatch {
     members: Members,
     faults: usize,
     key: PublicKey,
@@ -33,15 +34,30 @@ pub(super) struct KeyWatch {
     lost_at: Option<Height>,
 }
 
-impl AskError {
-    /// Returns whether a follower cannot continue, because its key has lost its name.
-    pub fn is_key_replaced(&self) -> bool {
-        self.has_code(ProblemCode::KeyReplaced)
+impl Members {
+    /// Follows the verified events for a program that decrypts them with the key `reader`. If that
+    /// key loses its name, the stream fails at the next event with confidential data, and
+    /// [`AskError::is_key_replaced`] is true for the error.
+    pub fn events_for(&self, reader: Option<PublicKey>, from: u64, rules: &TrustRoot) -> Tail {
+        let tail = self.events(from).verified(rules);
+        if let Some(key) = reader
+            && is_possible(rules.genesis())
+        {
+            let watch = KeyWatch::new(self.clone(), rules.faults(), key);
+            return with_gate(tail, Box::new(watch));
+        }
+        tail
+    }
+}
+
+impl EventGate for KeyWatch {
+    fn admit<'a>(&'a mut self, event: &'a Event) -> Asked<'a, ()> {
+        Box::pin(self.admit_event(event))
     }
 }
 
 impl KeyWatch {
-    pub(super) fn new(members: Members, faults: usize, key: PublicKey) -> Self {
+    fn new(members: Members, faults: usize, key: PublicKey) -> Self {
         Self {
             members,
             faults,
@@ -53,8 +69,7 @@ impl KeyWatch {
     }
 
     /// Fails if the follower must not pass `event`. It is safe to cancel.
-    #[crate::compiled_once]
-    pub(super) async fn admit(&mut self, event: &Event) -> Result<(), AskError> {
+    async fn admit_event(&mut self, event: &Event) -> Result<(), AskError> {
         if event.result.code != 0 || Bug::ReplacedKeyIgnored.is_planted() {
             return Ok(());
         }
@@ -111,7 +126,7 @@ impl KeyWatch {
     #[crate::compiled_once]
     async fn is_named(&self, floor: Height) -> Result<(bool, Height), AskError> {
         let key = self.key;
-        let limit = self.members.limit;
+        let limit = self.members.limit();
         let ask = |api: Api| async move {
             let keys = [key];
             let request = || api.signers_among(&keys, limit);
@@ -129,7 +144,7 @@ impl KeyWatch {
     #[crate::compiled_once]
     async fn revoked_at(&self, floor: Height) -> Result<Option<Height>, AskError> {
         let key = self.key;
-        let limit = self.members.limit;
+        let limit = self.members.limit();
         let ask = |api: Api| async move {
             let request = || api.ballots(true, limit);
             match since(floor, request, |log: &Ballots| log.height).await {

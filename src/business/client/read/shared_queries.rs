@@ -11,15 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
+use consortium_engine_client::unstable::{
+    Answers, Attested, BATCH_MAX, Batcher, Crowd, PATH_BYTES_MAX, ProofReader, Prover, Request,
+    State, is_about_route, malformed,
+};
 use consortium_records::Query;
 use futures_util::{FutureExt, TryFutureExt};
 
-use super::freshness::{Proved, State};
-use super::prover::{Prover, Request};
-use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, Crowd, is_about_route};
-use crate::connect::challenge::Attested;
-use crate::connect::member_api::PATH_BYTES_MAX;
-use crate::error::malformed;
+use crate::Proved;
 use crate::{AskError, Members, Page, TrustRoot};
 
 /// A query waits this long for an earlier one, which is little beside a distant round trip.
@@ -75,18 +74,16 @@ async fn read_together(
     rules: TrustRoot,
     queries: Vec<(Query, Bytes)>,
 ) -> Answers<Result<Page, AskError>> {
-    let mut members = members.current();
-    members.limit = BATCH_LIMIT.min(members.limit / 4);
-
-    let prover = Prover::of(&members.apis, rules.clone());
+    let limit = BATCH_LIMIT.min(members.limit() / 4);
+    let reader = ProofReader::new(&members.with_limit(limit), &rules);
     let lacks_route = AtomicBool::new(false);
     let prove = |request| {
-        prover.pages(request, &queries).inspect_err(|error| {
+        prove_pages(&reader.prover, request, &queries).inspect_err(|error| {
             lacks_route.fetch_or(is_about_route(error), Ordering::Relaxed);
         })
     };
 
-    let each = match members.read(&rules, State::Newest(Height(0)), prove).await {
+    let each = match reader.read(State::Newest(Height(0)), prove).await {
         Ok(Pages(pages)) => pages.into_iter().map(Ok).map(Some).collect(),
         Err(_) => Vec::new(),
     };
@@ -96,31 +93,29 @@ async fn read_together(
     }
 }
 
-impl Prover {
-    /// Requests the first page of each of `queries` from one member, and verifies them.
-    async fn pages(
-        &self,
-        request: Request,
-        queries: &[(Query, Bytes)],
-    ) -> Result<Attested<Pages>, AskError> {
-        let encoded = Vec::from_iter(queries.iter().map(|(_, bytes)| const_hex::encode(bytes)));
-        let path = format!("/v1/queries?queries={}", encoded.join(","));
-        let unsupported = || async { Err(malformed("the member cannot attest")) }.boxed();
-        let found = self.state_proofs(request, &path, unsupported).await?;
+/// Requests the first page of each of `queries` from one member, and verifies them.
+async fn prove_pages(
+    prover: &Prover,
+    request: Request,
+    queries: &[(Query, Bytes)],
+) -> Result<Attested<Pages>, AskError> {
+    let encoded = Vec::from_iter(queries.iter().map(|(_, bytes)| const_hex::encode(bytes)));
+    let path = format!("/v1/queries?queries={}", encoded.join(","));
+    let unsupported = || async { Err(malformed("the member cannot attest")) }.boxed();
+    let found = prover.state_proofs(request, &path, unsupported).await?;
 
-        found.try_map(|proofs| {
-            // The proof of a query has the empty key.
-            let keys = vec![Bytes::new(); queries.len()];
-            let mut pages = Vec::new();
-            for proof in proofs.each(&keys) {
-                pages.push(Page::of(Proof::State(proof), &self.rules).map_err(malformed)?);
-            }
+    found.try_map(|proofs| {
+        // The proof of a query has the empty key.
+        let keys = vec![Bytes::new(); queries.len()];
+        let mut pages = Vec::new();
+        for proof in proofs.each(&keys) {
+            pages.push(Page::of(Proof::State(proof), &prover.rules).map_err(malformed)?);
+        }
 
-            let asked = queries.iter().map(|(query, _)| query);
-            if !pages.iter().map(|page| &page.query).eq(asked) {
-                return Err(malformed("its proofs do not match the request"));
-            }
-            Ok(Pages(pages))
-        })
-    }
+        let asked = queries.iter().map(|(query, _)| query);
+        if !pages.iter().map(|page| &page.query).eq(asked) {
+            return Err(malformed("its proofs do not match the request"));
+        }
+        Ok(Pages(pages))
+    })
 }

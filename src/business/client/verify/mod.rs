@@ -1,16 +1,5 @@
-//! Verifies what the members say against the client's root of trust.
-//!
-//! `trust_root` checks certificates and proofs, and `known_views` extends that trust from the
-//! genesis file to later committees. `attestations` decides whether a read is current. Nothing here
-//! sends a request.
+//! Computes the answers to queries from their proofs. Nothing here sends a request.
 
-pub(crate) mod attestations;
-pub(crate) mod checked;
-pub mod event_check;
 pub(crate) mod file_kind;
-pub(crate) mod known_views;
 pub(crate) mod page;
 pub(crate) mod pages_file;
-pub(crate) mod proof_file;
-pub(crate) mod trust_root;
-pub(crate) mod view_file;

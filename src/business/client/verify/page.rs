@@ -2,9 +2,9 @@
 
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
+use consortium_engine_client::unstable::unproved;
 use consortium_records::{Answer, Query, check_answer};
 
-use crate::error::unproved;
 use crate::{ClientError, TrustRoot};
 
 /// One page of a query's result, with the proof that it was computed from.

@@ -11,11 +11,11 @@
 use bytes::Bytes;
 use consortium_api::first_key;
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
+use consortium_engine_client::unstable::unproved;
 use consortium_records::{Answer, Closing, LIMIT_MAX, Next, Phase, Query, check_answer};
 use serde::{Deserialize, Serialize};
 
 use super::file_kind::is_of_kind;
-use crate::error::unproved;
 use crate::{ClientError, Page, TrustRoot};
 
 const KIND: &str = "consortium pages 1";

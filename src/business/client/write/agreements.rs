@@ -3,9 +3,9 @@
 
 use consortium_api::{Event, Submitted, Wait};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_engine_client::unstable::invalid;
 use consortium_records::{Agreement, Operation, Proposal, Transaction, Update};
 
-use crate::error::invalid;
 use crate::private_prefix::is_private;
 use crate::{Client, ClientError};
 

@@ -1,123 +1,57 @@
-//! [`Client`], its settings, and the state that its clones share with its background task.
+//! [`Client`], which adds the checks and calls of the business ledger to the engine's client.
 //!
-//! The other modules of `write` add their steps to these types, and higher layers add the calls
-//! that read, decrypt and follow.
+//! Invariants:
+//! - The engine's client inside has the checks as its safeguard, so no call through `Deref` and no
+//!   conversion skips them. Tested by
+//!   `a_client_keeps_its_checks_when_it_is_converted`.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::ops::Deref;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use consortium_api::{Submitted, Wait};
-use consortium_blocks::{Bounds, Genesis, Parameters, SignedGroup, codec};
-use consortium_committee::Height;
-use consortium_crypto::{PublicKey, SecretKey};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use tokio::time::Instant;
+use consortium_blocks::{Genesis, Parameters};
+use consortium_crypto::SecretKey;
+use consortium_engine_client as engine;
+use consortium_engine_client::unstable::{STALE_EPOCH_CODE, shared_of, with_safeguard};
+use consortium_records::Code;
+use tokio::sync::Semaphore;
 
-use super::block_pace::BlockPace;
-use super::ledger_height::LastSurvey;
-use super::link::Link;
-use super::preparation::forget_answers;
-use super::result_quorum::{ResultQuorum, TransactionResult};
-use super::route::{Submission, route};
-use super::session::{Job, Session};
-use super::{bundles, dry_runs, forgettable, former_keys, guard, ids};
-use crate::connect::DEFAULT_LIMIT;
-use crate::connect::batcher::{Batcher, Crowd};
+use super::forgettable::UPLOADS_MAX;
+use super::guard::{Checks, Guard, Policy};
 use crate::read::shared_queries::SharedQueries;
-use crate::{
-    AskError, ClientError, Discovery, HttpTransport, Keystore, Members, Transport, TrustRoot, lock,
-};
+use crate::{AskError, ClientError, Members, Options, Transport, TrustRoot};
 
-/// The default number of blocks after which a transaction expires.
-///
-/// Once a client has measured the block rate, it lowers this to the number of blocks produced in
-/// about a minute, but not below 3,000. A transaction with an id always gets the full number, and
-/// its expiry is rounded up to a multiple of 1,000.
-pub const EXPIRY_BLOCKS: u64 = 5_000;
-/// The capacity of a client's submission queue. When it is full, further submissions wait for room.
-pub const QUEUE_MAX: usize = 16_384;
-/// How long the known height is used before the members are asked again.
-pub(super) const HEIGHT_AGE: Duration = Duration::from_secs(2);
+// The engine's client looks for this code when it follows the attempts of a former key.
+const _: () = assert!(Code::StaleEpoch as u16 == STALE_EPOCH_CODE);
 
-/// The settings of a [`Client`].
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The maximum number of transactions under one signature. The default is 1, because the proof
-    /// of a transaction shows all that were signed with it. See [`Options::grouping`].
-    pub group_transactions_max: usize,
-    /// The maximum number of submission requests in flight. The default of 1 keeps signed groups in
-    /// order. A higher value increases throughput, but requests may then overtake each other.
-    pub groups_under_way_max: usize,
-    /// The timeout of a submission or a read. The default is 30 seconds.
-    pub limit: Duration,
-    /// The number of blocks after which a transaction expires, capped at 90% of the ledger's
-    /// maximum. Only the default, [`EXPIRY_BLOCKS`], adapts to the block rate. With an id, use
-    /// 1,000 to 9,000 blocks, or the id is not fully protected for 24 hours.
-    pub expiry_blocks: u64,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            group_transactions_max: 1,
-            groups_under_way_max: 1,
-            limit: DEFAULT_LIMIT,
-            expiry_blocks: EXPIRY_BLOCKS,
-        }
-    }
-}
-
-impl Options {
-    /// Returns the default settings, except that concurrent writes without an id share a signature.
-    /// That is cheaper and keeps them in order, but **the proof of each such write shows the keys
-    /// and values of the others**.
-    pub fn grouping() -> Self {
-        Self {
-            group_transactions_max: consortium_blocks::GROUP_TRANSACTIONS_MAX,
-            ..Self::default()
-        }
-    }
-}
-
-/// The state that a client's clones and its background task share.
+/// The state that a client's clones share, in addition to that of the engine's client.
 pub(crate) struct Shared {
-    pub(super) link: Mutex<Arc<Link>>,
-    pub(crate) rules: TrustRoot,
-    pub(crate) secret: SecretKey,
+    engine: Arc<engine::unstable::Shared>,
     /// One permit for each forgettable value that is being uploaded.
     pub(super) uploads: Semaphore,
-    pub(super) id_turns: ids::Turns,
-    /// The writes that are being prepared or sent.
-    pub(super) writes: Crowd,
     pub(crate) queries: SharedQueries,
-    pub(super) dry_runs: dry_runs::DryRuns,
-    pub(super) bundles: bundles::Bundles,
-    pub(super) bounds: Bounds,
-    pub(crate) options: Options,
-    pub(crate) height: AtomicU64,
-    height_at: Mutex<Option<Instant>>,
-    /// It is locked while the members are asked for the height.
-    pub(super) last_survey: tokio::sync::Mutex<Option<LastSurvey>>,
-    /// Whether any member has reported a block after genesis.
-    pub(super) has_blocks: watch::Sender<bool>,
-    /// The expiry of a transaction with an id is a multiple of this.
-    pub(super) expiry_step_blocks: u64,
-    /// The block rate estimate, or `None` if the caller chose a fixed expiry.
-    pace: Option<Mutex<BlockPace>>,
-    pub(super) guard: guard::Guard,
-    pub(super) former_keys: former_keys::Cache,
+    pub(super) guard: Guard,
+}
+
+impl Deref for Shared {
+    type Target = Arc<engine::unstable::Shared>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.engine
+    }
 }
 
 /// A client that signs transactions with one key, and verifies results and reads.
 ///
+/// It dereferences to the [engine's client](engine::Client), which has `submit`, `put` and the
+/// other calls that every ledger supports. Those calls refuse an operation that would publish a
+/// secret, even after a conversion with `From`.
+///
 /// Clones are cheap and share one submission queue, so concurrent submissions are batched.
 #[derive(Clone)]
 pub struct Client {
+    engine: engine::Client,
     pub(crate) shared: Arc<Shared>,
-    pub(super) queue: mpsc::Sender<Job>,
-    pub(super) policy: guard::Policy,
+    pub(super) checks: Arc<Checks>,
 }
 
 impl Client {
@@ -132,46 +66,9 @@ impl Client {
         rules: TrustRoot,
         parameters: &Parameters,
         secret: SecretKey,
-        mut options: Options,
+        options: Options,
     ) -> Self {
-        let pace = (options.expiry_blocks == EXPIRY_BLOCKS).then(Default::default);
-
-        // Stay 10% below the ledger's maximum expiry. The member that accepts the transaction may
-        // lag behind the one that reported the height, and would find the expiry too far ahead.
-        let ahead_max = u64::from(parameters.expiry_blocks_max);
-        options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
-
-        let writes = Crowd::default();
-        let shared = Arc::new(Shared {
-            link: Mutex::new(Link::new(transport, &rules, &secret.public())),
-            guard: guard::Guard::new(&rules, parameters),
-            rules,
-            secret,
-            uploads: Semaphore::new(forgettable::UPLOADS_MAX),
-            id_turns: ids::Turns::new(),
-            queries: SharedQueries::new(writes.clone()),
-            dry_runs: Batcher::new(dry_runs::PATIENCE, writes.clone()),
-            // Every write announces its submission.
-            bundles: Batcher::new(bundles::PATIENCE, Crowd::default()),
-            writes,
-            bounds: parameters.bounds(),
-            options,
-            height: AtomicU64::new(0),
-            height_at: Mutex::new(None),
-            last_survey: Default::default(),
-            has_blocks: watch::Sender::new(false),
-            expiry_step_blocks: ids::expiry_step_blocks(ahead_max),
-            pace,
-            former_keys: Default::default(),
-        });
-
-        let (queue, jobs) = mpsc::channel(QUEUE_MAX);
-        tokio::spawn(Session::new(Arc::clone(&shared), jobs).run());
-        Self {
-            shared,
-            queue,
-            policy: Default::default(),
-        }
+        engine::Client::new(transport, rules, parameters, secret, options).into()
     }
 
     /// Creates a client that finds the members through one of `urls`, and that uses `key` both to
@@ -179,253 +76,108 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails like [`Discovery::connect`].
+    /// Fails like [`Discovery::connect`](crate::Discovery::connect).
     pub async fn connect(
         urls: &[impl AsRef<str>],
         genesis: &Genesis,
         key: SecretKey,
         options: Options,
     ) -> Result<Self, ClientError> {
-        let trust = TrustRoot::of(genesis)?;
-        let discovery = Discovery::new(genesis, key.clone()).with_limit(options.limit);
-        let discovery = discovery.with_trust(trust.clone());
-        let members = Arc::new(HttpTransport(discovery.connect(urls).await?));
-        Ok(Self::new(members, trust, &genesis.parameters, key, options))
+        let client = engine::Client::connect(urls, genesis, key, options).await?;
+        Ok(client.into())
     }
 
-    /// Returns the public key that identifies this client on the ledger.
-    pub fn public(&self) -> PublicKey {
-        self.shared.secret.public()
-    }
-
-    /// Submits `operation`, and waits until it has reached the stage `wait`.
-    ///
-    /// Concurrent submissions share requests, and execute in any order. An operation that the
-    /// application rejects still returns `Ok`, so check the code in [`Submitted::result`].
-    ///
-    /// An operation that would publish a secret is refused (see `docs/use/safeguards.md`). Unlike
-    /// [`Client::put`], it can miss a space that another client created in the last second.
-    ///
-    /// # Errors
-    ///
-    /// See [`ClientError`]. After a timeout or a lost connection, the transaction may still
-    /// execute. Use [`Client::submit_named`] if you need to retry safely.
-    pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
-        let receiver = self.queue_job(operation, wait, false).await?;
-        let submitted = receiver.await.map_err(|_| ClientError::Closed)?;
-        forget_answers();
-        Ok(*submitted?)
-    }
-
-    /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
-    /// operations execute in queue order unless one of them times out. Each then waits for the one
-    /// before it, unless the client [groups](Options::grouping) them.
-    pub async fn enqueue(
-        &self,
-        operation: Bytes,
-        wait: Wait,
-    ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
-        self.queue_job(operation, wait, true).await
-    }
-
-    async fn queue_job(
-        &self,
-        operation: Bytes,
-        wait: Wait,
-        keeps_order: bool,
-    ) -> Result<oneshot::Receiver<TransactionResult>, ClientError> {
-        self.shared.check_length(&operation)?;
-        let check = self.begin_check(&operation)?;
-
-        let (reply, receiver) = oneshot::channel();
-        let job = Job {
-            operation,
-            check,
-            wait,
-            keeps_order,
-            reply,
-        };
-        self.queue
-            .send(job)
-            .await
-            .map_err(|_| ClientError::Closed)?;
-        Ok(receiver)
-    }
-
-    /// Submits `operation` with the idempotency key `id`.
-    ///
-    /// A repeated call executes nothing new, and returns the first result. This holds for 24 hours,
-    /// even if the key has been replaced in the meantime. A later call fails if it uses the same
-    /// key and `keystore`, where the signed transaction is saved, but may otherwise execute again.
-    /// `docs/use/clients.md` has the details.
-    ///
-    /// Concurrent calls share their requests, and a client and its clones send at most 64 calls at
-    /// once. Further calls wait, and do not time out while the members answer the earlier ones.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
-    /// for a different operation. If the members have pruned the first result, the error is
-    /// [`ClientError::Refused`] with the code `already_executed` if the write has succeeded, or
-    /// `already_rejected` if it has failed. The code `id_in_use` means that a write with `id` has
-    /// executed which may be this one, so do not repeat it with another id.
-    pub async fn submit_named(
-        &self,
-        keystore: &Keystore,
-        id: &str,
-        operation: Bytes,
-        wait: Wait,
-    ) -> Result<Submitted, ClientError> {
-        let shared = &self.shared;
-        let start = Instant::now();
-        shared.check_length(&operation)?;
-
-        let write = async {
-            self.check(&operation).await?;
-            let turns = &shared.id_turns;
-            let (_permit, start) = turns.wait(start, shared.options.limit).await?;
-            let result = shared
-                .send_with_id(keystore, id, operation, wait, start)
-                .await;
-            turns.note(&result);
-            result
-        };
-        self.preparing(true, Box::pin(write)).await
-    }
-
-    pub(crate) fn members(&self) -> Result<Members, ClientError> {
-        let apis = self.shared.link().transport.doors().to_vec();
-        let reason =
-            "this transport does not support forgettable values (values that can be erased \
-             later)"
-                .into();
-        if apis.is_empty() {
-            Err(ClientError::Unreachable { reason })
-        } else {
-            Ok(Members::new(apis, self.shared.options.limit))
+    fn with_checks(engine: &engine::Client, shared: Arc<Shared>, policy: Policy) -> Self {
+        let checks = Arc::new(Checks {
+            shared: Arc::clone(&shared),
+            policy,
+        });
+        Self {
+            engine: with_safeguard(engine, checks.clone()),
+            shared,
+            checks,
         }
+    }
+
+    pub(super) fn with_policy(&self, policy: Policy) -> Self {
+        Self::with_checks(&self.engine, Arc::clone(&self.shared), policy)
+    }
+
+    /// Returns a reader for the same members, with the same timeout.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Unreachable`] if the transport has no HTTP addresses.
+    pub fn members(&self) -> Result<Members, ClientError> {
+        self.engine.members().map(Members::from)
     }
 
     pub(crate) fn failed(&self, error: AskError) -> ClientError {
-        error.into_client_error(self.shared.options.limit)
+        self.shared.failed(error)
     }
 }
 
-impl Shared {
-    pub(crate) fn check_length(&self, operation: &Bytes) -> Result<(), ClientError> {
-        let bytes = operation.len();
-        let most = self.bounds.transaction_bytes_max;
-        if bytes == 0 || bytes > most {
-            let what = "an operation";
-            return Err(ClientError::TooLong { what, bytes, most });
-        }
-        Ok(())
+impl Deref for Client {
+    type Target = engine::Client;
+
+    fn deref(&self) -> &Self::Target {
+        &self.engine
     }
+}
 
-    /// Returns the highest height that this client has seen.
-    pub(crate) fn known_height(&self) -> Height {
-        Height(self.height.load(Ordering::Relaxed))
+/// The result has the same key and queue, and new checks that have not cached any space yet.
+impl From<engine::Client> for Client {
+    fn from(client: engine::Client) -> Self {
+        let engine = Arc::clone(shared_of(&client));
+        let shared = Arc::new(Shared {
+            uploads: Semaphore::new(UPLOADS_MAX),
+            queries: SharedQueries::new(engine.writes.clone()),
+            guard: Guard::new(&engine.rules, &engine.parameters),
+            engine,
+        });
+        Self::with_checks(&client, shared, Policy::default())
     }
+}
 
-    /// Records that the chain has reached `height`.
-    pub(crate) fn note_height(&self, height: Height) {
-        self.height.fetch_max(height.0, Ordering::Relaxed);
-
-        let now = Instant::now();
-        *lock(&self.height_at) = Some(now);
-        if let Some(pace) = &self.pace {
-            lock(pace).note_height(self.known_height(), now);
-        }
+impl From<Client> for engine::Client {
+    fn from(client: Client) -> Self {
+        client.engine
     }
+}
 
-    /// Returns the lifetime of a new transaction in blocks.
-    pub(crate) fn expiry_blocks(&self) -> u64 {
-        let most = self.options.expiry_blocks;
-        self.pace
-            .as_ref()
-            .map_or(most, |pace| lock(pace).expiry_blocks(most))
-    }
+#[cfg(test)]
+mod tests {
+    use consortium_api::{ProblemCode, Wait};
+    use consortium_application::kv;
+    use consortium_crypto::Digest;
 
-    /// Returns whether the known height or the members' distances are too old for a write.
-    pub(super) fn needs_survey(&self) -> bool {
-        let seen = *lock(&self.height_at);
-        seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE)
-            || self.link().stats.member_order().needs_distances()
-    }
+    use super::*;
+    use crate::HttpTransport;
 
-    /// Returns the time that remains for a call that began at `start`.
-    pub(crate) fn time_left(&self, start: Instant) -> Duration {
-        self.options.limit.saturating_sub(start.elapsed())
-    }
-
-    /// Prepares `group` for [`Shared::send`]. The timeout counts from `start`.
-    pub(crate) fn submission(&self, group: SignedGroup, wait: Wait, start: Instant) -> Submission {
-        self.bundle(vec![group], wait, start)
-    }
-
-    /// Like [`Shared::submission`]. If there are several `groups`, each must have one transaction.
-    pub(super) fn bundle(
-        &self,
-        groups: Vec<SignedGroup>,
-        wait: Wait,
-        start: Instant,
-    ) -> Submission {
-        let encode = |group: &SignedGroup| {
-            codec::encode_sized(group, bundles::GROUP_FRAME_BYTES + group.bytes.len())
+    #[tokio::test]
+    async fn a_client_keeps_its_checks_when_it_is_converted() {
+        let parameters = Parameters {
+            application: "records".into(),
+            ..Parameters::default()
         };
-        let mut encoded = groups.iter().map(encode);
-        let mut bytes = encoded.next().unwrap_or_default();
-        bytes.extend(encoded.flatten());
-
-        Submission {
-            bytes: Bytes::from(bytes),
-            groups,
-            bounds: self.bounds,
-            wait,
-            limit: self.time_left(start),
-            id_expiry: None,
-        }
-    }
-
-    /// Sends the signed transactions in `submission`, and returns one result for each.
-    pub(crate) async fn send(
-        &self,
-        submission: &Submission,
-        sequences: impl IntoIterator<Item = u64>,
-    ) -> Vec<TransactionResult> {
-        let link = self.link();
-        let count = link.stats.member_order().len();
-        let sequences = sequences.into_iter();
-        let result_quorum = ResultQuorum::new(&self.rules, submission, sequences, count);
-        let results = route(
-            &*link.prover.transport,
-            &link.stats,
-            submission,
-            result_quorum,
-        )
-        .await;
-        forget_answers();
-
-        let Some(height) = results
-            .iter()
-            .flatten()
-            .map(|submitted| submitted.height)
-            .max()
-        else {
-            return results;
+        let client = engine::Client::from(Client::new(
+            Arc::new(HttpTransport(Vec::new())),
+            TrustRoot::unchecked(Digest::ZERO, 1),
+            &parameters,
+            SecretKey::from_seed([9; 32]),
+            Options::default(),
+        ));
+        let submit = async |key: &[u8]| {
+            let put = kv::Operation::Put { key, value: b"1" }.to_bytes().unwrap();
+            client.submit(put.into(), Wait::Durable).await.unwrap_err()
         };
 
-        if submission.wait == Wait::Ordered {
-            // This height is one member's word, so it can only prompt us to ask the others.
-            if height > self.known_height().plus(self.expiry_blocks() / 4) {
-                *lock(&self.height_at) = None;
-            }
-        } else if submission.id_expiry.is_some() {
-            // The result may be that of a much earlier attempt, so the height is not current.
-            self.height.fetch_max(height.0, Ordering::Relaxed);
-        } else {
-            self.note_height(height);
-        }
-        results
+        let secret = submit(b"_private/pay/ann").await;
+        assert!(secret.has_code(ProblemCode::Invalid), "{secret}");
+
+        // This write passes the checks that need no request, and then finds no member.
+        let public = submit(b"orders/1").await;
+        let is_unreachable = matches!(public, ClientError::Unreachable { .. });
+        assert!(is_unreachable, "{public}");
     }
 }

@@ -46,7 +46,9 @@ impl Client {
     }
 
     async fn try_again(&self, submitted: &Submitted) -> Option<DryRun> {
-        let proof = self.short_proof(submitted, SEARCH_LIMIT);
+        let proof = self
+            .shared
+            .short_proof(submitted, &*self.checks, SEARCH_LIMIT);
         let Proof::Transaction(proof) = proof.await.ok()? else {
             return None;
         };
@@ -55,7 +57,7 @@ impl Client {
         let sent = group
             .iter()
             .find(|sent| sent.sequence == submitted.sequence)?;
-        self.dry_run_unchecked(&sent.operation).await.ok()
+        self.shared.dry_run_unchecked(&sent.operation).await.ok()
     }
 }
 

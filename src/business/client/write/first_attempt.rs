@@ -6,30 +6,23 @@
 //! therefore finds the operation that has the id, and compares its content with the retry.
 //!
 //! Members can prove that operation only while they have its block. After pruning or a restore, the
-//! client guesses it, and checks each guess with a *probe*. That is a transaction which has expired
-//! before it is signed. Members still say whether its id was used for the same operation, but it
-//! can never execute, so a wrong guess does no harm.
+//! client guesses it, and checks each guess with a probe, which can never execute.
 //!
 //! Invariants:
-//! - A probe expires before the first block. Enforced by `probe`.
 //! - A retry gets [`ClientError::Conflict`] only if the id provably has another operation, and
 //!   otherwise the code `id_in_use`. Tested by `a_retry_that_cannot_be_compared_is_refused_safely`.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use bytes::Bytes;
-use consortium_api::{Outcome, Problem, ProblemCode, Submitted, Wait};
-use consortium_blocks::proof::Proof;
-use consortium_blocks::{Genesis, SignedGroup, Transaction};
-use consortium_committee::Height;
+use consortium_api::{ProblemCode, Submitted};
+use consortium_blocks::Genesis;
 use consortium_crypto::{Digest, PublicKey};
+use consortium_engine_client::unstable::{
+    Execution, ProvedAttempt, Recalled, ask_once, id_in_use, malformed,
+};
 use tokio::time::Instant;
 
-use super::preparation::{Question, ask_once};
-use crate::error::malformed;
-use crate::read::prover::Prover;
-use crate::{AskError, Client, ClientError, Keystore, Shared, Shown, sequence_of};
+use crate::write::questions::Question;
+use crate::{Client, ClientError, Keystore, Shared};
 
 /// The most versions of a key that are tried as the result of the first attempt.
 pub(crate) const GUESSES_MAX: usize = 8;
@@ -50,13 +43,6 @@ impl FirstAttempt {
     }
 }
 
-/// A transaction with an id, according to a verified proof.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ProvedAttempt {
-    pub(crate) operation: Bytes,
-    pub(crate) submitted: Submitted,
-}
-
 impl From<ProvedAttempt> for FirstAttempt {
     fn from(proved: ProvedAttempt) -> Self {
         Self {
@@ -67,60 +53,10 @@ impl From<ProvedAttempt> for FirstAttempt {
     }
 }
 
-/// What the outcome of a write says about its execution.
-pub(crate) struct Execution {
-    /// A height that the ledger had reached then.
-    pub(crate) height: Height,
-    /// Whether the write has taken effect.
-    pub(crate) is_done: bool,
-}
-
-impl Execution {
-    /// Returns `None` unless `outcome` shows that the write has executed.
-    pub(crate) fn of(outcome: &Result<Submitted, ClientError>) -> Option<Self> {
-        match outcome {
-            Ok(Submitted { height, result, .. }) => Some(Self {
-                height: *height,
-                is_done: result.as_ref().is_none_or(|result| result.code == 0),
-            }),
-            Err(error)
-                if error.has_code(ProblemCode::AlreadyExecuted)
-                    || error.has_code(ProblemCode::AlreadyRejected) =>
-            {
-                Some(Self {
-                    height: Height(0),
-                    is_done: error.has_code(ProblemCode::AlreadyExecuted),
-                })
-            }
-            Err(_) => None,
-        }
-    }
-}
-
-/// The members' answer to a probe.
-pub(crate) enum Recalled {
-    /// The id has this operation, and a retry gets this outcome.
-    Same(Box<Result<Submitted, ClientError>>),
-    /// The id has another operation.
-    Other,
-    /// The ledger does not remember the id, or the members do not tell.
-    Unknown,
-}
-
 /// Returns whether a retry can fail with `error` although its first attempt has executed. That
 /// includes a closed key, whose value a condition can no longer read.
 pub(crate) fn may_hide_retry(error: &ClientError) -> bool {
     *error == ClientError::Conflict || error.is_closed_key()
-}
-
-/// Returns the error for a write that may be the one that has executed with its id.
-pub(crate) fn id_in_use() -> ClientError {
-    let message = "a write with this id has already executed, and the client cannot tell whether \
-                   it was this one, so nothing more was written";
-    let help = "Do not repeat the write with a new id, or it may take effect twice. Check the \
-                history of its keys, and write only what is missing.";
-    let problem = Problem::new(409, ProblemCode::IdInUse, message, help);
-    ClientError::Refused { problem }
 }
 
 impl Client {
@@ -221,14 +157,6 @@ impl Client {
         Err(id_in_use())
     }
 
-    /// Returns whether the ledger remembers a write with `id`, even if its block is gone. Unstable.
-    pub async fn is_id_used(&self, id: &str) -> Result<bool, ClientError> {
-        let read = consortium_application::kv::Operation::Get { key: b"probe" };
-        let harmless = read.to_bytes().map_err(crate::error::invalid)?;
-        let recalled = self.shared.recall(id, harmless.into()).await?;
-        Ok(!matches!(recalled, Recalled::Unknown))
-    }
-
     /// Returns the chain of the ledger from which this one was restored, if there is one.
     pub(crate) async fn predecessor(&self) -> Result<Option<Digest>, ClientError> {
         let rules = &self.shared.rules;
@@ -250,56 +178,6 @@ impl Client {
 }
 
 impl Shared {
-    /// Asks the members whether this key or a former one has executed `operation` with `id`,
-    /// without letting it execute.
-    pub(crate) async fn recall(
-        self: &Arc<Self>,
-        id: &str,
-        operation: Bytes,
-    ) -> Result<Recalled, ClientError> {
-        let own = self.secret.public();
-        let recalled = self.probe(&own, id, operation.clone()).await?;
-        if !matches!(recalled, Recalled::Unknown) {
-            return Ok(recalled);
-        }
-
-        let former = self.recall_of_former_key(id, &operation).await?;
-        Ok(former.map_or(Recalled::Unknown, |(_, recalled)| recalled))
-    }
-
-    /// Asks about the transaction that `signer`, which is this key or a former one, has executed
-    /// with `id`.
-    #[crate::compiled_once]
-    pub(super) async fn probe(
-        &self,
-        signer: &PublicKey,
-        id: &str,
-        operation: Bytes,
-    ) -> Result<Recalled, ClientError> {
-        let probe = Transaction {
-            sequence: sequence_of(signer, id),
-            expiry: Height(0),
-            operation,
-        };
-        let probes = std::slice::from_ref(&probe);
-        let group = SignedGroup::sign(self.rules.chain(), &self.secret, probes);
-
-        let mut submission = self.submission(group, Wait::Durable, Instant::now());
-        submission.id_expiry = Some(probe.expiry);
-        let mut results = self.send(&submission, [probe.sequence]).await;
-        let outcome = results.pop().ok_or(ClientError::Closed)?;
-        let outcome = outcome.map(|submitted| *submitted);
-
-        if Execution::of(&outcome).is_some() {
-            return Ok(Recalled::Same(Box::new(outcome)));
-        }
-        match outcome {
-            Err(ClientError::Conflict) => Ok(Recalled::Other),
-            Ok(_) | Err(ClientError::Refused { .. }) => Ok(Recalled::Unknown),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Returns the operation that this key has signed with `id` for `chain`.
     pub(crate) fn saved_operation(
         &self,
@@ -336,41 +214,4 @@ impl Shared {
 pub async fn assume_new_id(id: &str) {
     let absent = Box::pin(async { Ok::<Option<ProvedAttempt>, !>(None) });
     let Ok(_attempt) = ask_once(Question::Attempt(id.to_owned()), absent).await;
-}
-
-impl Prover {
-    /// Asks `member` to prove the transaction that `signer` has executed with `id`.
-    pub(crate) async fn attempt(
-        &self,
-        member: usize,
-        signer: PublicKey,
-        id: &str,
-        limit: Duration,
-    ) -> Result<ProvedAttempt, AskError> {
-        let name = (signer, sequence_of(&signer, id));
-        let proof = self.transaction(member, name, limit).await?;
-        let shown = proof.as_ref().map(|proof| self.rules.check_proof(proof));
-
-        if let Some(Proof::Transaction(proof)) = proof
-            && let Some(Ok(Shown::Transaction(proved))) = shown
-            && (proved.client, proved.transaction.sequence) == name
-        {
-            let submitted = Submitted {
-                client: signer,
-                sequence: proved.transaction.sequence,
-                height: proved.height,
-                index: None,
-                block: (proved.height == proved.certified).then_some(proved.header),
-                result: Some(Outcome::new(proved.outcome.code, &proved.outcome.bytes)),
-                persistence: Wait::Durable,
-                certificate: Some(proof.certificate.clone()),
-                reply: None,
-            };
-            return Ok(ProvedAttempt {
-                operation: proved.transaction.operation,
-                submitted,
-            });
-        }
-        Err(malformed("it has no valid proof of the transaction"))
-    }
 }

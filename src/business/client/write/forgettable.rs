@@ -13,18 +13,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_committee::Height;
+use consortium_engine_client::unstable::{
+    Execution, Next, Patience, Plan, Response, gather, invalid, timed_out,
+};
 use consortium_records::{Operation, digest_in, without_epoch};
 use consortium_util::Backoff;
 use futures_util::future::try_join_all;
-use hyper::Method;
 use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::first_attempt::Execution;
 use super::salting::Salted;
-use crate::connect::gather::{Next, Patience, Plan, Response, gather};
-use crate::error::{invalid, timed_out};
 use crate::read::forgettable::{History, path};
 use crate::{Api, AskError, Client, ClientError, Keystore};
 
@@ -232,7 +231,7 @@ async fn upload_until_stored(
     let mut last = AskError::Silent;
 
     let uploads = async {
-        while let Err(error) = api.upload(Method::PUT, &path, body.clone(), limit).await {
+        while let Err(error) = api.put(&path, body.clone(), limit).await {
             last = error;
             if last.is_access_denied() {
                 return false;

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_application::kv;
 use consortium_crypto::Digest;
+use consortium_engine_client::unstable::id_in_use;
 use consortium_records::{Condition, FieldSet, Operation, Transaction, digest_in, with_size_class};
 
-use super::first_attempt::{FirstAttempt, GUESSES_MAX, id_in_use};
+use super::first_attempt::{FirstAttempt, GUESSES_MAX};
 use super::salting::{Salted, Salting, space_of, unmatched_key};
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 

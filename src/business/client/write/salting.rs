@@ -10,12 +10,11 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
 use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_engine_client::unstable::{invalid, random_bytes};
 use consortium_records::wanted::plain_keys;
 use consortium_records::{Condition, Operation, Transaction, digest_in, stand_in, with_size_class};
 
 use super::first_attempt::may_hide_retry;
-use crate::error::invalid;
-use crate::keystore::random_bytes;
 use crate::{Client, ClientError, Keystore};
 
 /// What a writer needs to know about a space whose values can be erased.

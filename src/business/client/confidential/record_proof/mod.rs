@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
+use consortium_engine_client::unstable::unproved;
 use consortium_records::{Version, raw_fields};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,6 @@ pub(crate) use self::evidence::{Evidence, Lack};
 pub(crate) use self::totals::{VERSIONS_MAX, has_counter};
 use super::DisclosureFile;
 use super::disclosure::Fields as DisclosureFields;
-use crate::error::unproved;
 use crate::verify::file_kind::is_of_kind;
 use crate::{ClientError, Page, TrustRoot};
 

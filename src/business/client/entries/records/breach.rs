@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use consortium_engine_client::unstable::lock;
 use consortium_rulebook::{PrivateRule, Rulebook, Space};
 use futures_util::future::BoxFuture;
 
@@ -29,7 +30,6 @@ use super::seen::{NOT_RETAINED, Seen};
 use super::versions::Version;
 use crate::entries::reader::Fetching;
 use crate::entries::{Breach, Entry, Error, Hidden};
-use crate::lock;
 
 /// Through how many records a breach is followed: those that a rule reads, and their inputs.
 pub(super) const INPUT_DEPTH: usize = 2;

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_crypto::PublicKey;
+use consortium_engine_client::unstable::id_in_use;
 use consortium_records::unstable::{Measure, Total, is_total_key};
 use consortium_records::{Condition, Transaction};
 use consortium_rulebook::{Derivation, Field, Incomplete, Mismatch, PrivateWrite, Space};
@@ -24,7 +25,6 @@ use super::request::Request;
 use super::rules::{OTHERS_MAX, Pending};
 use super::seen::Seen;
 use crate::entries::{ComputedValue, Error};
-use crate::write::first_attempt::id_in_use;
 
 /// A record of a request with its derived fields.
 pub(super) struct Completed {

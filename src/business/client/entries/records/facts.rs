@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::id_in_use;
 use consortium_records::{Condition, Who};
 use consortium_rulebook::Group;
 use futures_util::future::try_join;
@@ -17,7 +18,6 @@ use super::pending::Current;
 use super::request::{Request, Terms};
 use crate::entries::Error;
 use crate::entries::listing::FETCHES_MAX;
-use crate::write::first_attempt::id_in_use;
 
 /// The state of the ledger, as far as one write depends on it.
 pub(super) struct Facts<'a> {

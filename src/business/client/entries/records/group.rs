@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::lock;
 use consortium_records::Moment;
 use consortium_rulebook::unstable::share_in;
 use consortium_rulebook::{Mismatch, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal};
@@ -26,7 +27,6 @@ use super::seen::{CLOSED, Seen, UNCHECKED, loss_of};
 use super::versions::Version;
 use crate::entries::listing::{FETCHES_MAX, PAGE_ITEMS};
 use crate::entries::{Entries, Entry, Error};
-use crate::lock;
 
 /// The most versions of all the records of a group together, which is 64 for each in a full one.
 const VERSIONS_MAX: usize = 16_384;

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::lock;
 use consortium_records::{
     FieldSpace, LIMIT_MAX, PARTS_FIELD, PartReference, Query, Range, references_in,
 };
@@ -28,11 +29,11 @@ use super::object::Object;
 use super::rulebooks::{Block, FUTURE};
 use super::seen::Seen;
 use super::versions::Versions;
+use crate::Api;
 use crate::confidential::ConfidentialError;
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::reader::Fetching;
 use crate::entries::{Content, Entries, Entry, Error, Hidden, HiddenField, Unreadable};
-use crate::{Api, lock};
 
 /// The number of a page's parts in one field space from which they are listed with one request.
 const LISTED_PARTS_MIN: usize = 4;
@@ -541,7 +542,7 @@ impl Entries {
         let members = reader.origin().members()?;
 
         let ask = |api: Api| async move {
-            let list = api.signers_among(&[key], members.limit).await?;
+            let list = api.signers_among(&[key], members.limit()).await?;
             let own = list.signers.into_iter().find(|signer| signer.key == key);
             Ok(own.map(|signer| signer.name))
         };

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::id_in_use;
 use consortium_machine::business_mutants::Bug;
 use consortium_records::{FieldSet, Transaction};
 use consortium_rulebook::{Mismatch, Rulebook, Space};
@@ -23,7 +24,6 @@ use super::split::{is_deletion, is_private_in, undeletable};
 use super::versions::Version;
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::{Error, Hidden};
-use crate::write::first_attempt::id_in_use;
 
 /// A key's current record.
 #[derive(Default)]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::{ask_ahead, ask_once, lock};
 use consortium_records::{Condition, Operation, Transaction, Update};
 use futures_util::FutureExt;
 use futures_util::future::{OptionFuture, join4};
@@ -18,8 +19,7 @@ use super::write::seed_of;
 use crate::confidential::split;
 use crate::entries::reader::Fetching;
 use crate::entries::{Entries, Error};
-use crate::lock;
-use crate::write::preparation::{Question, ask_ahead, ask_once};
+use crate::write::questions::Question;
 
 /// The number of remembered spaces at which the writer starts over. A rulebook has at most 64.
 const SPACES_MAX: usize = 256;

@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_committee::Height;
+use consortium_engine_client::unstable::{facts_needed_since, lock};
 use consortium_records::{LIMIT_MAX, Moment, Query, RULEBOOK, RULEBOOK_PARTIES, RulebookParties};
 use consortium_rulebook::{Group, Rulebook};
 use tokio::time::Instant;
 
 use super::erasure::groups_of_all_rulebooks;
 use crate::entries::{Entries, Error};
-use crate::lock;
-use crate::write::preparation::facts_needed_since;
 
 /// The number of parsed rulebooks at which the cache starts over. Each can take about a megabyte.
 const PARSED_MAX: usize = 16;

@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::lock;
 use consortium_records::unstable::is_total_key;
 use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Verdict, View};
 
 use super::open::Opening;
 use super::seen::{Seen, loss_of};
 use crate::entries::{Error, Hidden};
-use crate::lock;
 
 /// The most other keys that the private rules of one write may read. Each takes a request.
 pub(super) const OTHERS_MAX: usize = 256;

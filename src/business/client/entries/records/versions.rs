@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::lock;
 use consortium_records::{Moment, Query};
 use futures_util::future::BoxFuture;
 
@@ -15,7 +16,6 @@ use super::seen::Seen;
 use crate::entries::listing::PAGE_ITEMS;
 use crate::entries::reader::Fetching;
 use crate::entries::{Entries, Entry, Error, Hidden};
-use crate::lock;
 
 /// One version of a key.
 #[derive(Clone)]

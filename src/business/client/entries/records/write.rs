@@ -13,6 +13,9 @@ use std::sync::{Arc, Mutex, Weak};
 use bytes::Bytes;
 use consortium_api::{DryRun, Outcome, Problem, ProblemCode, Submitted, Wait};
 use consortium_crypto::{Digest, PublicKey, sha256};
+use consortium_engine_client::unstable::{
+    ask_once, forget_answers, lock, random_bytes, sharing_facts, will_sign, withdraw_announcement,
+};
 use consortium_membership::register::LimitRefusal;
 use consortium_records::Code;
 use consortium_rulebook::Mismatch;
@@ -29,12 +32,9 @@ use crate::entries::error::describe_rejection;
 use crate::entries::fields::{unmet_condition, unmet_index};
 use crate::entries::retries::{ROUNDS_MAX, id_of_plan};
 use crate::entries::{Checked, Entries, Error};
-use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
-use crate::write::preparation::{
-    Question, ask_once, forget_answers, sharing_facts, will_sign, withdraw_announcement,
-};
-use crate::{ClientError, Keystore, lock};
+use crate::write::questions::Question;
+use crate::{ClientError, Keystore};
 
 /// The bytes of the shortest envelope.
 const PLACEHOLDER_BYTES: usize = 149;

@@ -11,7 +11,7 @@
 //! - No operation passes on an answer about its space that too few members have confirmed. Enforced
 //!   by `has_quorum`.
 //! - Queued operations are checked by the session's task, so that they keep their order. Enforced
-//!   by `screen`.
+//!   by `begin_check`, which sends no request.
 //! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
 //!   Enforced by `inspect_as`.
 
@@ -25,16 +25,20 @@ mod unsealed;
 mod upgrade;
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::ProblemCode;
-use consortium_application::{Service, offers};
+use consortium_api::{Outcome, ProblemCode};
+use consortium_application::{Service, kv, offers};
 use consortium_blocks::Parameters;
+use consortium_blocks::proof::Proved;
+use consortium_engine_client::unstable::{
+    Checking, QueuedCheck, Safeguard, facts_needed_since, invalid, lock, timed_out,
+};
 use consortium_records::wanted::plain_keys;
+use consortium_records::{Code, private_key_with_value};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join, try_join};
 use tokio::time::Instant;
@@ -46,18 +50,13 @@ use self::source::MemberAnswers;
 use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume, shared_bytes};
 use self::upgrade::{Findings, Protection};
-use super::preparation::facts_needed_since;
-use super::session::Job;
-use crate::error::{invalid, timed_out};
 use crate::private_prefix::{is_possible, is_private};
 use crate::{
-    AskError, Client, ClientError, ForgettableSpace, Members, Shared, TrustRoot, lock, printable,
+    AskError, Client, ClientError, ForgettableSpace, Members, Shared, TrustRoot, printable,
 };
 
 /// How long the spaces are cached, which saves [`Client::submit`] a request for each operation.
 const SPACES_AGE: Duration = Duration::from_secs(1);
-/// The number of remembered warnings at which a client may start to repeat them.
-const WARNINGS_MAX: usize = 1024;
 /// The refusals that a newer space or rulebook can lift.
 const REVISABLE_CODES: [ProblemCode; 3] = [
     ProblemCode::Undeclared,
@@ -65,14 +64,25 @@ const REVISABLE_CODES: [ProblemCode; 3] = [
     ProblemCode::HiddenName,
 ];
 
-type WarningHandler = Arc<dyn Fn(&str) + Send + Sync>;
-
 /// The exceptions that apply to one clone of a client.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Policy {
     skips_lookups: bool,
     /// Whether the caller takes the private fields out of its records before it signs them.
     splits_records: bool,
+}
+
+/// The check as one clone of a client applies it. The engine's client calls it before it signs.
+pub(crate) struct Checks {
+    pub(super) shared: Arc<Shared>,
+    pub(super) policy: Policy,
+}
+
+/// The rest of the check of an operation that waits in the queue.
+struct Queued {
+    shared: Arc<Shared>,
+    /// `None` if no space is looked up.
+    check: Option<Check>,
 }
 
 /// The spaces for which an operation has values that must not be signed as they are.
@@ -107,8 +117,6 @@ pub(crate) struct Check {
 pub(crate) struct Guard {
     state: tokio::sync::Mutex<State>,
     expired_at: Mutex<Option<Instant>>,
-    on_warning: Mutex<Option<WarningHandler>>,
-    warned: Mutex<BTreeSet<String>>,
     findings: Findings,
     /// Whether the ledger takes values outside its spaces while none of those is protected.
     is_scratch_pad: bool,
@@ -120,11 +128,14 @@ impl Guard {
         Self {
             state: Default::default(),
             expired_at: Mutex::default(),
-            on_warning: Mutex::default(),
-            warned: Mutex::default(),
             findings: Findings::new(rules, has_spaces),
             is_scratch_pad: !has_spaces || parameters.is_scratch_pad(),
         }
+    }
+
+    fn expire_spaces(&self) {
+        let mut expired_at = lock(&self.expired_at);
+        *expired_at = (*expired_at).max(Some(facts_needed_since()));
     }
 }
 
@@ -136,33 +147,28 @@ struct State {
 }
 
 impl Client {
-    /// Passes the warnings of this client and its clones to `handler`, instead of printing them to
-    /// standard error. A warning says that an operation may not do what it seems to do.
-    pub fn on_warning(&self, handler: impl Fn(&str) + Send + Sync + 'static) {
-        *lock(&self.shared.guard.on_warning) = Some(Arc::new(handler));
-    }
-
     /// Returns a clone that signs without looking up any space. It is for operations that have
     /// passed [`Client::inspect`], and for those whose keys the program has generated.
     #[must_use]
     pub fn without_lookups(&self) -> Self {
-        let mut client = self.clone();
-        client.policy.skips_lookups = true;
-        client
+        self.with_policy(Policy {
+            skips_lookups: true,
+            ..self.checks.policy
+        })
     }
 
     /// Returns a clone whose check reports private fields instead of refusing them.
     #[must_use]
     pub fn splitting_records(&self) -> Self {
-        let mut client = self.clone();
-        client.policy.splits_records = cfg!(feature = "confidential");
-        client
+        self.with_policy(Policy {
+            splits_records: cfg!(feature = "confidential"),
+            ..self.checks.policy
+        })
     }
 
     /// Makes the next check read the spaces again, unless the current write has done so already.
     pub fn expire_spaces(&self) {
-        let mut expired_at = lock(&self.shared.guard.expired_at);
-        *expired_at = (*expired_at).max(Some(facts_needed_since()));
+        self.shared.guard.expire_spaces();
     }
 
     /// Checks an operation whose values have yet to be sealed and salted. Returns the forgettable
@@ -173,7 +179,7 @@ impl Client {
 
     /// Like [`Client::inspect`], but also returns the spaces with private fields.
     pub(crate) async fn inspect_fully(&self, operation: &Bytes) -> Result<Inspected, ClientError> {
-        self.inspect_as(operation, true).await
+        self.checks.inspect_as(operation, true).await
     }
 
     /// Like [`Client::inspect`], for an operation that will not be sealed any more.
@@ -181,10 +187,14 @@ impl Client {
         &self,
         operation: &Bytes,
     ) -> Result<Vec<ForgettableSpace>, ClientError> {
-        let inspected = self.inspect_as(operation, self.policy.skips_lookups);
+        let inspected = self
+            .checks
+            .inspect_as(operation, self.checks.policy.skips_lookups);
         Ok(inspected.await?.forgettable)
     }
+}
 
+impl Checks {
     #[crate::compiled_once]
     async fn inspect_as(
         &self,
@@ -203,9 +213,11 @@ impl Client {
         let operation = operation.clone();
         // Erasing its type keeps the futures of callers within the compiler's recursion limit.
         let mut checked: BoxFuture<'static, _> = Box::pin(async move {
-            shared
-                .read_ahead(|| shared.needs_spaces(&operation, &check))
-                .await?;
+            if shared.needs_survey() && shared.needs_spaces(&operation, &check) {
+                shared.read_ahead().await?;
+            } else {
+                shared.refresh_height().await?;
+            }
             let inspected = shared.inspect(&operation, check).await?;
             if !inspected.forgettable.is_empty() {
                 let needed = || Protection::ErasableValues;
@@ -222,25 +234,6 @@ impl Client {
         }
     }
 
-    /// Checks an operation that is about to be signed outside the queue.
-    pub(crate) async fn check(&self, operation: &Bytes) -> Result<(), ClientError> {
-        self.refuse_unsealed(operation)?;
-        if self.policy.skips_lookups {
-            let shared = &self.shared;
-            return shared.require_protection(operation, Instant::now()).await;
-        }
-        refuse_plain_values(&self.inspect_sealed(operation).await?)
-    }
-
-    /// Begins to check an operation for the queue, and returns what [`screen`] needs to finish.
-    pub(crate) fn begin_check(&self, operation: &[u8]) -> Result<Option<Check>, ClientError> {
-        self.refuse_unsealed(operation)?;
-        if self.policy.skips_lookups {
-            return Ok(None);
-        }
-        Ok(Some(self.conditions(false)))
-    }
-
     fn conditions(&self, will_be_sealed: bool) -> Check {
         Check {
             will_be_sealed,
@@ -251,61 +244,64 @@ impl Client {
     }
 }
 
-/// Returns the jobs that may be signed, and sends the others their errors.
-pub(crate) async fn screen(shared: &Arc<Shared>, jobs: Vec<Job>) -> Vec<Job> {
-    let asked_at = Instant::now();
-    let needs_spaces = |job: &Job| {
-        job.check
-            .is_some_and(|check| shared.needs_spaces(&job.operation, &check))
-    };
-    let mut refreshed = Ok(());
-    if jobs.iter().any(|job| job.check.is_some()) {
-        refreshed = shared.read_ahead(|| jobs.iter().any(needs_spaces)).await;
+impl Safeguard for Checks {
+    fn begin_plain_write(&self, operation: &[u8]) -> Result<(), ClientError> {
+        self.shared.refuse_private_values(operation)?;
+        self.shared.guard.expire_spaces();
+        Ok(())
     }
 
-    let mut passed = Vec::with_capacity(jobs.len());
-    for job in jobs {
-        let checked = async {
-            refreshed.clone()?;
-            shared.require_protection(&job.operation, asked_at).await?;
-            if let Some(check) = job.check
-                && !shared.passes_at_once(&job.operation, &check)
+    fn check<'a>(&'a self, operation: &'a Bytes) -> Checking<'a> {
+        Box::pin(async move {
+            let shared = &self.shared;
+            shared.refuse_unsealed(operation)?;
+            if self.policy.skips_lookups {
+                return shared.require_protection(operation, Instant::now()).await;
+            }
+            refuse_plain_values(&self.inspect_as(operation, false).await?.forgettable)
+        })
+    }
+
+    fn begin_check(&self, operation: &[u8]) -> Result<Box<dyn QueuedCheck>, ClientError> {
+        self.shared.refuse_unsealed(operation)?;
+        Ok(Box::new(Queued {
+            shared: Arc::clone(&self.shared),
+            check: (!self.policy.skips_lookups).then(|| self.conditions(false)),
+        }))
+    }
+
+    /// The ledger records a confidential compare-and-set as a transaction with a condition.
+    fn reports_as(&self, proved: &Proved, result: &Outcome) -> bool {
+        result.code == kv::Code::Mismatch as u16
+            && proved.outcome.code == Code::Unmet as u16
+            && private_key_with_value(&proved.transaction.operation).is_some()
+    }
+}
+
+impl QueuedCheck for Queued {
+    fn read_ahead(&self, operation: &[u8]) -> Option<Checking<'_>> {
+        if !self.shared.needs_spaces(operation, self.check.as_ref()?) {
+            return None;
+        }
+        Some(Box::pin(self.shared.read_ahead()))
+    }
+
+    fn finish<'a>(&'a self, operation: &'a [u8], asked_at: Instant) -> Checking<'a> {
+        Box::pin(async move {
+            let shared = &self.shared;
+            shared.require_protection(operation, asked_at).await?;
+            if let Some(check) = self.check
+                && !shared.passes_at_once(operation, &check)
             {
-                let inspected = Box::pin(shared.inspect(&job.operation, check)).await?;
+                let inspected = shared.inspect(operation, check).await?;
                 refuse_plain_values(&inspected.forgettable)?;
             }
             Ok(())
-        };
-
-        match checked.await {
-            Ok(()) => passed.push(job),
-            // The caller may have stopped waiting.
-            Err(error) => drop(job.reply.send(Err(error))),
-        }
+        })
     }
-
-    passed
 }
 
 impl Shared {
-    /// Reports a warning, unless this client has already reported the same one.
-    pub(crate) fn warn(&self, warning: &str) {
-        let mut warned = lock(&self.guard.warned);
-        if warned.len() >= WARNINGS_MAX {
-            warned.clear();
-        }
-        if !warned.insert(warning.to_owned()) {
-            return;
-        }
-        drop(warned);
-
-        let handler = lock(&self.guard.on_warning).clone();
-        match handler {
-            Some(handler) => handler(warning),
-            None => drop(writeln!(std::io::stderr(), "warning: {warning}")),
-        }
-    }
-
     /// Returns whether `operation` passes without [`Shared::inspect`], which may have to wait.
     fn passes_at_once(&self, operation: &[u8], check: &Check) -> bool {
         if let Ok(mut state) = self.guard.state.try_lock()
@@ -329,16 +325,9 @@ impl Shared {
         !self.passes_at_once(operation, check) && has_public_keys(operation)
     }
 
-    /// Refreshes the height. If that takes a round trip and the check `needs_spaces`, their first
-    /// page is read during the same one.
-    async fn read_ahead(
-        self: &Arc<Self>,
-        needs_spaces: impl FnOnce() -> bool,
-    ) -> Result<(), ClientError> {
+    /// Refreshes the height, and reads the first page of the spaces during the same round trip.
+    async fn read_ahead(&self) -> Result<(), ClientError> {
         let mut height = pin!(self.refresh_height());
-        if !self.needs_survey() || !needs_spaces() {
-            return height.await;
-        }
         let Ok(mut state) = self.guard.state.try_lock() else {
             return height.await;
         };
@@ -352,7 +341,7 @@ impl Shared {
         let mut answers = self.new_answers(state.spaces.as_ref());
         let mut source = self.new_answers(state.spaces.as_ref());
         source.is_not_empty = true;
-        source.members.limit = answers.early_limit();
+        source.members = source.members.with_limit(answers.early_limit()).into();
 
         // If this read of the declarations fails, the check repeats it.
         let both = Box::pin(join(answers.read_early(), state.declared.read(source)));

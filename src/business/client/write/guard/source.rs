@@ -8,6 +8,7 @@ use consortium_api::{Encoding, Problem, ProblemCode};
 use consortium_blocks::{Feature, Genesis, LedgerRules};
 use consortium_committee::{Height, Sizes};
 use consortium_confidential::Names;
+use consortium_engine_client::unstable::{malformed, since};
 use consortium_records::unstable::{Admission, DECLARATIONS};
 use consortium_records::{
     Answer, LIMIT_MAX, Mode, Moment, Next, PRIVATE_FIELDS_MARK, Query, RULEBOOK_PARTIES, Range,
@@ -18,10 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces, shared_bytes};
 use super::{Check, SPACES_AGE};
-use crate::error::malformed;
 use crate::private_prefix::{is_possible, is_private};
 use crate::read::shared_queries::SharedQueries;
-use crate::read::withheld::since;
 use crate::{Api, AskError, Members, Page, TrustRoot};
 
 /// How long a write that has already timed out waits for the members' explanation.
@@ -112,8 +111,7 @@ impl MemberAnswers {
 
     /// Makes one attempt to read the first page of the spaces, before the height is known.
     pub(super) async fn read_early(&self) -> Result<Page, AskError> {
-        let mut members = self.members.clone();
-        members.limit = self.early_limit();
+        let members = self.members.with_limit(self.early_limit()).into();
         self.reader(&members).read(spaces_from(Bytes::new())).await
     }
 
@@ -127,7 +125,7 @@ impl MemberAnswers {
     }
 
     pub(super) fn early_limit(&self) -> Duration {
-        EARLY_LIMIT.min(self.members.limit / 4)
+        EARLY_LIMIT.min(self.members.limit() / 4)
     }
 
     /// Keeps the result of [`Self::read_early`], unless a read that knew the height `known` would
@@ -283,7 +281,7 @@ impl MemberAnswers {
         let members = self.members.clone();
         let faults = self.rules.faults();
         let known = self.known;
-        let limit = members.limit;
+        let limit = members.limit();
         let question = |api: Api| async move {
             let status = since(known, || api.upgrade(limit), |status| status.height).await?;
             Ok(status.rules)
@@ -312,7 +310,7 @@ impl MemberAnswers {
             let answer = match &unconfirmed {
                 None => request().await,
                 Some(error) => {
-                    let left = self.members.limit.saturating_sub(start.elapsed());
+                    let left = self.members.limit().saturating_sub(start.elapsed());
                     let answer = timeout(left, request()).await;
                     answer.unwrap_or_else(|_| Err(AskError::clone(error)))
                 }
@@ -339,7 +337,7 @@ impl MemberAnswers {
                 AskError::Problem(_) => return Err(error),
                 AskError::Silent | AskError::Malformed(_) => false,
             };
-            if !may_recover || start.elapsed() + RETRY_PAUSE >= self.members.limit {
+            if !may_recover || start.elapsed() + RETRY_PAUSE >= self.members.limit() {
                 self.failure = Some((Instant::now(), error.clone()));
                 return Err(error);
             }
@@ -370,7 +368,7 @@ impl SpaceSource for MemberAnswers {
         let members = self.members.clone();
         let faults = self.rules.faults();
         let known = self.known;
-        let question = |api| listed_by(api, &prefix, &from, known, members.limit);
+        let question = |api| listed_by(api, &prefix, &from, known, members.limit());
         let agreed = self.retry(|| members.agreed(faults, question, Listed::eq));
         Ok(agreed.await?.into_iter().next().unwrap_or_default())
     }
@@ -398,11 +396,13 @@ impl Members {
     /// requested, because a member would have to create a block for it.
     async fn is_empty_ledger(&self, rules: &TrustRoot) -> bool {
         let statuses = self.ask_all(|api, limit| async move { api.status(limit).await });
-        let heights: Vec<_> = statuses.await.into_iter().flatten().collect();
+        let statuses = statuses.await;
+        let listed = statuses.len();
+        let heights: Vec<_> = statuses.into_iter().flatten().collect();
         // A quorum includes a correct member that has executed the first durable block. Fewer
         // members could lag or lie, and the caller would then write a forgettable value into a
         // block, where it stays forever.
-        let needed = self.apis.len().clamp(1, rules.sizes().q);
+        let needed = listed.clamp(1, rules.sizes().q);
         if heights.len() < needed || heights.iter().any(|status| status.tip.height > Height(0)) {
             return false;
         }
@@ -410,7 +410,7 @@ impl Members {
         if let Some(genesis) = rules.genesis() {
             let names = heights.iter().map(|status| status.member.name.as_str());
             return genesis.successor_of.is_none()
-                && can_vouch_for_empty(genesis, self.apis.len(), &names.collect());
+                && can_vouch_for_empty(genesis, listed, &names.collect());
         }
 
         // Without the founders' names, only the member can have its height confirmed by a quorum.

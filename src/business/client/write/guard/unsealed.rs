@@ -6,14 +6,14 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use consortium_application::kv;
 use consortium_confidential::PRIVATE;
+use consortium_engine_client::unstable::invalid;
 use consortium_records::{Operation, TABLES, plain_private_key, private_key_with_value};
 use memchr::memmem::Finder;
 
-use crate::error::invalid;
 use crate::private_prefix::is_possible;
-use crate::{Client, ClientError};
+use crate::{ClientError, Shared};
 
-impl Client {
+impl Shared {
     /// Fails if `operation` has a value under [`PRIVATE`] that is not an envelope. The ledger would
     /// reject it too, but a faulty member could still put it into a block.
     pub(crate) fn refuse_unsealed(&self, operation: &[u8]) -> Result<(), ClientError> {
@@ -24,7 +24,7 @@ impl Client {
     /// Fails if `operation` has a value under [`TABLES`] and is not a `transact`. The ledger would
     /// reject it, but the value would stay in its block.
     fn refuse_reserved(&self, operation: &[u8]) -> Result<(), ClientError> {
-        if is_possible(self.shared.rules.genesis()) && writes_table_key(operation) {
+        if is_possible(self.rules.genesis()) && writes_table_key(operation) {
             return Err(invalid(
                 "keys under _tables/ are reserved for shared tables, so nothing was sent; choose \
                  another prefix",
@@ -49,7 +49,7 @@ impl Client {
         static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(PRIVATE));
 
         if (Operation::has_update_tag(operation) || FINDER.find(operation).is_some())
-            && is_possible(self.shared.rules.genesis())
+            && is_possible(self.rules.genesis())
             && find(operation).is_some()
         {
             return Err(invalid(

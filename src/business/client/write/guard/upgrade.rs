@@ -15,13 +15,14 @@ use std::sync::{Arc, Mutex};
 
 use consortium_api::{Problem, ProblemCode};
 use consortium_blocks::Feature;
+use consortium_engine_client::unstable::lock;
 use consortium_records::{Operation, digest_in, without_epoch};
 use futures_util::future::try_join3;
 use tokio::time::Instant;
 
 use super::SPACES_AGE;
 use super::checks::steps;
-use crate::{AskError, Client, ClientError, Shared, TrustRoot, lock};
+use crate::{AskError, Client, ClientError, Shared, TrustRoot};
 
 const UPGRADE_FORMAT: &str = "have every member run `consortium upgrade consent --dir MEMBER_DIR`";
 const UPGRADE_RULEBOOK: &str = "save the rulebook with `consortium rulebook export`, and have the \

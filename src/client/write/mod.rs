@@ -1,0 +1,30 @@
+//! Signs and submits operations, and waits until their outcome is known.
+//!
+//! `client` defines the client and its state, to which the other modules add their steps.
+//! An operation passes `safeguard`, joins a signed group in `session`, and is sent by `route` until
+//! `result_quorum` accepts its result. `ids` makes a retry safe, with the help of `former_keys`
+//! after a change of keys, and of `probe` if the retry must not be signed.
+
+pub(crate) mod block_pace;
+pub(crate) mod bundles;
+pub(crate) mod client;
+pub(crate) mod dry_run;
+pub(crate) mod dry_runs;
+pub(crate) mod former_keys;
+pub(crate) mod ids;
+pub(crate) mod ledger_height;
+pub(crate) mod link;
+pub(crate) mod liveness;
+pub(crate) mod member_order;
+pub(crate) mod missing_proofs;
+pub(crate) mod plain;
+pub(crate) mod preparation;
+pub(crate) mod probe;
+pub(crate) mod prove;
+pub(crate) mod resend_timer;
+pub(crate) mod result_quorum;
+pub(crate) mod revocation;
+pub(crate) mod route;
+pub(crate) mod safeguard;
+pub(crate) mod session;
+pub(crate) mod warnings;
