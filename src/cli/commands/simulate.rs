@@ -15,12 +15,15 @@ use crate::cli::shared::engines::Role;
 use crate::cli::shared::plugins;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, Output, pairs};
+use crate::cli::shell::output::{Meter, Output, pairs, warn};
 use crate::mutants::Mutant;
+use crate::sim::user::Coverage;
 use crate::sim::{
-    self, Faults, Options, Report, Speed, Summary, TwinsReport, VillainKind, Violation,
+    self, Faults, Options, Report, Speed, Subject, Summary, TwinsReport, VillainKind, Violation,
 };
 
+/// The application that the simulator runs without a workload.
+const KV: &str = "kv";
 /// The typical number of simulation runs that `--shrink` needs, used to scale the progress bar.
 const SHRINK_RUNS: u64 = 50;
 /// The maximum number of members and observers. It leaves room for members that join later, because
@@ -83,9 +86,9 @@ pub(crate) struct SimulateArgs {
     /// The engine with which the committee orders blocks, with any parameters
     #[arg(long, value_name = "ENGINE")]
     committee_engine: Option<String>,
-    /// The application; with `records`, the ledger has format 3 and clients use spaces, names and
-    /// votes
-    #[arg(long, default_value = "kv", value_parser = ["kv", "records"])]
+    /// The application; with `records`, the ledger has the newest format and clients use spaces,
+    /// names and votes
+    #[arg(long, default_value = default_application(), value_parser = applications())]
     application: String,
     /// The overlay, with any parameters; if it is repeated, the machines use the overlays in turn
     #[arg(long, value_name = "CHOICE", conflicts_with = "twins")]
@@ -116,6 +119,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         return twins(common, args);
     }
 
+    let mut subjects = Subject::registered().into_iter();
     let options = Options {
         seed: args.seed.unwrap_or(args.first),
         members: usize::from(args.members),
@@ -130,7 +134,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         villain: parse::<VillainKind>(args.villain.as_deref())?,
         group_engine: args.group_engine.clone(),
         committee_engine: args.committee_engine.clone(),
-        records: args.application == "records",
+        application: subjects.find(|subject| subject.name() == args.application),
         overlays: args.overlay.clone(),
         observers: args.observers,
         upgrade: args.upgrade,
@@ -160,6 +164,13 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     }
     if let Some(text) = &options.committee_engine {
         Role::Committee.choose(text, options.members)?;
+    }
+    if options.has_users_application() && options.villain == Some(VillainKind::LIAR) {
+        return Err(Failure::usage(
+            ErrorName::ConflictingOptions,
+            "--villain liar needs an application that has the operations of `kv`",
+            "omit --villain",
+        ));
     }
     if options.sample && !(5..10).contains(&options.members) {
         return Err(Failure::usage(
@@ -192,6 +203,32 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         Some(first) if args.shrink => Err(failure_of(&shrunk(common, &options, first))),
         Some(first) => Err(failure_of(&first)),
         None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+fn applications() -> Vec<&'static str> {
+    let mut names = vec![KV];
+    names.extend(Subject::registered().iter().map(Subject::name));
+    names
+}
+
+/// Prefers the program's own application, because a run with `kv` would pass without testing it.
+fn default_application() -> &'static str {
+    let own = Subject::registered().into_iter().find(Subject::is_users);
+    own.map_or(KV, |subject| subject.name())
+}
+
+/// Warns if runs of a user's application have passed without some kind of event.
+fn warn_of_gaps(options: &Options, counters: &BTreeMap<&'static str, u64>) {
+    let mut coverage = Coverage::default();
+    coverage.add(counters);
+
+    let missing = coverage.missing();
+    if options.has_users_application() && !missing.is_empty() {
+        let missing = missing.join(", no ");
+        warn(&format!(
+            "the simulation had no {missing}; raise --seeds or --steps"
+        ));
     }
 }
 
@@ -268,6 +305,9 @@ fn hunt_table(hunt: &sim::Hunt) -> String {
 fn one(common: &Common, options: &Options) -> Result<Vec<Violation>, Failure> {
     let report = sim::run(options);
     Output::new(common).document(&report, table)?;
+    if report.violations.is_empty() {
+        warn_of_gaps(options, &report.faults);
+    }
     Ok(report.violations)
 }
 
@@ -276,6 +316,9 @@ fn many(common: &Common, options: &Options, count: u64) -> Result<Vec<Violation>
         sim::run_many(options, count, threads(), &|_| finished())
     });
     Output::new(common).document(&summary, summary_table)?;
+    if summary.violations.is_empty() {
+        warn_of_gaps(options, &summary.faults);
+    }
     Ok(summary.violations)
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consortium_api::{Chosen, Status};
-use consortium_client::{Api, AskError, ClientError, Members};
+use consortium_engine_client::{Api, AskError, ClientError, Members};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 

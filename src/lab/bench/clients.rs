@@ -7,18 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
-use consortium_application::kv;
+use consortium_application::{code_name, kv};
 use consortium_blocks::Genesis;
-use consortium_client::committee::Height;
-use consortium_client::{Api, Client, ClientError, HttpTransport, Options, TrustRoot};
 use consortium_crypto::{PublicKey, SecretKey};
-use consortium_records as records;
+use consortium_engine_client::committee::Height;
+use consortium_engine_client::{Api, Client, ClientError, HttpTransport, Options, TrustRoot};
 use tokio::sync::mpsc;
 
 use crate::load::{IN_FLIGHT_MAX, Service};
-use crate::payments;
 use crate::workload::Workload;
-use crate::{BenchError, Load, Pace};
+use crate::{BenchError, Extension, Load, Pace, Payment, extension};
 
 /// The maximum number of client keys.
 const KEYS_MAX: u32 = 8;
@@ -52,8 +50,9 @@ pub(crate) struct Clients {
     wait: Wait,
     /// Whether the application understands `put`, so that a result code other than 0 is a failure.
     has_put: bool,
-    /// The space to which the clients write payments, if they do not write the usual values.
-    payments_to: Option<&'static str>,
+    extension: Option<&'static dyn Extension>,
+    /// The payments that the clients write instead of the usual values.
+    payment: Option<Payment>,
 }
 
 impl Clients {
@@ -87,29 +86,38 @@ impl Clients {
             let transport = transport.clone();
             let rules = rules.clone();
             let client = Client::new(transport, rules, parameters, secret, options.clone());
-            clients.push(client.without_lookups());
+            let extensions = extension::registered();
+            clients.push(extensions.fold(client, |client, extension| extension.guard(client)));
         }
 
+        let name = parameters.application_name();
+        let extension = extension::registered().find(|extension| extension.application() == name);
         Ok(Self {
             clients,
             shared: shared.clone(),
             wait: load.wait,
-            has_put: ["kv", "records"].contains(&parameters.application_name()),
-            payments_to: None,
+            has_put: name == kv::PLUGIN.name || extension.is_some(),
+            extension,
+            payment: None,
         })
     }
 
-    /// Makes the clients write payments under `prefix`.
-    pub(crate) fn paying_to(self, prefix: &'static str) -> Self {
+    /// Makes the clients write payments of this `kind`.
+    pub(crate) fn paying(self, kind: Payment) -> Self {
         Self {
-            payments_to: Some(prefix),
+            payment: Some(kind),
             ..self
         }
     }
 
+    fn payments(&self) -> &'static dyn Extension {
+        self.extension
+            .expect("only an application with an extension may be measured with payments")
+    }
+
     /// Opens the accounts that payments refer to.
     pub(crate) async fn open_accounts(&self) -> Result<(), BenchError> {
-        for operation in payments::openings() {
+        for operation in self.payments().openings() {
             self.submit(0, operation).await.map_err(BenchError::Fill)?;
         }
         Ok(())
@@ -118,12 +126,13 @@ impl Clients {
     /// Returns the next write of `writer`.
     pub(crate) fn next_operation(&self, writer: usize) -> Vec<u8> {
         let (key, value) = self.shared.workload.next();
-        let Some(prefix) = self.payments_to else {
+        let Some(kind) = self.payment else {
             return put(&key, value);
         };
 
         // The key ends with a digit that counts up, so about every second payment is a refund.
-        let payment = payments::payment(writer, key[key.len() - 1].is_multiple_of(2));
+        let is_refund = key[key.len() - 1].is_multiple_of(2);
+        let (prefix, payment) = self.payments().payment(kind, writer, is_refund);
         put(&[prefix.as_bytes(), &key].concat(), payment.as_bytes())
     }
 
@@ -143,7 +152,7 @@ impl Clients {
             if self.has_put && result.code != 0 {
                 self.shared.rejected.fetch_add(1, Ordering::Relaxed);
                 let code = result.code;
-                let name = records::code_name(code).unwrap_or("unknown");
+                let name = code_name(code).unwrap_or("unknown");
                 return Err(format!("a write had the result code {code} ({name})"));
             }
         }
@@ -168,17 +177,13 @@ impl Service for Clients {
         let value = self.shared.workload.fill_value();
         let keys = numbers.map(|number| self.shared.workload.fill_key(number));
 
-        if self.shared.genesis.parameters.application_name() != "records" {
+        let Some(extension) = self.extension else {
             let puts = keys.map(|key| self.submit(writer, put(&key, value)));
             return futures_util::future::try_join_all(puts).await.map(drop);
-        }
+        };
 
-        let value = Bytes::copy_from_slice(value);
-        let transaction = keys.fold(records::Transaction::default(), |transaction, key| {
-            transaction.put(Bytes::copy_from_slice(&key), value.clone())
-        });
-        let operation = records::Operation::Transact(transaction).to_bytes();
-        let operation = operation.map_err(|error| error.to_string())?;
+        let keys = keys.map(|key| Bytes::copy_from_slice(&key)).collect();
+        let operation = extension.put_all(keys, Bytes::copy_from_slice(value))?;
         self.submit(writer, operation).await.map(drop)
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use consortium_admin::{AdminError, FileError};
-use consortium_client::{AskError, ClientError};
+use consortium_engine_client::{AskError, ClientError};
 use tokio::task::JoinError;
 
 use crate::Step;

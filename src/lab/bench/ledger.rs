@@ -8,8 +8,8 @@ use std::time::Duration;
 use consortium_admin::ClusterMember;
 use consortium_api::{Role, Wait};
 use consortium_blocks::{GROUP_TRANSACTIONS_MAX, Genesis};
-use consortium_client::Api;
-use consortium_client::committee::Height;
+use consortium_engine_client::Api;
+use consortium_engine_client::committee::Height;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -18,11 +18,10 @@ use crate::audit::{STATUS_TIMEOUT, audit, newest_status};
 use crate::clients::{Acknowledged, Clients, Shared};
 use crate::cold::ColdPages;
 use crate::load::{FILL_WRITERS, Measured, drive, fill, measure};
-use crate::payments::{NOTES, TRANSFERS};
 use crate::report::{Figures, Flooded, Report, Transfers, ratio};
 use crate::resource_usage::Gauge;
 use crate::workload::Workload;
-use crate::{BenchError, Load, Pace, Profile, Progress, block_on};
+use crate::{BenchError, Load, Pace, Payment, Profile, Progress, block_on};
 
 /// The interval at which a member is asked for its latest checkpoint.
 const CHECKPOINT_POLL: Duration = Duration::from_millis(250);
@@ -38,8 +37,8 @@ pub struct LedgerTarget<'a> {
     /// The members to which the clients submit.
     pub submit_to: SubmitTo,
     pub flood: Option<Flood>,
-    /// Whether to measure typed puts and then transfers. The ledger must have adopted
-    /// [`PAYMENTS_RULEBOOK`](crate::PAYMENTS_RULEBOOK).
+    /// Whether to measure typed puts and then transfers. The ledger's application must have an
+    /// [`Extension`](crate::Extension), and must be ready for its payments.
     pub has_transfers: bool,
 }
 
@@ -105,7 +104,7 @@ impl<'a> LedgerTarget<'a> {
         let mut size_bytes = load.size_bytes;
         if self.has_transfers {
             clients.open_accounts().await?;
-            clients = clients.paying_to(NOTES);
+            clients = clients.paying(Payment::Note);
             size_bytes = clients.next_operation(0).len();
         }
 
@@ -137,7 +136,7 @@ impl<'a> LedgerTarget<'a> {
         let mut committed = measured.outcome.committed;
 
         if self.has_transfers {
-            let clients = Arc::new(new_clients()?.paying_to(TRANSFERS));
+            let clients = Arc::new(new_clients()?.paying(Payment::Transfer));
             shared.rejected.store(0, Ordering::Relaxed);
             let measured = measure(&clients, load, &gauge, None, Box::new(|_, _| {})).await?;
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use consortium_client::Api;
+use consortium_engine_client::Api;
 use futures_util::future::join_all;
 
 use super::threads::{self, Threads};

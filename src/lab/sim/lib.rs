@@ -10,6 +10,8 @@
 //! All randomness comes from the seed, so the same seed and source code produce the same history on
 //! every machine and in every build. A [`Report`] contains a digest of all events, which shows
 //! whether two runs were the same. It also gives the command that replays each violation.
+//!
+//! The members run `kv`, or the application of a [`Subject`].
 
 mod actors;
 mod audit;
@@ -24,33 +26,39 @@ mod rng;
 pub mod scale;
 mod setting;
 mod shrink;
+mod simulation;
 mod transport;
 mod twins;
+pub mod user;
 mod villain;
+mod workload;
 mod world;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use consortium_machine::mutants::{self, Mutant};
+/// The registry through which [`user::register`] works.
+pub use inventory;
 use serde::Serialize;
 
 pub use self::faults::{Fault, Faults, ParseFaultsError};
 #[cfg(any(test, feature = "plants"))]
 pub use self::mutant_hunt::{Hunt, Prey, hunt};
+pub use self::rng::Rng;
 pub use self::shrink::shrink;
+pub use self::simulation::Simulation;
 pub use self::twins::{TWINS_ROUNDS_MAX, TwinsReport, run_twins};
 pub use self::villain::{UnknownVillain, VillainKind};
-use self::world::World;
+pub use self::workload::{ExecutedBlock, Findings, Founding, Registration, Subject, Workload};
 
 /// The parameters of a simulation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// The seed from which all random choices are derived.
     pub seed: u64,
@@ -83,9 +91,8 @@ pub struct Options {
     /// The protocol by which the committee orders blocks. It is named as in a genesis file, and
     /// `None` selects the default.
     pub committee_engine: Option<String>,
-    /// If true, the ledger uses the newest format and runs the `records` application, which has
-    /// access control and voting. If false, it uses format 1 and runs the `kv` application.
-    pub records: bool,
+    /// The application and its workload. With `None`, the ledger runs `kv` on format 1.
+    pub application: Option<Subject>,
     /// The gossip protocols (overlays), named as in a member's settings. They are assigned to the
     /// machines in turn, and an empty list selects the default.
     pub overlays: Vec<String>,
@@ -101,7 +108,7 @@ pub struct Options {
 
 impl Options {
     /// Returns the command that replays this run.
-    fn replay(&self) -> String {
+    pub fn replay(&self) -> String {
         let Self {
             seed,
             members,
@@ -116,7 +123,7 @@ impl Options {
             villain,
             group_engine,
             committee_engine,
-            records,
+            application,
             overlays,
             observers,
             upgrade,
@@ -163,8 +170,8 @@ impl Options {
         if *upgrade {
             replay += " --upgrade";
         }
-        if *records {
-            replay += " --application records";
+        if let Some(subject) = application {
+            replay += &format!(" --application {}", subject.name());
         }
         if let Some(plant) = plant {
             replay += &format!(" --plant {}", plant.name());
@@ -190,7 +197,7 @@ impl Default for Options {
             villain: None,
             group_engine: None,
             committee_engine: None,
-            records: false,
+            application: None,
             overlays: Vec::new(),
             observers: None,
             upgrade: false,
@@ -308,19 +315,9 @@ pub fn run(options: &Options) -> Report {
     let spent = cpu_seconds();
 
     mutants::plant(options.plant);
-    let mut world = World::new(options);
-
-    // A panic is reported as a violation. Catching it is safe, because afterwards we only read the
-    // simulation's state to build the report.
-    let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
-    if let Err(panic) = outcome {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        world.breaks("panic", text.unwrap_or_default());
-    }
+    let mut report = Simulation::new(options).run();
     mutants::plant(None);
 
-    let mut report = world.report();
     report.wall_seconds = start.elapsed().as_secs_f64();
     let spent = spent.and_then(|spent| Some(cpu_seconds()? - spent));
     report.cpu_seconds = spent.unwrap_or(report.wall_seconds);

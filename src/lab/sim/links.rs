@@ -46,7 +46,7 @@ impl Spread {
             Self::Uniform => rng.within(usual / 10, usual * 19 / 10),
             Self::Exponential => usual * EXPONENTIAL[rng.index(16)] / 1000,
             Self::HeavyTail => {
-                let doublings = rng.next().trailing_ones() / 2;
+                let doublings = rng.next_u64().trailing_ones() / 2;
                 rng.within(usual / 2, usual) << doublings.min(DOUBLINGS_MAX)
             }
         }

@@ -17,9 +17,7 @@ use consortium_crypto::internal::simulated_verifier;
 use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
 use consortium_fsm::PaceOptions;
 use consortium_machine::Span;
-use consortium_records as records;
 
-use super::Options;
 use super::actors::member::{Fate, Member};
 use super::actors::membership_plan::NEWCOMERS_MAX;
 use super::actors::{checkpoint_hints, membership_plan, newcomers, threshold_keys};
@@ -31,6 +29,7 @@ use super::links::{Spread, Weather};
 use super::rng::Rng;
 use super::villain::{self, VillainKind};
 use super::world::BEGINNING_US;
+use super::{Options, Subject};
 
 /// The maximum drift of a clock in parts per million (1%).
 const DRIFT_MAX: u64 = 10_000;
@@ -94,8 +93,10 @@ impl Setting {
     pub(crate) fn draw(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed, 1);
         // The strategy that lies to clients needs real keys, because the simulated clients can
-        // verify only real signatures.
-        let is_complete = options.seed % 10 == 9 || options.villain == Some(VillainKind::LIAR);
+        // verify only real signatures. They say nothing about a user's application, and are very
+        // slow in an unoptimised build.
+        let is_drawn = options.seed % 10 == 9 && !options.has_users_application();
+        let is_complete = is_drawn || options.villain == Some(VillainKind::LIAR);
         let world = Digest::of(Domain::Audit, &options.seed.to_le_bytes());
 
         let delay_us = [200, 2_000, 20_000, 80_000][rng.index(4)];
@@ -266,7 +267,7 @@ impl Setting {
         });
 
         let genesis = Genesis {
-            version: match (options.upgrade, options.records) {
+            version: match (options.upgrade, options.application.is_some()) {
                 (true, _) if self.seed.is_multiple_of(3) => 2,
                 (true, _) if self.seed % 3 == 1 => 3,
                 (false, false) => 1,
@@ -372,11 +373,8 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let seal_every = [1, 3, 8, 16][rng.index(4)];
     let committee_engine = options.committee_engine.clone();
     let group_engine = options.group_engine.clone();
-    let application = if options.records {
-        records::PLUGIN.name
-    } else {
-        kv::PLUGIN.name
-    };
+    let subject = options.application.as_ref();
+    let application = subject.map_or(kv::PLUGIN.name, Subject::name);
 
     Parameters {
         application: application.into(),

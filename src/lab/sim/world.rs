@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use consortium_application::{Application, kv};
 use consortium_blocks::{Genesis, LedgerRules};
 use consortium_committee::{Height, MemberId, View, ViewId};
 use consortium_crypto::{Digest, Verifier};
@@ -20,7 +21,6 @@ use consortium_replica::{Command, FrameChecker};
 use super::actors::abuser::Abuser;
 use super::actors::checkpoint_hints::Hints;
 use super::actors::clients::{Clients, Submission};
-use super::actors::closings::Bookkeepers;
 use super::actors::member::{Fate, Member, Running};
 use super::actors::membership_plan::MembershipPlan;
 use super::actors::newcomers::NewcomerGroup;
@@ -33,14 +33,13 @@ use super::faults::ambush::Ambushes;
 use super::faults::newcomer_crashes::NewcomerCrashes;
 use super::faults::schedule::FaultSchedule;
 use super::links::Net;
-use super::oracles::closings::Books;
 use super::oracles::ledger::{Oracle, faulty_max};
 use super::oracles::promises::Promises;
 use super::rng::Rng;
 use super::setting::Setting;
 use super::villain::VillainKind;
 use super::villain::sync_liars::Liars;
-use super::{Options, Report, Violation};
+use super::{Founding, Options, Report, Violation};
 
 /// The virtual time at which every run starts, in microseconds since the Unix epoch.
 pub(crate) const BEGINNING_US: u64 = 1_700_000_000_000_000;
@@ -73,8 +72,6 @@ pub(crate) struct Ground {
     pub(crate) frame_checkers: BTreeMap<ViewId, FrameChecker>,
     /// The newest rules that each machine's program supports, if an upgrade has set them.
     pub(crate) programs: BTreeMap<MemberId, LedgerRules>,
-    /// Smaller limits of `records` on key bytes, stored bytes and spaces, which a test can reach.
-    pub(crate) records_limits: Option<[u64; 3]>,
 }
 
 impl Ground {
@@ -103,9 +100,16 @@ impl Ground {
             verifier,
             frame_checkers: BTreeMap::from([(ViewId(0), frame_checkers)]),
             programs: BTreeMap::new(),
-            records_limits: None,
         };
         (ground, members)
+    }
+
+    /// Returns the ledger's application with an empty state.
+    pub(crate) fn empty_application(&self) -> Box<dyn Application> {
+        match &self.options.application {
+            Some(subject) => (subject.application)(),
+            None => (kv::PLUGIN.make)(),
+        }
     }
 }
 
@@ -135,8 +139,6 @@ pub(crate) struct World {
     pub(crate) abuser: Option<Abuser>,
     pub(crate) readers: Option<Readers>,
     pub(crate) upgrade_plan: UpgradePlan,
-    pub(crate) bookkeepers: Bookkeepers,
-    pub(crate) books: Books,
     /// Whether the membership changes in this run.
     pub(crate) has_membership_plan: bool,
     pub(crate) membership_plan: MembershipPlan,
@@ -164,6 +166,7 @@ pub(crate) struct Counts {
 
 impl World {
     pub(crate) fn new(options: &Options) -> Self {
+        let options = &options.completed();
         let (ground, members) = Ground::found(options, Setting::draw(options));
         let setting = &ground.setting;
         let genesis = &ground.genesis;
@@ -171,8 +174,13 @@ impl World {
 
         let parameters = genesis.parameters.clone();
         let mut clients = Clients::new(genesis, setting.client_secrets(), setting.large, rng(3));
-        if options.records {
-            clients.use_spaces(setting.identities());
+        if let Some(subject) = &options.application {
+            let workload = (subject.workload)(Founding {
+                seed: options.seed,
+                genesis,
+                clients: setting.client_secrets(),
+            });
+            clients.use_workload(workload, setting.identities());
         }
 
         let faulty: Vec<bool> = members
@@ -201,10 +209,8 @@ impl World {
                 .map(|member| Abuser::new(member, setting.abuser_secret(), rng(22))),
             readers: setting
                 .member_with(VillainKind::LIAR)
-                .map(|liar| Readers::new(genesis, liar, rng(23))),
+                .map(|liar| Readers::new(&ground, liar, rng(23))),
             upgrade_plan: UpgradePlan::new(rng(31)),
-            bookkeepers: Bookkeepers::new(rng(53)),
-            books: Books::default(),
             has_membership_plan: setting.newcomers > 0,
             membership_plan: MembershipPlan::new(options, genesis, ground.by_id.clone()),
             next_act: 0,
@@ -440,12 +446,16 @@ impl World {
         }
 
         for (operation, outcome) in self.oracle.outcomes.drain(..) {
-            if let Some(spaces) = &mut self.clients.spaces {
-                spaces.business.observe(&operation, &outcome);
+            if let Some(workload) = &mut self.clients.workload {
+                workload.observe(&operation, &outcome);
             }
         }
 
-        self.keep_books();
+        let present = &self.members[..self.newcomer_group.present];
+        if let Some((index, submission)) = self.clients.act(present, self.oracle.height()) {
+            self.command_later(1, index, Command::Submit(submission));
+        }
+
         let submission: Submission = self.clients.submit(self.oracle.height());
         let member = self.rng.index(self.ground.options.members);
         self.input(member, Input::Command(Command::Submit(submission)));
@@ -545,6 +555,9 @@ impl World {
         let mut faults = self.counts.faults.clone();
         faults.insert("lost", self.net.lost);
         faults.insert("duplicated", self.net.duplicated);
+        if options.has_users_application() {
+            faults.extend(self.coverage_counters());
+        }
 
         Report {
             seed: options.seed,

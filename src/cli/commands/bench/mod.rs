@@ -16,13 +16,14 @@ use consortium_api::Role;
 use consortium_bench::etcd::{self, Etcd};
 use consortium_bench::report::{Baseline, Beside, Delay, Figures, Ratios, Report};
 use consortium_bench::{
-    BenchError, Flood, Keys, LedgerTarget, Load, PAYMENTS_RULEBOOK, Pace, Profile, Relay,
-    SIZE_BYTES_MIN, Step, SubmitTo, TempDir, limit_cache,
+    BenchError, Flood, Keys, LedgerTarget, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step,
+    SubmitTo, TempDir, limit_cache,
 };
 use consortium_datadir::config::CONFIG_FILE;
 use consortium_procedures::home::Home;
 use consortium_procedures::rulebook::{Approval, Depth, Outcome, Plan, Records};
 use consortium_procedures::votes;
+use consortium_workloads::PAYMENTS_RULEBOOK;
 
 use self::args::{BenchArgs, BenchMode, KeyOrder, Receiver, Store};
 use self::tls::Link;

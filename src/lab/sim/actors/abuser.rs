@@ -73,7 +73,7 @@ impl Abuser {
 
     /// Returns a truncated operation, or random bytes. In the second case, the first byte
     /// determines which parser receives them: the ledger's (0), the `kv` application's (1 to 5) or
-    /// the `records` application's (0x10 and above).
+    /// that of an application which extends `kv` (0x10 and above).
     fn malformed(&mut self) -> Bytes {
         if self.rng.per_mille(300) {
             let whole = put(b"hot", b"value");
@@ -86,7 +86,7 @@ impl Abuser {
     }
 
     fn byte(&mut self) -> u8 {
-        self.rng.next().to_le_bytes()[0]
+        self.rng.next_u64().to_le_bytes()[0]
     }
 }
 

@@ -69,7 +69,7 @@ impl World {
             return;
         };
 
-        let sequence = self.rng.next();
+        let sequence = self.rng.next_u64();
         let transaction = own.attempts.begin(height, sequence, &operation);
         let chain = self.ground.genesis.chain();
         let submission = super::clients::signed(&chain, &member.identity, vec![transaction]);

@@ -20,7 +20,8 @@ use consortium_crypto::{Digest, SecretKey, Verified};
 use consortium_membership::register::is_own;
 use consortium_replica::ledger::id_step_blocks;
 
-use super::spaces::Spaces;
+use super::member::Member;
+use crate::Workload;
 use crate::oracles::ledger::Name;
 use crate::rng::Rng;
 
@@ -88,8 +89,11 @@ pub(crate) struct Clients {
     rng: Rng,
     /// How many of a thousand operations carry a large value.
     large: u64,
-    /// The generator of `records` operations, or `None` if the application is `kv`.
-    pub(crate) spaces: Option<Spaces>,
+    /// The application's own operations and oracles, or `None` if it is `kv`.
+    pub(crate) workload: Option<Box<dyn Workload>>,
+    /// The last sequence number with which a machine has acted for the workload. It is far above
+    /// those that the founders use as clients.
+    act_sequence: u64,
     /// For each submitted group of transactions, the identifiers of its transactions and the latest
     /// of their expiry heights.
     sent: BTreeMap<Digest, (Vec<Name>, Height)>,
@@ -115,7 +119,8 @@ impl Clients {
             genesis: genesis.clone(),
             rng,
             large,
-            spaces: None,
+            workload: None,
+            act_sequence: 1 << 40,
             sent: BTreeMap::new(),
             unmarked: BTreeSet::new(),
             admitted: Vec::new(),
@@ -124,10 +129,9 @@ impl Clients {
         }
     }
 
-    /// Switches to `records` operations, and adds the founders as clients with their `identities`.
-    pub(crate) fn use_spaces(&mut self, identities: Vec<SecretKey>) {
-        let secrets = self.clients.iter().map(|client| client.secret.clone());
-        self.spaces = Some(Spaces::new(&self.genesis, secrets.collect()));
+    /// Takes operations from `workload`, and adds the founders as clients with their `identities`.
+    pub(crate) fn use_workload(&mut self, workload: Box<dyn Workload>, identities: Vec<SecretKey>) {
+        self.workload = Some(workload);
 
         let founders = identities.into_iter().map(|secret| Client {
             secret,
@@ -186,6 +190,29 @@ impl Clients {
         self.sign(who, transactions, height)
     }
 
+    /// Lets the workload act as one of `machines`. Returns its index and its signed transaction.
+    pub(crate) fn act(
+        &mut self,
+        machines: &[Member],
+        height: Height,
+    ) -> Option<(usize, Submission)> {
+        let workload = self.workload.as_mut()?;
+        let states = machines
+            .iter()
+            .map(|machine| Some(&*machine.running.as_ref()?.app));
+        let (index, operation) = workload.act(&Vec::from_iter(states))?;
+
+        self.act_sequence += 1;
+        let blocks = u64::from(self.genesis.parameters.expiry_blocks_max) / 2;
+        let transaction = Transaction {
+            sequence: self.act_sequence,
+            expiry: height.plus(blocks),
+            operation,
+        };
+        let submission = signed(&self.chain, &machines[index].identity, vec![transaction]);
+        Some((index, submission))
+    }
+
     /// Returns a signed group of new, valid transactions for a chain at `height`.
     pub(crate) fn probe(&mut self, height: Height) -> Submission {
         let who = self.rng.index(self.clients.len());
@@ -241,8 +268,9 @@ impl Clients {
     }
 
     fn operation(&mut self, who: usize) -> Bytes {
-        let spaces = self.spaces.as_mut();
-        if let Some(operation) = spaces.and_then(|spaces| spaces.operation(who, &mut self.rng)) {
+        if let Some(workload) = &mut self.workload
+            && let Some(operation) = workload.operation(who, &mut self.rng)
+        {
             return operation;
         }
 

@@ -580,6 +580,9 @@ impl World {
             return;
         };
 
+        if let Some(workload) = &mut self.clients.workload {
+            workload.before_execution(block);
+        }
         let mut execution = consortium_host::execute(&mut *running.app, block);
         let mut work = consortium_host::extra_work(&*running.app, block);
         let pretended = self.ground.setting.pretended_work(block.height.0);
@@ -592,7 +595,7 @@ impl World {
         }
 
         self.judge_results(index, block, &execution);
-        self.judge_closings(index, block);
+        self.judge_application(index, block, &execution);
 
         let each = self.ground.setting.execute_each_us * block.operations.len() as u64;
         let after = self.rng.delay(self.ground.setting.execute_us) + each;

@@ -1,12 +1,10 @@
 //! The participants of a simulation run: members, clients, operators and bootstrapping members.
 
 pub(super) mod abuser;
-pub(super) mod business;
 pub(super) mod caught_up;
 pub(super) mod checkpoint_hints;
 mod checkpoints;
 pub(super) mod clients;
-pub(super) mod closings;
 pub(super) mod lifecycle;
 pub(super) mod member;
 pub(super) mod membership_plan;
@@ -14,7 +12,6 @@ pub(super) mod newcomers;
 pub(super) mod operators;
 mod overlays;
 pub(super) mod readers;
-pub(super) mod spaces;
 #[cfg(test)]
 pub(super) mod sparse_links;
 pub(super) mod state_sync;

@@ -231,7 +231,7 @@ impl World {
         self.count("wiped members");
         self.lose_power(index, rng);
 
-        let key = self.ground.setting.admission_key(index, rng.next());
+        let key = self.ground.setting.admission_key(index, rng.next_u64());
         let member = &mut self.members[index];
         member.disk.roll_back(0);
         member.keys.wipe(key);
@@ -322,7 +322,7 @@ impl World {
         let chain = self.ground.genesis.chain();
         let setting = &self.ground.setting;
         let member = &mut self.members[index];
-        let key = || setting.admission_key(index, rng.next());
+        let key = || setting.admission_key(index, rng.next_u64());
         let key = member.keys.admission(key)?;
         let view = ViewId(0);
         let zero = Digest::ZERO;
@@ -355,7 +355,7 @@ impl World {
     fn act(&mut self, index: usize, operation: &Operation, rng: &mut Rng) {
         let ahead = u64::from(self.ground.genesis.parameters.expiry_blocks_max);
         let transaction = Transaction {
-            sequence: rng.next(),
+            sequence: rng.next_u64(),
             expiry: self.membership_plan.height.plus(ahead / 2),
             operation: operation.to_bytes().into(),
         };

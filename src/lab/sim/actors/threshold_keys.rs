@@ -88,7 +88,7 @@ impl World {
 
         let most = self.ground.genesis.parameters.expiry_blocks_max;
         let transaction = Transaction {
-            sequence: self.rng.next(),
+            sequence: self.rng.next_u64(),
             expiry: height.plus(EXPIRY_BLOCKS.min(most.into())),
             operation: operation.to_bytes().into(),
         };

@@ -119,7 +119,7 @@ impl RealLog {
 
         self.log = None;
         self.disk
-            .crash(how, &mut ChaCha12Rng::seed_from_u64(rng.next()));
+            .crash(how, &mut ChaCha12Rng::seed_from_u64(rng.next_u64()));
     }
 
     /// Shuts down cleanly.

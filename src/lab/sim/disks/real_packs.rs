@@ -95,7 +95,7 @@ impl RealPacks {
     /// Loses power. `how` decides which unsynced data survives.
     pub(crate) fn crash(&mut self, how: Crash, rng: &mut Rng) {
         if self.packs.take().is_some() {
-            let mut disk_rng = ChaCha12Rng::seed_from_u64(rng.next());
+            let mut disk_rng = ChaCha12Rng::seed_from_u64(rng.next_u64());
             self.disk.crash(how, &mut disk_rng);
             self.is_shaken = true;
         }

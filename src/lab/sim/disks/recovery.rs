@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_application::{Application, Registry};
+use consortium_application::Application;
 use consortium_blocks::LedgerRules;
 use consortium_committee::{Certificate, Height, View};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_host::recovery::{self, Database, LogScan, Replay, ReplayError, Storage};
 use consortium_host::snapshots::UnreadableError;
-use consortium_records::Records;
 use consortium_replica::ledger::IdScope;
 use consortium_replica::{Applied, Ledger, Record, Restored};
 
@@ -237,16 +236,10 @@ impl Disk {
 }
 
 fn empty_application(ground: &Ground) -> Box<dyn Application> {
-    if let Some([key_bytes, stored_bytes, spaces]) = ground.records_limits {
-        return Box::new(Records::with_limits(key_bytes, stored_bytes, spaces));
-    }
-
-    let registry = Registry::standard().expect("the applications must have distinct names");
-    let plugin = registry.get(ground.genesis.parameters.application_name());
-    let plugin = plugin.expect("the simulated application must be registered");
+    let application = ground.empty_application();
     if ground.options.upgrade {
-        Box::new(Revised((plugin.make)()))
+        Box::new(Revised(application))
     } else {
-        (plugin.make)()
+        application
     }
 }

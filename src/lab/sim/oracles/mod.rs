@@ -1,6 +1,5 @@
 //! The oracles, which check the properties that must hold in every simulation run.
 
-pub(super) mod closings;
 mod copies;
 pub(super) mod leader_loss;
 pub(super) mod ledger;

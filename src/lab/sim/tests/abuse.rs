@@ -17,9 +17,9 @@ fn abused(seed: u64, faults: &str) -> Options {
 
 #[test]
 fn members_execute_abusive_operations_and_still_agree_recover_and_share_results() {
-    for records in [false, true] {
+    for application in [None, Some(newest_kv())] {
         let report = assert_clean(&Options {
-            records,
+            application,
             checkpoint_blocks: 8,
             ..abused(1, "restart,crash")
         });

@@ -3,16 +3,13 @@
 mod abuse;
 mod checkpoints;
 mod clocks;
-mod closings;
 mod engines;
-mod exhaustion;
 mod forgotten;
 mod handover;
 #[cfg(feature = "hbbft")]
 mod leaderless;
 mod load;
 mod overlays;
-mod records;
 mod rollbacks;
 mod sampling;
 mod upgrades;
@@ -24,8 +21,8 @@ use consortium_testing::tiered;
 
 use super::event_queue::Happening;
 use super::links::Spread;
-use super::rng::Rng;
 use super::setting::Setting;
+use super::world::World;
 use super::*;
 
 pub(crate) fn world(seed: u64, faults: &str) -> Options {
@@ -37,6 +34,22 @@ pub(crate) fn world(seed: u64, faults: &str) -> Options {
         faults: faults.parse().expect("known faults"),
         ..Options::default()
     }
+}
+
+/// Returns `kv` on the newest format.
+pub(crate) fn newest_kv() -> Subject {
+    struct Plain;
+
+    impl Workload for Plain {
+        fn operation(&mut self, _: usize, _: &mut Rng) -> Option<bytes::Bytes> {
+            None
+        }
+
+        fn judge(&mut self, _: &ExecutedBlock<'_>, _: &mut Findings) {}
+    }
+
+    let plugin = &consortium_application::kv::PLUGIN;
+    Subject::new(plugin.name, plugin.make, |_| Box::new(Plain))
 }
 
 pub(crate) fn assert_clean(options: &Options) -> Report {
@@ -97,6 +110,22 @@ fn quiet_worlds_order_and_settle_without_a_regency_change_where_delays_are_stead
         let report = assert_clean(&options);
         assert_eq!(report.regencies, 0, "seed {}", options.seed);
     }
+}
+
+#[test]
+fn a_retry_that_is_signed_again_after_its_expiry_does_not_execute_again() {
+    let options = |seed| Options {
+        application: Some(newest_kv()),
+        checkpoint_blocks: 20,
+        steps: 15_000,
+        ..world(seed, "restart,crash")
+    };
+    let mut worlds = (1..).map(|seed| World::new(&options(seed)));
+    let expires_soon = |it: &World| it.ground.genesis.parameters.expiry_blocks_max == 64;
+    let mut world = worlds.find(expires_soon).expect("the seeds never end");
+    world.run();
+    assert!(world.oracle.broken.is_empty(), "{:#?}", world.oracle.broken);
+    assert!(world.oracle.late_retries > 0, "{:?}", world.report());
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn a_switch_is_safe_among_view_changes_and_byzantine_members() {
 #[test]
 fn a_newcomer_crosses_a_switch_and_an_outdated_one_waits_for_its_program() {
     let runs = (1..=2).map(|seed| Options {
-        records: seed == 2,
+        application: (seed == 2).then(newest_kv),
         checkpoint_blocks: 20,
         joiners: Some(4),
         steps: 30_000,

@@ -172,8 +172,10 @@ const VIEW_KINDS_PER_MILLE: u64 = 400;
 pub struct VillainKind(&'static str);
 
 impl VillainKind {
-    pub(crate) const ABUSER: Self = Self("abuser");
-    pub(crate) const LIAR: Self = Self("liar");
+    /// The strategy that has malformed and expensive operations ordered.
+    pub const ABUSER: Self = Self("abuser");
+    /// The strategy that lies to clients about the values and events of `kv`.
+    pub const LIAR: Self = Self("liar");
 
     /// Iterates over every kind.
     pub fn all() -> impl Iterator<Item = Self> {

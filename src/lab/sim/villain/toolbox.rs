@@ -88,7 +88,7 @@ impl<'a> Toolbox<'a> {
     }
 
     pub(super) fn digest(&mut self) -> Digest {
-        let words = [(); 4].map(|()| self.rng.next().to_le_bytes());
+        let words = [(); 4].map(|()| self.rng.next_u64().to_le_bytes());
         let mut digest = Digest::ZERO;
         digest.0.copy_from_slice(words.as_flattened());
         digest

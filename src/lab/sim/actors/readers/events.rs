@@ -2,9 +2,9 @@
 
 use consortium_api::Event;
 use consortium_blocks::Step;
-use consortium_client::ClientError;
 use consortium_committee::Certificate;
 use consortium_crypto::Verifier;
+use consortium_engine_client::ClientError;
 
 use super::Readers;
 use super::history::Evidence;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_api::{self as api, Event, EventProof};
+use consortium_application::Application;
 use consortium_application::kv::Operation;
-use consortium_application::{Application, Registry};
 use consortium_blocks::receipts::{MemoryNodes, Receipt, ReceiptTree};
 use consortium_blocks::{Genesis, Group, Header, SignedGroup};
 use consortium_committee::{Certificate, Height};
@@ -34,9 +34,9 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(super) fn new(genesis: &Genesis) -> Self {
+    pub(super) fn new(genesis: &Genesis, application: Box<dyn Application>) -> Self {
         Self {
-            application: empty_application(genesis),
+            application,
             headers: vec![genesis.header()],
             events: Vec::new(),
             tree: ReceiptTree::default(),
@@ -161,11 +161,4 @@ impl Evidence {
         let groups = self.groups.into_values();
         EventProof::new(self.headers, self.certificate, receipts, self.path, groups)
     }
-}
-
-pub(super) fn empty_application(genesis: &Genesis) -> Box<dyn Application> {
-    let registry = Registry::standard().expect("the applications must have distinct names");
-    let plugin = registry.get(genesis.parameters.application_name());
-    let plugin = plugin.expect("the simulated application must be registered");
-    (plugin.make)()
 }

@@ -16,7 +16,6 @@ use consortium_membership::register::describe::operation_json;
 
 use super::Readers;
 use super::events::Batch;
-use super::history::empty_application;
 use super::values::Response;
 use crate::rng::Rng;
 use crate::villain::forged_views::{Pads, certify};
@@ -113,7 +112,7 @@ impl Liar {
             ValueLie::InventedState | ValueLie::InventedPath => {}
         }
 
-        let mut application = empty_application(&world.ground.genesis);
+        let mut application = world.ground.empty_application();
         let executed = application.execute(&Block {
             height: 1,
             timestamp_us: 1,

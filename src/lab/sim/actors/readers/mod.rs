@@ -8,10 +8,10 @@
 //! - `events`, which contains the client that follows events, and its oracle.
 //! - `lies`, which implements the lying member.
 
-use consortium_blocks::{Genesis, Header, Step};
-use consortium_client::TrustRoot;
-use consortium_client::event_check::EventChecker;
+use consortium_blocks::{Header, Step};
 use consortium_committee::{Certificate, Height};
+use consortium_engine_client::TrustRoot;
+use consortium_engine_client::event_check::EventChecker;
 use consortium_replica::Applied;
 use consortium_replica::serve::Archive;
 
@@ -21,7 +21,7 @@ use self::values::{Read, Rule};
 use super::member::Running;
 use crate::event_queue::Happening;
 use crate::rng::Rng;
-use crate::world::World;
+use crate::world::{Ground, World};
 
 mod events;
 mod history;
@@ -57,11 +57,11 @@ pub(crate) struct Readers {
 
 impl Readers {
     /// Creates the clients of a ledger in which the member with the index `liar` lies.
-    pub(crate) fn new(genesis: &Genesis, liar: usize, rng: Rng) -> Self {
-        let rules =
-            TrustRoot::of(genesis).expect("the founding members must form a valid first view");
+    pub(crate) fn new(ground: &Ground, liar: usize, rng: Rng) -> Self {
+        let rules = TrustRoot::of(&ground.genesis)
+            .expect("the founding members must form a valid first view");
         Self {
-            history: History::new(genesis),
+            history: History::new(&ground.genesis, ground.empty_application()),
             liar: Liar::new(liar),
             rng,
             checker: EventChecker::new(rules.clone()),

@@ -14,9 +14,9 @@ fn options(faults: &str) -> Options {
 #[test]
 fn clients_accept_no_lie_and_receive_every_event_while_members_restart_and_views_change() {
     let mut counters = Vec::new();
-    for records in [false, true] {
+    for application in [None, Some(crate::tests::newest_kv())] {
         let report = run(&Options {
-            records,
+            application,
             rotation_blocks: 16,
             ..options("restart,partition")
         });

@@ -7,10 +7,10 @@
 use bytes::Bytes;
 use consortium_api::statements::{Attestation, Statement};
 use consortium_blocks::proof::{Proof, StateProof};
-use consortium_client::freshness::{Attestations, Proved};
-use consortium_client::{AskError, CertifiedValue};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{Digest, Domain};
+use consortium_engine_client::freshness::{Attestations, Proved};
+use consortium_engine_client::{AskError, CertifiedValue};
 use consortium_host::current_reads::{Attested, Attesting, Decision, Signed};
 
 use super::Readers;

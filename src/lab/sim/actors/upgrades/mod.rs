@@ -215,7 +215,7 @@ impl World {
         let identity = &self.members[index].identity;
         let genesis = &self.ground.genesis;
         let height = self.oracle.height();
-        let sequence = self.upgrade_plan.rng.next();
+        let sequence = self.upgrade_plan.rng.next_u64();
         let transaction = Attempts::new(&genesis.parameters, 0).begin(height, sequence, operation);
 
         if is_valid_switch {

@@ -155,7 +155,7 @@ pub(super) fn submit(
 ) -> Vec<Name> {
     let expiry = world.oracle.height().plus(500);
     let transaction = |operation: &Vec<u8>| Transaction {
-        sequence: world.rng.next(),
+        sequence: world.rng.next_u64(),
         expiry,
         operation: operation.clone().into(),
     };

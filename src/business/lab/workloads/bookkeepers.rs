@@ -5,15 +5,12 @@
 //! From format 5, they also agree to the owner's requests, and the owner sometimes cancels.
 
 use bytes::Bytes;
-use consortium_blocks::Transaction;
+use consortium_application::Application;
 use consortium_records::closed::Source;
 use consortium_records::{self as records, Keep, Operation, Phase, Query, Range, Rules, Who};
-use consortium_replica::Command;
+use consortium_sim::Rng;
 
-use super::clients::signed;
 use super::spaces::bytes_of;
-use crate::rng::Rng;
-use crate::world::World;
 
 const SPACE: &str = "books/";
 /// How many of a thousand turns of the clients are also a turn of a bookkeeper.
@@ -28,8 +25,6 @@ pub(crate) struct Bookkeepers {
     rng: Rng,
     /// The number of the prefix that is being filled.
     period: u64,
-    /// The last sequence number. It is far above those that the founders use as clients.
-    sequence: u64,
     /// Whether a machine has seen a request, which shows that the ledger has format 5.
     can_cancel: bool,
 }
@@ -39,9 +34,20 @@ impl Bookkeepers {
         Self {
             rng,
             period: 0,
-            sequence: 1 << 40,
             can_cancel: false,
         }
+    }
+
+    /// Sometimes returns the index of one of the `machines`, and an operation for it to submit.
+    pub(crate) fn act(&mut self, machines: &[Option<&dyn Application>]) -> Option<(usize, Bytes)> {
+        if !self.rng.per_mille(TURNS_PER_MILLE) {
+            return None;
+        }
+
+        let index = self.rng.index(machines.len());
+        let source = Source::of(&*machines[index]?.reader())?;
+        let operation = self.operation(index, &source)?;
+        Some((index, bytes_of(&operation)))
     }
 
     /// Returns the next operation of the machine `index`, whose state is `source`.
@@ -106,7 +112,7 @@ impl Bookkeepers {
         let first = self.rng.below(KEYS);
         for number in first..first + 4 {
             let key = [&prefix[..], (number % KEYS).to_string().as_bytes()].concat();
-            let value = vec![self.rng.next() as u8; self.rng.index(600)];
+            let value = vec![self.rng.next_u64() as u8; self.rng.index(600)];
             transaction = transaction.put(key, value);
         }
         Some(Operation::Transact(transaction))
@@ -115,33 +121,4 @@ impl Bookkeepers {
 
 fn prefix(period: u64) -> Bytes {
     format!("{SPACE}{period}/").into()
-}
-
-impl World {
-    /// Sometimes lets a machine submit an operation of the bookkeepers.
-    pub(crate) fn keep_books(&mut self) {
-        let keepers = &mut self.bookkeepers;
-        if !self.ground.options.records || !keepers.rng.per_mille(TURNS_PER_MILLE) {
-            return;
-        }
-
-        let index = keepers.rng.index(self.newcomer_group.present);
-        let member = &self.members[index];
-        let genesis = &self.ground.genesis;
-        let running = member.running.as_ref();
-        let source = running.and_then(|running| Source::of(&*running.app.reader()));
-        let Some(operation) = source.and_then(|source| keepers.operation(index, &source)) else {
-            return;
-        };
-
-        keepers.sequence += 1;
-        let blocks = u64::from(genesis.parameters.expiry_blocks_max) / 2;
-        let transaction = Transaction {
-            sequence: keepers.sequence,
-            expiry: self.oracle.height().plus(blocks),
-            operation: bytes_of(&operation),
-        };
-        let submission = signed(&genesis.chain(), &member.identity, vec![transaction]);
-        self.command_later(1, index, Command::Submit(submission));
-    }
 }

@@ -3,20 +3,15 @@
 use super::*;
 
 /// Runs simulations until each of the events `names` has occurred in a run that dropped a closing.
-fn assert_closes_among(options: impl Fn(u64) -> Options, names: &[&str], is_limited: bool) {
+fn assert_closes_among(options: impl Fn(u64) -> Options, names: &[&str]) {
     let mut missing = names.to_vec();
     let runs_min = consortium_testing::tiered(1, 30);
     for seed in 1..=40 {
-        let mut world = World::new(&Options {
-            records: true,
+        let report = consortium_sim::run(&Options {
             checkpoint_blocks: 10,
             steps: 30_000,
             ..options(seed)
         });
-        // With this limit on stored bytes, a closing takes several blocks.
-        world.ground.records_limits = is_limited.then_some([1 << 20, 256 << 10, 68]);
-        world.run();
-        let report = world.report();
         assert!(report.violations.is_empty(), "{:#?}", report.violations);
         println!("seed {seed}: {:?}", report.faults);
         if times(&report, "closings dropped") > 0 {
@@ -32,13 +27,15 @@ fn assert_closes_among(options: impl Fn(u64) -> Options, names: &[&str], is_limi
 #[test]
 fn members_that_crash_or_fetch_a_snapshot_keep_closed_data_provable() {
     let options = |seed| Options {
+        // With this limit on stored bytes, a closing takes several blocks.
+        application: Some(limited(1 << 20, 256 << 10, 68)),
         joiners: Some(2),
         ..world(seed, "crash,torn,loss,partition,restart")
     };
     let partly = "blocks that leave a closing partly dropped";
     let agreed = "closings frozen by agreement";
     let names = ["snapshots fetched", partly, agreed, "closings cancelled"];
-    assert_closes_among(options, &names, true);
+    assert_closes_among(options, &names);
 }
 
 #[test]
@@ -48,5 +45,5 @@ fn prefixes_are_closed_after_the_switch_from_format_3() {
         upgrade: true,
         ..world(3 * seed + 1, "crash")
     };
-    assert_closes_among(options, &["upgrades"], false);
+    assert_closes_among(options, &["upgrades"]);
 }

@@ -15,9 +15,7 @@ use consortium_crypto::Digest;
 use consortium_records::closed::{PageId, Source};
 use consortium_records::{Closing, Entry, Phase, Query, Range, Version};
 use consortium_replica::Execute;
-
-use super::ledger::faulty_max;
-use crate::world::World;
+use consortium_sim::{ExecutedBlock, Findings};
 
 /// The result of a check, with the end of a sentence about the prefix if it has failed.
 type Verdict = Result<(), String>;
@@ -40,6 +38,63 @@ pub(crate) struct Books {
 }
 
 impl Books {
+    /// Checks the closings of a member that has just executed a block.
+    pub(crate) fn judge_block(&mut self, executed: &ExecutedBlock<'_>, findings: &mut Findings) {
+        let index = executed.member;
+        let block = executed.block;
+        let reader = executed.application.reader();
+        let source = Source::of(&*reader).expect("the application must be records");
+
+        let all = source.answer(&Query::Closings(Range::of("")), &|_| None);
+        let all = all.expect("the records of closings are never dropped");
+
+        let height = block.height;
+        let mut verdicts = self.judge_cancelled(&source, block);
+        if !verdicts.is_empty() {
+            findings.count("closings cancelled");
+        }
+
+        let needs_consent = block.signers.rules().has(Feature::AgreedClosings);
+        for closing in &all.closings {
+            if needs_consent && closing.closed_by.height == height.0 {
+                if !closing.confirmations.is_empty() {
+                    findings.count("closings frozen by agreement");
+                }
+                let verdict = judge_consent(&source, closing, &block.signers);
+                verdicts.push((closing.prefix.clone(), verdict));
+            }
+        }
+
+        // Finished closings take turns.
+        let turn = (block.height.0 as usize).checked_rem(all.closings.len());
+        for (place, closing) in all.closings.iter().enumerate() {
+            let is_due = match closing.phase {
+                Phase::Sealing => false,
+                Phase::Closed => Some(place) == turn || self.is_waiting(closing),
+                Phase::Copying | Phase::Dropping | _ => true,
+            };
+            if closing.phase == Phase::Dropping {
+                findings.count("blocks that leave a closing partly dropped");
+            }
+            if !is_due {
+                continue;
+            }
+
+            match self.judge(&*reader, &source, closing, &block.signers) {
+                Ok(true) => findings.count("closings dropped"),
+                Ok(false) => {}
+                Err(why) => verdicts.push((closing.prefix.clone(), Err(why))),
+            }
+        }
+
+        for (prefix, verdict) in verdicts {
+            if let Err(why) = verdict {
+                let what = format!("{prefix:?} {why} at member {index} in block {height}");
+                findings.breaks("closing", what);
+            }
+        }
+    }
+
     /// Checks one sealed closing in the state of `reader`. Returns whether it is the first state in
     /// which that closing drops rows.
     fn judge(
@@ -99,7 +154,7 @@ impl Books {
         );
         // No run lasts long enough for a closing to stop waiting for a member.
         let voters = signers.members().len();
-        if copies.len() <= faulty_max(voters) || confirmed.len() < voters {
+        if copies.len() <= (voters - 1) / 3 || confirmed.len() < voters {
             return Err(format!("is dropped after only {confirmed:?}"));
         }
         Ok(true)
@@ -163,68 +218,4 @@ fn judge_consent(source: &Source, closing: &Closing, signers: &Signers) -> Verdi
         }
     }
     Ok(())
-}
-
-impl World {
-    /// Checks the closings of the member `index`, which has just executed `block`.
-    pub(crate) fn judge_closings(&mut self, index: usize, block: &Execute) {
-        if !self.ground.options.records || self.oracle.is_faulty(index) {
-            return;
-        }
-        let Some(running) = &self.members[index].running else {
-            return;
-        };
-
-        let reader = running.app.reader();
-        let source = Source::of(&*reader).expect("the application must be records");
-
-        let all = source.answer(&Query::Closings(Range::of("")), &|_| None);
-        let all = all.expect("the records of closings are never dropped");
-
-        let height = block.height;
-        let mut verdicts = self.books.judge_cancelled(&source, block);
-        if !verdicts.is_empty() {
-            self.count("closings cancelled");
-        }
-
-        let needs_consent = block.signers.rules().has(Feature::AgreedClosings);
-        for closing in &all.closings {
-            if needs_consent && closing.closed_by.height == height.0 {
-                if !closing.confirmations.is_empty() {
-                    self.count("closings frozen by agreement");
-                }
-                let verdict = judge_consent(&source, closing, &block.signers);
-                verdicts.push((closing.prefix.clone(), verdict));
-            }
-        }
-
-        // Finished closings take turns.
-        let turn = (block.height.0 as usize).checked_rem(all.closings.len());
-        for (place, closing) in all.closings.iter().enumerate() {
-            let is_due = match closing.phase {
-                Phase::Sealing => false,
-                Phase::Closed => Some(place) == turn || self.books.is_waiting(closing),
-                Phase::Copying | Phase::Dropping | _ => true,
-            };
-            if closing.phase == Phase::Dropping {
-                self.count("blocks that leave a closing partly dropped");
-            }
-            if !is_due {
-                continue;
-            }
-
-            match self.books.judge(&*reader, &source, closing, &block.signers) {
-                Ok(true) => self.count("closings dropped"),
-                Ok(false) => {}
-                Err(why) => verdicts.push((closing.prefix.clone(), Err(why))),
-            }
-        }
-
-        for (prefix, verdict) in verdicts {
-            if let Err(why) = verdict {
-                let what = format!("{prefix:?} {why} at member {index} in block {height}");
-                self.breaks("closing", what);
-            }
-        }
-    }
 }

@@ -16,10 +16,10 @@ use consortium_crypto::{Digest, Domain};
 use consortium_membership::register::Act;
 use consortium_records::{NewSpace, Operation, Proposal, Rules, Transaction, Who, code_name};
 use consortium_rules::RuleSet;
+use consortium_sim::Rng;
 
 use self::private::PrivateSpace;
 use super::spaces::bytes_of;
-use crate::rng::Rng;
 
 /// The number of spaces with rules.
 const SPACES: usize = 2;

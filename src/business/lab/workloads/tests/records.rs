@@ -1,6 +1,7 @@
 //! Worlds of version 2 with the application `records`: names, votes and history are state like any
 //! other, through restarts, snapshots and newcomers.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 
 use consortium_membership::register::{Deed, Say};
@@ -9,7 +10,6 @@ use super::*;
 
 fn records(seed: u64, faults: &str) -> Options {
     Options {
-        records: true,
         checkpoint_blocks: 20,
         steps: 30_000,
         ..world(seed, faults)
@@ -21,14 +21,12 @@ fn clients_are_named_ballots_pass_and_spaces_are_written_to() {
     // Not every run has a ballot that passes, and any change to a protocol gives each seed a new
     // history.
     let has_all = |seed| {
-        let mut world = World::new(&records(seed, "none"));
-        world.run();
-        assert!(world.oracle.broken.is_empty(), "{:#?}", world.oracle.broken);
-        let running = world.members[0].running.as_ref().expect("it runs");
-        let register = running.replica.ledger().register();
+        let mut simulation = Simulation::new(&records(seed, "none"));
+        assert_clean(&simulation.run());
+        let register = simulation.replica(0).expect("it runs").ledger().register();
         let mut deeds = register.audit().entries().map(|(_, entry)| &entry.deed);
         let holds = |bytes: &[u8], word: &[u8]| bytes.windows(word.len()).any(|part| part == word);
-        let mut rows = running.app.entries();
+        let mut rows = simulation.application(0).expect("it runs").entries();
         deeds.any(|deed| matches!(deed, Deed::Ballot(_, Say::Passed)))
             && register.named().len() > 4
             && rows.any(|(key, row)| holds(&key, b"s0/") && holds(&row, b"/billing"))
@@ -37,20 +35,6 @@ fn clients_are_named_ballots_pass_and_spaces_are_written_to() {
         (1..=10).any(has_all),
         "no run passes a ballot, names a client and stores that client's write"
     );
-}
-
-#[test]
-fn a_retry_that_is_signed_again_after_its_expiry_does_not_execute_again() {
-    let options = |seed| Options {
-        steps: 15_000,
-        ..records(seed, "restart,crash")
-    };
-    let mut worlds = (1..).map(|seed| World::new(&options(seed)));
-    let expires_soon = |it: &World| it.ground.genesis.parameters.expiry_blocks_max == 64;
-    let mut world = worlds.find(expires_soon).expect("the seeds never end");
-    world.run();
-    assert!(world.oracle.broken.is_empty(), "{:#?}", world.oracle.broken);
-    assert!(world.oracle.late_retries > 0, "{:?}", world.report());
 }
 
 /// The kinds of operation, each with a result that the runs must produce.
@@ -89,15 +73,14 @@ fn members_that_restart_or_fetch_a_snapshot_agree_on_rules_agreements_and_the_st
             ..records(seed, "all")
         };
         assert!(options.replay().ends_with(" --application records"));
-        let mut world = World::new(&options);
-        world.run();
-        let report = world.report();
-        assert!(report.violations.is_empty(), "{:#?}", report.violations);
-        assert!(report.blocks > 0, "no chain: {report:?}");
+        let mut simulation = Simulation::new(&options);
+        let report = simulation.run();
+        assert_clean(&report);
         fetched += times(&report, "snapshots fetched");
-        let spaces = world.clients.spaces.expect("the run uses records");
-        for (kind, count) in spaces.business.results {
-            *results.entry(kind).or_default() += count;
+        let workload: &dyn Any = simulation.workload().expect("the run has one");
+        let workload: &RecordsWorkload = workload.downcast_ref().expect("the run uses records");
+        for (kind, count) in &workload.spaces.business.results {
+            *results.entry(*kind).or_default() += count;
         }
     }
     assert!(fetched > 0, "somebody fetched one");

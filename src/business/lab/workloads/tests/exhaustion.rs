@@ -2,23 +2,21 @@
 //! remove what it left behind.
 
 use consortium_application::kv;
+use consortium_blocks::Transaction;
 use consortium_blocks::quota::UNNAMED;
-use consortium_blocks::{Batch, Transaction, codec};
+use consortium_committee::MemberId;
 use consortium_crypto::SecretKey;
-use consortium_machine::To;
 use consortium_membership::register::{Act, Motion, Operation};
 use consortium_records::{self as records, Condition, Rules, Who};
-use consortium_replica::{Ledger, Message};
+use consortium_replica::Ledger;
 
 use super::*;
-use crate::actors::clients::{Submission, signed};
-use crate::actors::member::Running;
 
 /// How long a step may take in virtual time.
 const PATIENCE_US: u64 = 60_000_000;
 
 struct Siege {
-    world: World,
+    world: Simulation,
     /// The hostile member, and the three others.
     hostile: usize,
     honest: Vec<usize>,
@@ -28,22 +26,23 @@ struct Siege {
 impl Siege {
     /// Returns a running ledger with small limits, or `None` if `seed` draws large ones.
     fn new(seed: u64) -> Option<Self> {
-        let mut world = World::new(&Options {
-            records: true,
+        let mut world = Simulation::new(&Options {
+            application: Some(limited(15_000, 400_000, 68)),
             observers: Some(0),
             villain: Some(VillainKind::ABUSER),
             ..world(seed, "none")
         });
-        let (setting, parameters) = (&world.ground.setting, &world.ground.genesis.parameters);
+        let parameters = &world.genesis().parameters;
         let is_small = parameters.remembered_max == 1_024 && parameters.expiry_blocks_max >= 1_000;
-        let hostile = setting.member_with(VillainKind::ABUSER)?;
-        if !is_small || setting.is_complete {
+        let hostile = world.member_with(VillainKind::ABUSER)?;
+        let has_real_signatures = seed % 10 == 9;
+        if !is_small || has_real_signatures {
             return None;
         }
-        world.ground.records_limits = Some([15_000, 400_000, 68]);
+        println!("seed {seed}");
         // Start only the members, because the random clients would use up their shares.
         (0..4).for_each(|member| world.start(member));
-        world.run_for(3_000_000);
+        world.run_until(3_000_000, |_| false);
         Some(Self {
             world,
             hostile,
@@ -52,16 +51,14 @@ impl Siege {
         })
     }
 
-    fn observer(&self) -> &Running {
-        let member = &self.world.members[self.honest[0]];
-        member.running.as_ref().expect("it runs")
-    }
-
     fn ledger(&self) -> &Ledger {
-        self.observer().replica.ledger()
+        self.world
+            .replica(self.honest[0])
+            .expect("it runs")
+            .ledger()
     }
 
-    fn sign(&mut self, key: &SecretKey, operations: Vec<Vec<u8>>) -> Submission {
+    fn transactions(&mut self, operations: Vec<Vec<u8>>) -> Vec<Transaction> {
         let expiry = self.ledger().height().plus(900);
         let transactions = operations.into_iter().map(|operation| {
             self.sequence += 1;
@@ -71,41 +68,37 @@ impl Siege {
                 operation: operation.into(),
             }
         });
-        let transactions = transactions.collect();
-        signed(self.world.ground.view.chain(), key, transactions)
+        transactions.collect()
     }
 
     /// Lets the hostile member send a batch that its own pool has not checked.
     fn flood(&mut self, key: &SecretKey, count: usize, make: impl Fn(usize) -> Vec<u8>) {
-        let (signed, group) = self.sign(key, (0..count).map(make).collect()).into_inner();
-        self.world.oracle.submitted(&group);
-        let groups = vec![signed];
-        let batch = Message::Batch(codec::encode(&Batch { groups }).into());
-        self.world.send_plain(self.hostile, To::Members, batch);
+        let transactions = self.transactions((0..count).map(make).collect());
+        self.world.send_unchecked(self.hostile, key, transactions);
     }
 
     /// Waits for the last transaction of `key`, and returns its code, or `None` if it was busy.
     fn result(&mut self, key: &SecretKey) -> Option<u16> {
-        let name = (key.public(), self.sequence);
-        let deadline = self.world.now + PATIENCE_US;
-        (self.world).run_until(deadline, |world| world.oracle.is_answered(&name));
-        assert!(self.world.oracle.is_answered(&name), "it is ordered");
-        let (observer, height) = (self.honest[0], self.world.oracle.height());
-        self.world.run_until(deadline, |world| {
-            let running = world.members[observer].running.as_ref();
-            running.is_some_and(|it| it.replica.ledger().height() >= height)
+        let (client, sequence) = (key.public(), self.sequence);
+        let is_answered = |world: &Simulation| world.is_answered(client, sequence);
+        self.world.run_until(PATIENCE_US, is_answered);
+        assert!(is_answered(&self.world), "it is ordered");
+        let (observer, height) = (self.honest[0], self.world.height());
+        self.world.run_until(PATIENCE_US, |world| {
+            let replica = world.replica(observer);
+            replica.is_some_and(|it| it.ledger().height() >= height)
         });
-        let executed = self.ledger().executed(&name.0, name.1);
+        let executed = self.ledger().executed(&client, sequence);
         executed.map(|it| it.outcome.code)
     }
 
     /// Submits an operation of an honest member beside a new flood, and returns its code.
     fn submit(&mut self, member: usize, operation: Vec<u8>) -> Option<u16> {
-        let setting = &self.world.ground.setting;
-        let (key, hostile) = (setting.identity(member), setting.identity(self.hostile));
+        let key = self.world.identity(member);
+        let hostile = self.world.identity(self.hostile);
         self.flood(&hostile, 64, |_| put("x0/more", 0));
-        let submission = self.sign(&key, vec![operation]);
-        (self.world).input(member, Input::Command(Command::Submit(submission)));
+        let transactions = self.transactions(vec![operation]);
+        self.world.submit(member, &key, transactions);
         self.result(&key)
     }
 }
@@ -133,9 +126,9 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     let mut siege = (1..)
         .find_map(Siege::new)
         .expect("some seed has small limits");
-    println!("seed {}", siege.world.ground.options.seed);
-    let setting = siege.world.ground.setting.clone();
-    let (hostile, stranger) = (setting.identity(siege.hostile), setting.abuser_secret());
+    let hostile = siege.world.identity(siege.hostile);
+    let invited = Vec::from_iter((0..100).map(|it| siege.world.client_secret(it).public()));
+    let stranger = siege.world.client_secret(invited.len());
 
     // It takes all the work of a block, and then the spaces, the keys and the stored bytes.
     let many_keys = encoded(&records::Operation::Transact(records::Transaction {
@@ -153,7 +146,7 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
 
     // It opens as many ballots as it can, and fills the table of remembered transactions, its
     // reserve for governance, and the share of the keys without a name.
-    let invitation = |it| Operation::Move(Motion::Invite(setting.client_secret(it).public()));
+    let invitation = |it: usize| Operation::Move(Motion::Invite(invited[it]));
     siege.flood(&hostile, 100, |it| invitation(it).to_bytes());
     assert!(siege.result(&hostile).is_some_and(|code| code != 0));
     let [.., is_executed] = [(); 4].map(|()| {
@@ -164,7 +157,7 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     siege.flood(&stranger, 100, |it| put(&format!("junk/{it}"), 0));
     assert_eq!(siege.result(&stranger), None);
 
-    let id = siege.world.members[siege.hostile].id;
+    let id = MemberId::of(&hostile.public());
     for member in siege.honest.clone() {
         let write = put(&format!("of-{member}/a"), 10_000);
         for operation in [space(format!("of-{member}/")), write] {
@@ -181,17 +174,15 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
             assert_eq!(siege.submit(member, vote.clone()), Some(0));
         }
     }
-    assert_settles(&mut siege.world);
-    let deadline = siege.world.now + PATIENCE_US;
+    assert_clean(&siege.world.settle());
     let observer = siege.honest[0];
-    (siege.world).run_until(deadline, |world| {
-        let running = world.members[observer].running.as_ref();
-        running.is_some_and(|it| it.replica.view().id().0 > 0)
-    });
-    assert_settles(&mut siege.world);
-    assert_eq!(siege.observer().replica.view().id().0, 1);
+    let view = |world: &Simulation| world.replica(observer).map(|it| it.view().id().0);
+    (siege.world).run_until(PATIENCE_US, |world| view(world) > Some(0));
+    assert_clean(&siege.world.settle());
+    assert_eq!(view(&siege.world), Some(1));
     assert_eq!(siege.ledger().register().voters_names().len(), 3);
-    let usage = siege.observer().app.reader().usage();
+    let application = siege.world.application(observer).expect("it runs");
+    let usage = application.reader().usage();
     let honest: Vec<String> = siege
         .honest
         .iter()

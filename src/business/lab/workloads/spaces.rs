@@ -10,9 +10,9 @@ use consortium_blocks::Genesis;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{self, Act, Consent};
 use consortium_records::{Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who};
+use consortium_sim::Rng;
 
 use super::business::Business;
-use crate::rng::Rng;
 
 /// The number of spaces (key prefixes with an owner) that the generator creates.
 const SPACES: u8 = 4;

@@ -4,9 +4,9 @@
 //! divide by zero, miss a field or run out of steps.
 
 use consortium_rules::RuleSet;
+use consortium_sim::Rng;
 
 use super::{KEYS, prefix};
-use crate::rng::Rng;
 
 /// Returns `rules` with one more random rule. `members` are the names that it may ask for.
 pub(super) fn with_another(rules: &RuleSet, members: &[String], rng: &mut Rng) -> RuleSet {

@@ -6,10 +6,10 @@ use consortium_blocks::Genesis;
 use consortium_confidential::{GRANT_BYTES, Names, READING_KEY_BYTES, ReadingKey, Space};
 use consortium_crypto::PublicKey;
 use consortium_records::{Grant, NewConfidential, NewSpace, Operation, ReaderChange, Rules, Who};
+use consortium_sim::Rng;
 
-use super::super::spaces::bytes_of;
 use super::{Intent, KEYS, put};
-use crate::rng::Rng;
+use crate::spaces::bytes_of;
 
 /// The size of the shortest envelope, after its first byte and its epoch.
 const SEALED_BYTES: usize = 144;
@@ -75,7 +75,7 @@ impl PrivateSpace {
             }
             stage => {
                 let epoch = stage - 1 - u32::from(rng.per_mille(400));
-                let sealed = [rng.next() as u8; SEALED_BYTES];
+                let sealed = [rng.next_u64() as u8; SEALED_BYTES];
                 let envelope = [&[Names::Visible as u8][..], &epoch.to_le_bytes(), &sealed];
                 let key = format!("{prefix}{}", rng.below(KEYS));
                 let operation = put(key.as_bytes(), &envelope.concat());
