@@ -1,11 +1,13 @@
-//! Finds the rules in which a private value decides which keys are read.
+//! Finds the rules and formulas in which a private value decides which keys are read.
 //!
 //! A reader that checks such a rule asks a member for those keys, and the member learns the value.
+//! The writer of a computed field also names them in its transaction, where every member sees them.
 
 use consortium_rules::Term;
 
 use crate::book::Rulebook;
 use crate::field::Field;
+use crate::private::PrivateRule;
 use crate::space::Space;
 
 /// Returns whether the rule `term` of `space` may look up a key that contains a private value.
@@ -15,10 +17,18 @@ pub(super) fn has_private_key(book: &Rulebook, space: &Space, term: &Term) -> bo
     search.is_found
 }
 
-/// Returns whether a private value decides if the rule `term` of `space` looks a key up at all.
-pub(super) fn has_private_branch(book: &Rulebook, space: &Space, term: &Term) -> bool {
+/// Returns whether a private value decides if `rule`, whose outline is `term`, looks a key up.
+pub(super) fn has_private_branch(
+    book: &Rulebook,
+    space: &Space,
+    rule: &PrivateRule,
+    term: &Term,
+) -> bool {
     let mut branches = Branches {
-        search: Search::new(book, space),
+        search: Search {
+            is_derived: rule.is_derived,
+            ..Search::new(book, space)
+        },
         already_read: Vec::new(),
         is_found: false,
     };
@@ -41,7 +51,7 @@ struct Position {
 
 struct Branches<'a> {
     search: Search<'a>,
-    /// The lookups that are made whatever the private values are. Repeating one needs no request.
+    /// The lookups that always precede the present term. Repeating one needs no request.
     already_read: Vec<&'a Term>,
     is_found: bool,
 }
@@ -60,10 +70,10 @@ impl<'a> Branches<'a> {
         match term {
             Term::Lookup { key, .. } => {
                 self.visit(key, inner);
-                if !position.is_guarded {
+                if !self.already_read.contains(&term) {
+                    self.is_found |= position.is_guarded;
                     self.already_read.push(term);
                 }
-                self.is_found |= !self.already_read.contains(&term);
             }
             // Every valid record meets all of these, so stopping early shows nothing about one.
             Term::And(operands) if position.is_required => {
@@ -72,19 +82,31 @@ impl<'a> Branches<'a> {
                 }
             }
             Term::And(operands) | Term::Or(operands) => {
+                let mut certain_count = self.already_read.len();
                 for (index, operand) in operands.iter().enumerate() {
                     inner.is_required = position.is_required && index + 1 == operands.len();
                     self.visit(operand, inner);
                     inner.is_guarded |= self.search.is_private(operand, None);
+                    if index == 0 {
+                        certain_count = self.already_read.len();
+                    }
                 }
+                self.already_read.truncate(certain_count);
             }
             Term::Conditional(parts) => {
+                // Both results may use the same record, as in `is_urgent ? order.a : order.b`.
+                let mut read = self.already_read.clone();
+                if !position.is_guarded && add_fixed_lookups(term, &mut read) {
+                    self.already_read = read;
+                    return;
+                }
+
                 let [condition, then, otherwise] = &**parts;
                 self.visit(condition, inner);
                 inner.is_guarded |= self.search.is_private(condition, None);
                 inner.is_required = position.is_required;
-                self.visit(then, inner);
-                self.visit(otherwise, inner);
+                self.visit_optional(then, inner);
+                self.visit_optional(otherwise, inner);
             }
             Term::Loop(parts) => {
                 let [collection, body] = &**parts;
@@ -92,7 +114,7 @@ impl<'a> Branches<'a> {
                 let has_private_elements = self.search.is_private(collection, None);
                 inner.is_guarded |= has_private_elements;
                 self.search.variables.push(has_private_elements);
-                self.visit(body, inner);
+                self.visit_optional(body, inner);
                 self.search.variables.pop();
             }
             _ => {
@@ -102,11 +124,50 @@ impl<'a> Branches<'a> {
             }
         }
     }
+
+    /// Visits a term that may not be evaluated, so that later terms cannot rely on its lookups.
+    fn visit_optional(&mut self, term: &'a Term, position: Position) {
+        let certain_count = self.already_read.len();
+        self.visit(term, position);
+        self.already_read.truncate(certain_count);
+    }
+}
+
+/// Adds the new lookups of `term` to `read`, and returns whether every evaluation makes exactly
+/// those, in that order.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the others always evaluate all operands"
+)]
+fn add_fixed_lookups<'a>(term: &'a Term, read: &mut Vec<&'a Term>) -> bool {
+    let (certain, optional) = match term {
+        Term::And(_) | Term::Or(_) | Term::Loop(_) | Term::Conditional(_) => {
+            term.operands().split_at(1)
+        }
+        _ => (term.operands(), &[][..]),
+    };
+    if !certain.iter().all(|part| add_fixed_lookups(part, read)) {
+        return false;
+    }
+    if matches!(term, Term::Lookup { .. }) && !read.contains(&term) {
+        read.push(term);
+    }
+
+    let mut other_way = read.clone();
+    let is_fixed = match (term, optional) {
+        (Term::Conditional(_), [then, otherwise]) => {
+            add_fixed_lookups(then, read) && add_fixed_lookups(otherwise, &mut other_way)
+        }
+        _ => optional.iter().all(|part| add_fixed_lookups(part, read)),
+    };
+    is_fixed && *read == other_way
 }
 
 struct Search<'a> {
     book: &'a Rulebook,
     space: &'a Space,
+    /// Whether the rule was generated from a formula, or from a rule about a total.
+    is_derived: bool,
     /// For each enclosing loop, whether its elements may be private.
     variables: Vec<bool>,
     is_found: bool,
@@ -117,6 +178,7 @@ impl<'a> Search<'a> {
         Self {
             book,
             space,
+            is_derived: false,
             variables: Vec::new(),
             is_found: false,
         }
@@ -143,17 +205,18 @@ impl<'a> Search<'a> {
             Term::Lookup { key, prefixes } => {
                 self.is_found |= self.is_private(key, None);
 
-                let may_contain_key = |space: &&Space| {
-                    prefixes.iter().any(|prefix| {
-                        prefix.starts_with(&space.prefix) || space.prefix.starts_with(prefix)
-                    })
+                let may_be_under = |own: &[u8]| {
+                    let mut prefixes = prefixes.iter();
+                    prefixes.any(|prefix| prefix.starts_with(own) || own.starts_with(prefix))
                 };
-                self.book
-                    .spaces()
-                    .iter()
-                    .filter(may_contain_key)
-                    .any(has_private)
+                self.book.spaces().iter().any(|space| {
+                    let mut totals = space.totals.iter().filter(|total| total.is_private);
+                    may_be_under(&space.prefix) && has_private(space)
+                        || totals.any(|total| may_be_under(total.total.key_prefix().as_bytes()))
+                })
             }
+            // This generated condition tests whether the inputs have changed, but not their values.
+            Term::And(operands) if self.is_derived && operands.iter().any(requires_old) => false,
             // Anybody can see whether a record exists.
             Term::Equal(sides)
                 if let [record, Term::Null] | [Term::Null, record] = &**sides
@@ -180,4 +243,9 @@ impl<'a> Search<'a> {
             }
         }
     }
+}
+
+/// Returns whether `term` is `old != null`, which the author of a formula cannot write.
+fn requires_old(term: &Term) -> bool {
+    *term == Term::Not(Box::new(Term::Equal(Box::new([Term::Old, Term::Null]))))
 }

@@ -27,6 +27,10 @@ const PRIVATE_BRANCH: &str = "reads another record only for some private values,
     to the member that is asked. Read that record first, for example by beginning the rule with \
     get(KEY) != null &&";
 
+const PRIVATE_BRANCH_IN_FORMULA: &str = "reads another record or a total only for some private \
+    values, which shows them to the members. Use that record in every case, for example by writing \
+    tariff.cents * (is_covered ? 1 : 0) instead of is_covered ? tariff.cents : 0";
+
 const NO_COMMON_READER: &str = "uses private fields that have no reader in common, so nobody may \
     be able to check it. Split the rule, or give them a common reader";
 
@@ -52,6 +56,9 @@ pub(super) fn why_uncheckable(
             ));
         }
     }
+    if private.is_derived && has_private_branch(book, space, private, term) {
+        return Some(PRIVATE_BRANCH_IN_FORMULA.into());
+    }
     if !private.is_written {
         return None;
     }
@@ -74,7 +81,7 @@ pub(super) fn why_uncheckable(
     if selects_deletions(book, space, term) {
         return Some(ABOUT_DELETION.into());
     }
-    if has_private_branch(book, space, term) {
+    if has_private_branch(book, space, private, term) {
         return Some(PRIVATE_BRANCH.into());
     }
 

@@ -368,6 +368,45 @@ fn an_amount_that_does_not_fit_is_unknown_instead_of_zero() {
 }
 
 #[test]
+fn check_refuses_a_formula_whose_lookups_depend_on_a_private_value() {
+    for (formula, is_refused) in [
+        ("secret * order.price", false),
+        ("plain > 0 ? order.price : secret", false),
+        ("order.price * (secret > 0 ? 1 : 0)", false),
+        ("secret > 0 ? order.price : 2 * order.price", false),
+        ("secret > 0 ? order.price : 0", true),
+        ("secret > 0 ? order.price : other.price", true),
+        ("order.price > 0 ? other.price : 0", true),
+        ("secret > 0 && order.price > 0 ? 1 : 0", true),
+        ("lines.map(line, line.n * order.price).sum()", true),
+        ("order.billed > 0 ? other.price : 0", true),
+    ] {
+        let text = with_orders(&format!(
+            "fields.other = {{ refers_to = 'orders' }}
+            fields.plain = 'integer'
+            fields.secret = {{ type = 'integer', readers = ['b'] }}
+            fields.lines = {{ lines = {{ n = 'integer' }}, readers = ['b'] }}
+            fields.due = {{ type = 'integer', computed = '{formula}' }}
+            [spaces.bills]
+            owner = 'a'
+            key = '{{order}}/{{number}}'
+            deletable = false
+            fields.order = {{ refers_to = 'orders' }}
+            fields.number = 'integer'
+            fields.net = {{ type = 'integer', readers = ['b'] }}
+            [spaces.orders.totals]
+            billed.sum = 'bills.net'"
+        ));
+
+        // A ledger that already has such a rulebook must still be able to read it.
+        let problems = parse(&text).check().problems;
+        let mut messages = problems.iter().map(|found| &found.message);
+        let is_found = messages.any(|message| message.contains("only for some private values"));
+        assert_eq!(is_found, is_refused, "{formula}: {problems:?}");
+    }
+}
+
+#[test]
 fn check_refuses_a_formula_that_always_fails() {
     let rest = "fields.day = 'date'\nfields.due = { type = 'date', computed = 'day + 14' }";
     let problems = parse(&with_orders(rest)).check().problems;

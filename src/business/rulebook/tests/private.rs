@@ -323,6 +323,11 @@ fn a_rule_that_readers_cannot_always_check_is_refused() {
             "(new.price < 9 ? 0 : ORDER.cap) < 99",
             Some("only for some"),
         ),
+        ("(new.price < 9 ? ORDER.cap : ORDER.cap + 1) < 99", None),
+        (
+            "new.order == \"A\" && ORDER.cap > 9 || new.price < 9 || ORDER.cap > 5",
+            Some("only for some"),
+        ),
         ("new.price < 9 || new.count < 9", Some("the total items")),
         (
             "new.price <= get(\"rates/\" + new.order).most",
