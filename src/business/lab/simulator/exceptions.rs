@@ -65,16 +65,6 @@ const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
-        name: "added-reader-misses-a-value",
-        symptoms: &[ValueLost],
-        when: &[&[AddedReader], &[Erased, PartlyUnseen], &[RulebookChanged]],
-        reason: Reason::Fault {
-            cause: "A writer passes values on only in whole parts, so it skips a part of which \
-                    one field is erased or hidden from it.",
-            remedy: "A write gives an added reader each value that its writer can read.",
-        },
-    },
-    Exception {
         name: "late-retry-by-a-new-key",
         symptoms: &[ExecutedTwice, EffectDenied],
         when: &[&[Repeated], &[KeyReplaced, IdentityReplaced], &[DaysPassed]],

@@ -133,8 +133,6 @@ pub(crate) enum Fact {
     Erasable,
     /// A reader has found the value missing.
     WasMissing,
-    /// That reader was to get the value from a write that repeated it unchanged.
-    AddedReader,
     /// A vote has removed the data of a company that may have stored the value.
     MayBeRemoved,
     /// The write is an import's update of a version whose value was never uploaded.
@@ -143,8 +141,6 @@ pub(crate) enum Fact {
     UnacceptedIdentity,
     /// The record is secret, and the writer may have checked its fields against an older rulebook.
     MayBeUnchecked,
-    /// The record had a value that the writer was not entitled to read.
-    PartlyUnseen,
     /// Only a proposed rulebook declared the field.
     OnlyProposed,
     /// Only an earlier rulebook declared the field.

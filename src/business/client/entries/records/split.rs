@@ -6,6 +6,8 @@
 //!   writer's company has approved them by name as its readers. Enforced by `check_stated`.
 //! - A write keeps every private value that the caller leaves as it is. Enforced by
 //!   `groups_to_write`, `check_former_fields` and `Current::check_unread_former_fields`.
+//! - A write that states a value gives it to all present readers of its field, or is refused.
+//!   Enforced by `changes`.
 //! - An error never contains a value. Tested by `no_slip_publishes_a_private_field`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -393,11 +395,15 @@ impl Write<'_> {
         // This also covers a group that the writer neither sees nor states.
         if reference.is_some() || group.fields.iter().any(is_hidden) {
             // Stating a value again is how a party gives it to a reader that a rulebook has added.
-            let is_opened =
+            // If the writer cannot do that, `check_rewrite` refuses the write and says why.
+            let is_passed_on =
                 |name: &String| self.is_stated(name) && self.gains_reader(name, &parties);
-            let can_open = parties.contains(self.writer) && !group.fields.iter().any(is_hidden);
-            let opens = can_open && (group.fields.iter().any(is_opened) || self.takes_over(group));
-            return !keeps_parties || !new.is_same(&old) || opens;
+            let can_take_over =
+                parties.contains(self.writer) && !group.fields.iter().any(is_hidden);
+            return !keeps_parties
+                || !new.is_same(&old)
+                || group.fields.iter().any(is_passed_on)
+                || can_take_over && self.takes_over(group);
         }
 
         let is_optional = |name: &String| self.field(name).is_some_and(|field| field.is_optional);

@@ -94,9 +94,20 @@ fn planned(
     earlier: Option<&[u8]>,
 ) -> Result<Plan, Error> {
     let book = Rulebook::parse(RULEBOOK).expect("a rulebook");
+    let current = current(&book, pack, writer);
+    planned_under(&book, current, writer, operation, earlier)
+}
+
+fn planned_under(
+    book: &Rulebook,
+    current: Current,
+    writer: &str,
+    operation: &Operation,
+    earlier: Option<&[u8]>,
+) -> Result<Plan, Error> {
     let marked = BTreeSet::from(["packs/".into()]);
     let terms = Terms {
-        book: &book,
+        book,
         marked: &marked,
     };
     let past = Past {
@@ -110,7 +121,7 @@ fn planned(
         completed: [].into(),
         terms,
         writer: Who::Member(writer.into()),
-        records: [(KEY.into(), current(&book, pack, writer))].into(),
+        records: [(KEY.into(), current)].into(),
         pasts: [("packs/".into(), past)].into(),
     };
     plan(&request, &facts)
@@ -218,6 +229,26 @@ fn a_plan_states_the_count_only_for_values_that_have_outlasted_the_erasure() {
             "{pack:?} {operation:?}"
         );
     }
+}
+
+#[test]
+fn a_repeated_value_reaches_its_added_reader_or_the_write_is_refused() {
+    // The price has joined the patient's group, and so has got carol as a reader.
+    let readers = "readers = ['holder', 'carol'], erasable = true";
+    let moved = RULEBOOK.replace("readers = ['holder'], erasable = true", readers);
+    let earlier = Rulebook::parse(&moved).expect("a rulebook");
+    let moved = moved.replace("readers = ['seller', 'buyer']", readers);
+    let book = Rulebook::parse(&moved).expect("a rulebook");
+    let repeat = put(r#""price":5"#);
+
+    let erased = current(&earlier, Pack::Erased(1), "alice");
+    let plan = planned_under(&book, erased, "alice", &repeat, None).expect("a plan");
+    assert_eq!(Vec::from_iter(plan.readers()), ["alice", "carol"]);
+
+    // Bob has the price, but a new part would lose the patient, whom he cannot read.
+    let partly_hidden = current(&earlier, Pack::Filled, "bob");
+    let refusal = planned_under(&book, partly_hidden, "bob", &repeat, None).err();
+    assert!(matches!(refusal, Some(Error::Record { .. })), "{refusal:?}");
 }
 
 #[test]

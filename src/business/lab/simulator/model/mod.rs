@@ -73,8 +73,6 @@ struct Value {
     named: BTreeSet<Company>,
     /// The companies that must be able to read it while it is current.
     entitled: BTreeSet<Company>,
-    /// Those of them that were added when the value was written again unchanged.
-    added: BTreeSet<Company>,
     /// The companies whose `forget` must erase it from all versions.
     erasers: BTreeSet<Company>,
     /// Whether any version may have stored it as erasable.
@@ -246,7 +244,6 @@ impl Model {
             permitted,
             named: BTreeSet::new(),
             entitled: BTreeSet::new(),
-            added: BTreeSet::new(),
             erasers: BTreeSet::new(),
             may_be_erasable: protection.is_erasable,
             origin,

@@ -113,9 +113,6 @@ impl Model {
             if is_due && !seen.contains(&marker) {
                 value.presence = Presence::Doubtful;
                 value.origin.facts.insert(Fact::WasMissing);
-                if value.added.contains(&company) {
-                    value.origin.facts.insert(Fact::AddedReader);
-                }
                 self.report_value(
                     Symptom::ValueLost,
                     marker,

@@ -135,17 +135,9 @@ impl Model {
         new.parties.seller = new.parties.seller.or(old.parties.seller);
         new.parties.holder = new.parties.holder.or(old.parties.holder);
 
-        let mut old_values = old.fields.values().map(|marker| &self.values[marker.0]);
-        let is_partly_unseen = old_values.any(|value| !value.entitled.contains(&write.company));
         for &marker in new.fields.values() {
             self.check_right_to_write(write, marker, &old, new.parties);
             self.store(write, marker, new.parties);
-            if is_partly_unseen {
-                self.values[marker.0]
-                    .origin
-                    .facts
-                    .insert(Fact::PartlyUnseen);
-            }
         }
         for (&field, &marker) in &old.fields {
             if !write.fields.contains_key(field.word())
@@ -198,11 +190,7 @@ impl Model {
     fn store(&mut self, write: &Write, marker: Marker, parties: Parties) {
         let protection = self.protection_now(write.record.space, marker);
         let value = &mut self.values[marker.0];
-        let readers = protection.readers(parties);
-        if value.presence == Presence::Stored {
-            value.added.extend(readers.difference(&value.entitled));
-        }
-        value.entitled = readers;
+        value.entitled = protection.readers(parties);
         value.permitted.extend(&value.entitled);
 
         // If an erased value returns, the circumstances of this write are the explanation.
