@@ -32,7 +32,6 @@ use super::super::compare::{State, describe_unopened};
 use super::super::halt::plain;
 use super::fault::Fault;
 use super::retry::Retry;
-use super::table::Definition;
 use super::writer::Writer;
 use super::{Plan, history, recent};
 
@@ -357,13 +356,9 @@ impl Writer<'_> {
             signer: String::new(),
         };
 
-        self.begin_fill(owner).await?;
         // A table that the space no longer has keeps its copy, with the operator's views and
         // indexes, because `share` removes all tables for a moment when it copies them again.
-        let source = self.source(owner);
-        for name in source.names(|_| true) {
-            source.buffer(&name, Definition::Deleted);
-        }
+        self.begin_replacement(owner).await?;
 
         let mut position = None;
         loop {

@@ -12,21 +12,23 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-use consortium_records::{Query, Range, TABLES};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::Plan;
-use crate::compare::State;
+use super::removed::Removed;
+use super::watch::Applied;
 use crate::lag::LOOK_EVERY;
 
 /// The most reads that wait for the writer. An older one could no longer make a table current.
 const WAITING_MAX: usize = 64;
 
 /// Every write that was durable at `asked_at` is among the first `events_count` events.
-struct Confirmation {
-    asked_at: Instant,
+pub(super) struct Confirmation {
+    pub(super) asked_at: Instant,
     events_count: u64,
+    /// What has changed without an event.
+    pub(super) removed: Removed,
 }
 
 /// The confirmed reads that the writer has not stored yet.
@@ -40,15 +42,15 @@ pub(super) struct Confirmations {
 
 impl Confirmations {
     /// Reads the end of the ledger regularly.
-    pub(super) async fn collect(&self, plan: &Plan<'_>) -> ! {
-        let any = Query::Spaces(Range::of(TABLES)).limited(1);
+    pub(super) async fn collect(&self, plan: &Plan<'_>, applied: &RefCell<Applied>) -> ! {
         loop {
             let asked_at = Instant::now();
             let committed = self.committed.get();
+            let owners = applied.borrow().owners();
 
             // A position beyond the end of the ledger is wrong, and would skip the next writes.
-            if let Ok(page) = plan.ledger.page(&any, State::Since(0)).await
-                && page.sequence >= committed
+            if let Ok(removed) = Removed::among(plan, owners).await
+                && removed.events_count >= committed
             {
                 let mut waiting = self.waiting.borrow_mut();
                 if waiting.len() == WAITING_MAX {
@@ -56,7 +58,8 @@ impl Confirmations {
                 }
                 waiting.push_back(Confirmation {
                     asked_at,
-                    events_count: page.sequence,
+                    events_count: removed.events_count,
+                    removed,
                 });
                 self.arrived.notify_one();
             }
@@ -77,14 +80,14 @@ impl Confirmations {
             .is_some_and(|oldest| oldest.events_count <= next)
     }
 
-    /// Returns the moment to store in a commit at the position `next`, if there is a new one.
-    pub(super) fn take(&self, next: u64) -> Option<Instant> {
+    /// Returns the confirmation to store in a commit at the position `next`, if there is a new one.
+    pub(super) fn take(&self, next: u64) -> Option<Confirmation> {
         self.committed.set(next);
 
         let mut waiting = self.waiting.borrow_mut();
         let mut newest = None;
         while let Some(reached) = waiting.pop_front_if(|oldest| oldest.events_count <= next) {
-            newest = Some(reached.asked_at);
+            newest = Some(reached);
         }
         newest
     }

@@ -4,8 +4,9 @@
 //! position from there and follows the ledger's events. Readers of the copies see only whole
 //! transactions, in ledger order. `writer` assembles the transactions, and `owner` applies them, or
 //! pauses a member whose changes cannot be applied. `alter` alters the copies, `fill` reloads
-//! them from a certified state, and `check` verifies them. `audience` decrypts the tables that are
-//! shared for our key only, and presents each audience to the rest as if it were another member.
+//! them from a certified state, `removed` empties them after a vote, and `check` verifies them.
+//! `audience` decrypts the tables that are shared for our key only, and presents each audience to
+//! the rest as if it were another member.
 //! `sql` maintains the tables of spaces and the outbox from the same events, and `migrate` brings
 //! the stored objects and state up to date. Applications read each copy through its `front`, which
 //! refuses a query unless `confirmations` has shown that the copy is current.
@@ -30,6 +31,7 @@ mod namespace;
 mod owner;
 mod prepared;
 mod recent;
+mod removed;
 mod restored;
 mod retry;
 mod rows;
@@ -137,7 +139,7 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<!, Halt> {
 
     tokio::select! {
         result = keep_up(plan, &mut writer, is_fill_due) => result,
-        never = confirmations.collect(plan) => match never {},
+        never = confirmations.collect(plan, applied) => match never {},
         never = sql::work(plan, &signals), if has_sql => match never {},
     }
 }

@@ -98,6 +98,11 @@ impl SourceState {
         self.heard_at_us = self.heard_at_us.max(Some(time_us));
     }
 
+    /// Returns whether the member's last write is later than `time_us`.
+    pub(super) fn has_written_after(&self, time_us: u64) -> bool {
+        self.heard_at_us > Some(time_us)
+    }
+
     /// Returns the end of the last complete transaction.
     pub(super) fn newest(&self) -> Received {
         self.received.clone().unwrap_or_else(|| Received {

@@ -34,6 +34,11 @@ impl Applied {
         self.totals = sources.iter().map(totals).collect();
     }
 
+    /// Returns the members and audiences that have shared tables.
+    pub(super) fn owners(&self) -> Vec<String> {
+        self.totals.keys().cloned().collect()
+    }
+
     /// Records the block time of the event that is being applied.
     pub(super) fn works_on(&mut self, time_us: u64) {
         self.since = SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(time_us));
@@ -63,7 +68,7 @@ pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> ! {
         sleep(LOOK_EVERY).await;
         // Ignore errors, because the applying task already reports an unavailable ledger.
         if let Ok((mut shared, end)) = positions_and_end(plan, 0).await {
-            let owners = Vec::from_iter(applied.borrow().totals.keys().cloned());
+            let owners = applied.borrow().owners();
             shared.extend(audience_positions(plan, &owners, 0).await);
             plan.report.record(Task::Copy, Reading::Source(end));
             plan.report.lag(applied.borrow_mut().behind(&shared));

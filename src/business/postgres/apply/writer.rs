@@ -238,7 +238,10 @@ impl<'a> Writer<'a> {
                 parts = Part::of_transaction(&transaction, &event.result.value, is_wanted);
                 parts.extend(self.open_parts(event, &transaction).await?);
             }
-            Some(Operation::CreateSpaceWith(new)) => self.on_new_space(&new.prefix, event).await?,
+            Some(Operation::CreateSpaceWith(new)) => self.on_creation(&new.prefix, event).await?,
+            Some(Operation::CreateSpace(prefix, _) | Operation::ClaimSpace(prefix, _)) => {
+                self.on_creation(&prefix, event).await?;
+            }
             Some(Operation::ChangeReaders(prefix, _)) => self.on_readers(&prefix, event),
             Some(_) | None => {}
         }
@@ -265,6 +268,16 @@ impl<'a> Writer<'a> {
             }
         }
         Ok(true)
+    }
+
+    /// Handles the creation of the space `prefix`, which shows that any earlier one was removed.
+    async fn on_creation(&mut self, prefix: &[u8], event: &Event) -> Result<(), Halt> {
+        let is_owner = |(owner, _): &(&String, _)| space_of(owner).as_bytes() == prefix;
+        let owner = self.followed().find(is_owner);
+        if let Some(owner) = owner.map(|(owner, _)| owner.clone()) {
+            self.empty_copies(&owner, &Stamp::of(event)).await?;
+        }
+        self.on_new_space(prefix, event).await
     }
 
     /// Discards any buffered parts of the unfinished transaction of `owner`.
@@ -510,6 +523,10 @@ impl<'a> Writer<'a> {
     /// Tries the backlogs that are due, and commits all applied events together with the position.
     pub(super) async fn commit(&mut self) -> Result<(), Halt> {
         self.flush().await?;
+        let confirmation = self.confirmations.take(self.first_needed());
+        if let Some(confirmation) = &confirmation {
+            self.empty_removed(&confirmation.removed).await?;
+        }
         self.tend_audiences().await?;
         self.buffer_incomplete().await?;
 
@@ -529,7 +546,7 @@ impl<'a> Writer<'a> {
         if let Some(sql) = &mut self.sql {
             sql.write(&self.client).await?;
         }
-        let confirmed_s = self.take_confirmation();
+        let confirmed_s = confirmation.map(|found| self.seconds_since_begin(found.asked_at));
         self.version =
             state::save_position(&self.client, self.plan, self.next, confirmed_s).await?;
         self.client.batch_execute("COMMIT").await?;
@@ -547,14 +564,13 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Returns the newly confirmed moment in seconds after the start of the database transaction,
-    /// so that the server needs only its own clock. A delay makes the result too early, never late.
-    fn take_confirmation(&self) -> Option<f64> {
+    /// Returns `asked_at` in seconds after the start of the database transaction, so that the
+    /// server needs only its own clock. A delay makes the result too early, never late.
+    fn seconds_since_begin(&self, asked_at: Instant) -> f64 {
         let begun_at = self.begun_at.expect("a transaction must be open");
-        let asked_at = self.confirmations.take(self.first_needed())?;
         let after = asked_at.saturating_duration_since(begun_at);
         let before = begun_at.saturating_duration_since(asked_at);
-        Some(after.as_secs_f64() - before.as_secs_f64())
+        after.as_secs_f64() - before.as_secs_f64()
     }
 
     fn report(&mut self) {
