@@ -125,7 +125,7 @@ fn a_table_has_the_private_fields_that_its_key_may_read_and_gains_those_of_a_gra
 
     rig.local(
         "SET consortium.applies = on;
-        UPDATE ledger.invoices SET breach = NULL WHERE key = 'invoices/3'",
+        UPDATE ledger.\"invoices/rows\" SET breach = NULL WHERE key = 'invoices/3'",
     );
     let output = rig.check_command().arg("--key=erp").output();
     let output = output.expect("it runs");
@@ -139,6 +139,50 @@ fn a_table_has_the_private_fields_that_its_key_may_read_and_gains_those_of_a_gra
     rig.apply(&["--rulebook", "--history", "--key=erp"]);
     let total = "SELECT total FROM ledger.invoices WHERE key = 'invoices/4'";
     rig.shows(total, "74");
+}
+
+#[test]
+fn a_query_fails_exactly_if_it_reads_a_missing_value() {
+    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+        return;
+    };
+    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
+    rig.apply(&["--rulebook"]);
+    rig.shows("SELECT state FROM ledger.spaces", "current");
+
+    // The first is in breach, the second has a withheld contact, and the third is alice's own.
+    let own = r#"{"seller":"bob","buyer":"bob","status":"due","total":73}"#;
+    rig.cli(&format!("submit put invoices/1 {own}"));
+    rig.alice(r#"submit set invoices/1 {"status":"waived"}"#);
+    let with_contact = invoice("bob", r#","total":5,"contact":"Ada""#);
+    rig.alice(&format!("submit put invoices/2 {with_contact}"));
+    let foreign = invoice("alice", r#","total":9"#).replace("due", "paid");
+    rig.alice(&format!("submit put invoices/3 {foreign}"));
+    rig.local("SELECT consortium.catch_up()");
+
+    for (output, condition, expected) in [
+        ("count(*)", "true", Some("3")),
+        ("key", "seller = 'bob'", Some("invoices/1")),
+        ("breach ~ 'status'", "key = 'invoices/1'", Some("f")),
+        ("status", "seller = 'bob'", None),
+        ("count(*)", "status = 'due'", None),
+        ("count(*)", "status = 'due' AND breach IS NULL", Some("1")),
+        ("count(*)", "status = 'due' AND seller = 'alice'", Some("1")),
+        (
+            "sum(total)",
+            "total > 0 AND status = 'due' AND seller = 'alice'",
+            Some("5"),
+        ),
+        ("count(contact)", "key = 'invoices/2'", None),
+        ("value ->> 'total'", "key = 'invoices/3'", None),
+        ("count(raw)", "key = 'invoices/1'", None),
+    ] {
+        let query = format!("SELECT {output} FROM ledger.invoices WHERE {condition}");
+        match expected {
+            Some(expected) => assert_eq!(rig.strictly(&query), expected, "{query}"),
+            None => rig.query_fails(&query, "incomplete"),
+        }
+    }
 }
 
 #[test]

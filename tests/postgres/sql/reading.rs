@@ -65,7 +65,7 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
 
     rig.local(
         "SET consortium.applies = on; DELETE FROM ledger.t WHERE key = 't/n7';
-        UPDATE ledger.t SET value = '3' WHERE key = 't/n999';
+        UPDATE ledger.\"t/rows\" SET value = '3' WHERE key = 't/n999';
         INSERT INTO ledger.t (key) VALUES ('a'), ('t/n5x'), ('z')",
     );
     let (report, code) = rig.check();

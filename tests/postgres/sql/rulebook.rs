@@ -135,7 +135,7 @@ fn columns_follow_the_rulebook_without_breaking_the_objects_that_read_them() {
     rig.local(
         "SET consortium.applies = on;
         ALTER TABLE ledger.\"packs/rows\" DISABLE TRIGGER consortium_columns;
-        UPDATE ledger.packs SET holder = 'eve' WHERE key = 'packs/1';
+        UPDATE ledger.\"packs/rows\" SET holder = 'eve' WHERE key = 'packs/1';
         ALTER TABLE ledger.\"packs/rows\" DROP note CASCADE",
     );
     let (report, code) = rig.check();

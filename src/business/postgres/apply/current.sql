@@ -63,28 +63,35 @@ BEGIN
             CASE WHEN NOT is_whole THEN 'consortium.allow_partial' END));
 END $$;
 
--- Is called for a number that is null. Returns null if the record has no such field, and otherwise
--- raises an error. The error names no key, because the server logs it and a key can be secret. It
--- must run as its caller, who could pass a domain whose constraint calls a function.
-CREATE OR REPLACE FUNCTION consortium.require_value(
-    number anyelement, of_name text, field text, value jsonb, hidden_fields jsonb)
-RETURNS anyelement LANGUAGE plpgsql STABLE PARALLEL SAFE
-SET search_path = pg_catalog, pg_temp AS $$
+-- Defines the functions that check a column, which sql/checks.rs explains. They differ only in their
+-- cost. Each returns `stored` unless there is a `lack`, and otherwise raises an error. The error
+-- names no key, because the server logs it and a key can be secret. They must run as their caller,
+-- who could pass a domain whose constraint calls a function.
+DO $do$
+DECLARE
+    variant record;
 BEGIN
-    IF jsonb_typeof(value) = 'object' AND coalesce(value -> field, 'null') = 'null'
-        AND (hidden_fields ? field) IS NOT TRUE
-        OR nullif(current_setting('consortium.allow_partial', true), '')::boolean
-    THEN
-        RETURN number;
+    FOR variant IN VALUES ('first', 5), ('next', 40), ('last', 100) LOOP
+        EXECUTE format('CREATE OR REPLACE FUNCTION consortium.%I(
+                stored anyelement, of_name text, field text, lack text, outline text)
+            RETURNS anyelement LANGUAGE plpgsql STABLE PARALLEL SAFE COST %s
+            SET search_path = pg_catalog, pg_temp AS %L',
+            'require_value_' || variant.column1, variant.column2, $body$
+BEGIN
+    IF outline <> '' THEN
+        RETURN outline::jsonb ->> field;
+    END IF;
+    IF lack IS NULL OR nullif(current_setting('consortium.allow_partial', true), '')::boolean THEN
+        RETURN stored;
     END IF;
 
     RAISE 'incomplete: ledger.% lacks the value of % in a row that this query reads', of_name, field
-        USING ERRCODE = 'data_exception',
-        DETAIL = coalesce('The field is hidden as ' || (hidden_fields ->> field) || '.',
-            'The column problem says why.'),
+        USING ERRCODE = 'data_exception', DETAIL = lack,
         HINT = 'Leave out that row or column. To read such values as null, set '
             'consortium.allow_partial to on.';
-END $$;
+END $body$);
+    END LOOP;
+END $do$;
 
 -- Waits until the copies have every write that was durable when it was called.
 CREATE OR REPLACE FUNCTION consortium.catch_up(patience interval DEFAULT '30 s') RETURNS void
@@ -112,7 +119,8 @@ END $$;
 
 -- Default privileges must not keep these from the roles that may read a copy.
 GRANT EXECUTE ON FUNCTION consortium.is_confirmed, consortium.require_current,
-    consortium.require_value, consortium.catch_up TO PUBLIC;
+    consortium.require_value_first, consortium.require_value_next, consortium.require_value_last,
+    consortium.catch_up TO PUBLIC;
 
 -- A running share writes at least every ten minutes.
 CREATE OR REPLACE VIEW consortium.tables AS

@@ -6,8 +6,7 @@
 //! evaluated once for each query and raises an error unless the copy is current. `current.sql` has
 //! the functions that decide.
 //!
-//! Aggregates skip nulls, so a front can also raise an error for a number that a row lacks. An
-//! index on such a column no longer serves the front, so the caller asks for that only if needed.
+//! The caller can replace columns with expressions, as `sql::checks` does for missing values.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +26,8 @@ const SHAPE: &str = "
         (SELECT array_to_string(reloptions, ', ') FROM pg_class WHERE oid = to_regclass($2)),
         EXISTS (SELECT FROM pg_rewrite r
             JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
-            WHERE ev_class = to_regclass($2) AND refobjid = 'consortium.require_value'::regproc)";
+            WHERE ev_class = to_regclass($2)
+                AND refobjid = 'consortium.require_value_last'::regproc)";
 /// Returns the statements that copy the comments of the table `$1` to its front `$2`, as far as
 /// that has none.
 const COMMENTS: &str = "
@@ -54,8 +54,8 @@ pub(super) struct Shape {
     pub(super) columns: Vec<String>,
     /// Whether the front exists, and has exactly those.
     pub(super) is_complete: bool,
-    /// Whether the front raises an error for a missing number.
-    pub(super) checks_numbers: bool,
+    /// Whether the front raises an error for a missing value.
+    pub(super) checks_values: bool,
     /// The options that the operator has set on the front.
     options: Option<String>,
 }
@@ -86,7 +86,7 @@ impl Front<'_> {
             is_complete: found.get::<_, Vec<String>>(1) == columns,
             columns,
             options: found.get(2),
-            checks_numbers: found.get(3),
+            checks_values: found.get(3),
         })
     }
 

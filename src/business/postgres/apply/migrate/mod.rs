@@ -81,8 +81,10 @@ async fn run(client: &Client, steps: &[(Mark, &str)]) -> Result<bool, Halt> {
 }
 
 /// The mark of the newest step for shared tables.
-const HAS_CURRENT: Mark =
-    Mark::Condition("pg_get_viewdef(to_regclass('consortium.tables')) LIKE '%is_confirmed%'");
+const HAS_CURRENT: Mark = Mark::Condition(
+    "pg_get_viewdef(to_regclass('consortium.tables')) LIKE '%is_confirmed%'
+        AND to_regproc('consortium.require_value_last') IS NOT NULL",
+);
 
 /// Fails if the objects are from an earlier release, which a check cannot change.
 pub(super) async fn require_done(client: &Client) -> Result<(), Halt> {

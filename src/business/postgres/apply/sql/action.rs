@@ -152,7 +152,7 @@ async fn write_table(table: Table<'_>, actions: &[&Action]) -> Result<Option<Str
 
     // A table whose columns wait for a change is incomplete until that change has reviewed them.
     if table.space.columns_fault.is_none() {
-        table.review_numbers().await?;
+        table.review_checks().await?;
     }
     Ok(left_out)
 }

@@ -13,16 +13,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_rulebook::{Field, Form as JsonForm, Kind};
+use consortium_rulebook::{Field, Form as JsonForm, Kind, Space};
 use postgres_protocol::escape::escape_literal;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
 
+use super::checks::Role;
 use super::names::candidates;
 use super::private::MARKS;
 use super::table::Table;
 use crate::apply::fault::Trouble;
-use crate::apply::front::Shape;
 use crate::apply::views;
 use crate::connect::quoted;
 
@@ -35,6 +35,8 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) field: String,
     presence: Presence,
+    #[serde(default)]
+    pub(super) role: Role,
     #[serde(flatten)]
     form: Form,
 }
@@ -103,10 +105,6 @@ impl Form {
         Self::Lines { forms, required }
     }
 
-    fn is_number(&self) -> bool {
-        matches!(self, Self::Integer | Self::Decimal { .. })
-    }
-
     fn sql_type(&self) -> &'static str {
         match self {
             Self::Text | Self::Choice { .. } => "text",
@@ -120,9 +118,10 @@ impl Form {
     }
 }
 
-/// Returns the columns for `fields`. `present` has the typed columns that exist, and `taken` the
-/// names of all columns, including those of PostgreSQL and of the application.
-fn plan_columns(present: &[Column], fields: &[Field], mut taken: BTreeSet<String>) -> Vec<Column> {
+/// Returns the columns for the fields of `space`. `present` has the typed columns that exist, and
+/// `taken` the names of all columns, including those of PostgreSQL and of the application.
+fn plan_columns(present: &[Column], space: &Space, mut taken: BTreeSet<String>) -> Vec<Column> {
+    let fields = &space.fields;
     let mut columns = present.to_vec();
     for column in &mut columns {
         column.presence = Presence::Retired;
@@ -137,6 +136,7 @@ fn plan_columns(present: &[Column], fields: &[Field], mut taken: BTreeSet<String
     let declared = BTreeSet::from_iter(fields.iter().map(|field| field.name.to_lowercase()));
     for field in fields {
         let form = Form::of(&field.kind);
+        let role = Role::of(field, space);
         // A private field can be hidden. If it is really missing, the row is marked as a breach.
         let presence = if field.is_optional || field.is_private() {
             Presence::Optional
@@ -147,6 +147,7 @@ fn plan_columns(present: &[Column], fields: &[Field], mut taken: BTreeSet<String
         if let Some(column) = columns.iter_mut().find(|column| column.field == field.name) {
             column.form = form;
             column.presence = presence;
+            column.role = role;
             continue;
         }
 
@@ -160,6 +161,7 @@ fn plan_columns(present: &[Column], fields: &[Field], mut taken: BTreeSet<String
             name,
             field: field.name.clone(),
             presence,
+            role,
             form,
         });
     }
@@ -183,9 +185,9 @@ pub(super) fn is_outdated(columns: &[Column]) -> String {
 }
 
 impl Table<'_> {
-    /// Adds and changes columns so that they fit `fields`, and returns all typed columns. Without
-    /// `fields`, the columns stay as they are. The table is locked only if something must change.
-    pub(super) async fn set_fields(self, fields: Option<&[Field]>) -> Result<Vec<Column>, Trouble> {
+    /// Makes the columns fit the `declared` space, and returns all typed columns. Without one, the
+    /// columns stay as they are. The table is locked only if something must change.
+    pub(super) async fn set_fields(self, declared: Option<&Space>) -> Result<Vec<Column>, Trouble> {
         let table = self.qualified();
         let ask = "SELECT ARRAY(SELECT attname::text FROM pg_attribute
                 WHERE attrelid = $1::regclass AND NOT attisdropped),
@@ -202,19 +204,21 @@ impl Table<'_> {
         // The application may have dropped columns that it does not need.
         let mut present = self.space.columns.clone();
         present.retain(|column| taken.contains(&column.name));
-        let wanted = match fields {
-            Some(fields) => plan_columns(&present, fields, taken),
+        let wanted = match declared {
+            Some(declared) => plan_columns(&present, declared, taken),
             None => present.clone(),
         };
         if wanted == self.space.columns && (has_trigger || wanted.is_empty()) {
-            self.review_numbers().await?;
+            self.review_checks().await?;
             return Ok(wanted);
         }
 
         self.front().lock().await?;
         let (kept, added) = wanted.split_at(present.len());
         self.change_types(&present, kept).await?;
-        self.add_columns(added, fields.unwrap_or_default()).await?;
+        if let Some(declared) = declared {
+            self.add_columns(added, &declared.fields).await?;
+        }
 
         // A new optional field concerns only the rows that have it, which are usually none.
         let is_optional = |column: &Column| column.presence == Presence::Optional;
@@ -225,80 +229,8 @@ impl Table<'_> {
             .await?;
 
         let shape = self.front().shape().await?;
-        let checks = self.number_checks(&wanted, &shape).await?;
-        self.front().define(&shape, &checks).await?;
+        self.define_front(&wanted, &shape).await?;
         Ok(wanted)
-    }
-
-    /// Makes the front check its numbers if a row can now lack one.
-    pub(super) async fn review_numbers(self) -> Result<(), Trouble> {
-        let columns = &self.space.columns;
-        if !columns.iter().any(|column| column.form.is_number()) {
-            return Ok(());
-        }
-
-        let shape = self.front().shape().await?;
-        if shape.checks_numbers {
-            return Ok(());
-        }
-        let checks = self.number_checks(columns, &shape).await?;
-        if !checks.is_empty() {
-            self.front().define(&shape, &checks).await?;
-        }
-        Ok(())
-    }
-
-    /// Like [`Table::review_numbers`], but also makes the front show all columns.
-    pub(super) async fn review_front(self) -> Result<(), Trouble> {
-        let shape = self.front().shape().await?;
-        let checks = self.number_checks(&self.space.columns, &shape).await?;
-        if !shape.is_complete || !shape.checks_numbers && !checks.is_empty() {
-            self.front().define(&shape, &checks).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the expressions with which the front refuses to read a missing number as null. The
-    /// ledger checks the types in an ordinary space, so its table needs them only once a row has
-    /// had a problem.
-    async fn number_checks<'c>(
-        self,
-        columns: &'c [Column],
-        shape: &Shape,
-    ) -> Result<BTreeMap<&'c str, String>, Trouble> {
-        let mut checks = BTreeMap::new();
-        let space = self.space;
-        let is_number = |column: &&Column| column.form.is_number();
-        let numbers = Vec::from_iter(columns.iter().filter(is_number));
-        if numbers.is_empty() {
-            return Ok(checks);
-        }
-
-        let can_hide = space.has_private_fields || space.is_confidential || space.is_forgettable;
-        if !can_hide && !shape.checks_numbers && !self.has_problem().await? {
-            return Ok(checks);
-        }
-
-        let table = self.literal();
-        let hidden_fields = match &space.marks {
-            Some(marks) if shape.columns.contains(&marks.hidden_fields) => marks.hidden_fields(),
-            Some(_) | None => "NULL".into(),
-        };
-        for column in numbers {
-            let name = quoted(&column.name);
-            let field = escape_literal(&column.field);
-            let arguments = format!("{name}, {table}, {field}, value, {hidden_fields}");
-            let check = format!("coalesce({name}, consortium.require_value({arguments}))");
-            checks.insert(&column.name[..], check);
-        }
-        Ok(checks)
-    }
-
-    async fn has_problem(self) -> Result<bool, Trouble> {
-        // The order makes the server use the index of these rows, whatever its statistics say.
-        let table = self.qualified();
-        let ask = format!("SELECT FROM {table} WHERE problem IS NOT NULL ORDER BY height LIMIT 1");
-        Ok(self.client.execute_typed(&ask, &[]).await? > 0)
     }
 
     /// Converts the columns whose types differ between `old` and `new`, from the rows' values.

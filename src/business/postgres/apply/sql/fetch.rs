@@ -26,7 +26,7 @@ use tokio_postgres::types::Type;
 use super::private::{Afterwards, Marks, Opened, Reference, Whole};
 use super::row::{Content, FORGOTTEN, IN_BREACH, RowMaker};
 use super::state::{self, Condition};
-use super::table::{Erased, Table, rejection};
+use super::table::{Erased, HISTORY, Table, rejection};
 use super::{Signals, json};
 use crate::Halt;
 use crate::apply::fault::Trouble;
@@ -201,7 +201,7 @@ async fn store_fields(
     let in_history = format!("space = {}", table.literal());
     let mut has_changed = false;
     for (target, scope, marks) in [
-        ("ledger.history", &in_history[..], &Marks::of_history()),
+        (HISTORY, &in_history[..], &Marks::of_history()),
         (&table.qualified(), "true", marks),
     ] {
         let mut opened = whole.columns();
@@ -211,6 +211,11 @@ async fn store_fields(
             && let Some(merged) = record.merge(&stored, &opened)
         {
             opened = merged;
+        }
+        if target == HISTORY
+            && let Some(breach) = &mut opened.breach
+        {
+            breach.truncate(breach.find('\n').unwrap_or(breach.len()));
         }
 
         let columns = format!("raw, {}, {}", marks.hidden_fields(), marks.breach());

@@ -69,15 +69,16 @@ impl Table<'_> {
     /// Adds `rows` to the history, in their order.
     pub(super) async fn record(self, rows: &[&Row]) -> Result<(), Trouble> {
         let space = self.literal();
-        let columns = if self.space.has_private_fields {
-            format!("{COLUMNS}, {MARKS}")
-        } else {
-            COLUMNS.into()
-        };
+        let mut columns = COLUMNS.to_owned();
+        let mut sources = COLUMNS.to_owned();
+        if self.space.has_private_fields {
+            columns += &format!(", {MARKS}");
+            sources += ", hidden_fields, split_part(breach, E'\\n', 1)";
+        }
         let insert = format!(
             "INSERT INTO ledger.history (number, space, is_deleted, {columns})
             SELECT (SELECT consortium.reserve_history(cardinality($1))) + place,
-                {space}, is_deleted, {columns} FROM {ROWS} ORDER BY place"
+                {space}, is_deleted, {sources} FROM {ROWS} ORDER BY place"
         );
         for rejected in self.insert(HISTORY, &insert, rows).await? {
             let gap = Gap {

@@ -11,6 +11,7 @@ mod agreements;
 mod backfill;
 mod check;
 mod check_agreements;
+mod checks;
 mod columns;
 mod copies;
 mod displaced;

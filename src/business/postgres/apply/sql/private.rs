@@ -153,7 +153,7 @@ impl Reference {
         if let Some(breach) = entry.breach {
             // The disputed fields only serve to recognise a version that was checked earlier.
             return Ok(Ok(Whole {
-                breach: Some(describe(&breach)),
+                breach: Some(describe(&breach, &self.record)),
                 raw: breach.disputed.unwrap_or(record),
                 hidden: entry.hidden_fields,
             }));
@@ -212,12 +212,18 @@ impl Reference {
 
 /// Returns the text for the column `breach`. The writer can differ from the row's `signers`,
 /// because a breach outlasts later writes.
-fn describe(breach: &Breach) -> String {
-    let message = plain(&breach.message);
-    if breach.signers.is_empty() {
-        return message;
+///
+/// A second line has the public `record`, from which the front takes the fields that identify it.
+/// Neither the front nor the history shows that line.
+fn describe(breach: &Breach, record: &str) -> String {
+    let mut text = plain(&breach.message);
+    if !breach.signers.is_empty() {
+        text += &format!(" (written by {})", breach.signers.join(", "));
     }
-    format!("{message} (written by {})", breach.signers.join(", "))
+    if json::check(record.as_bytes()).is_ok() {
+        text += &format!("\n{}", record.replace('\n', " "));
+    }
+    text
 }
 
 /// Returns the JSON object with these names and JSON values.

@@ -286,7 +286,7 @@ impl<'a> Declarations<'a> {
             space: &space,
         };
         table.create().await?;
-        let columns = table.set_fields(Some(&declared.fields)).await;
+        let columns = table.set_fields(Some(declared)).await;
         let columns = columns.map_err(Trouble::into_halt)?;
         if declared.has_private_fields() {
             // If the history is locked now, the first load adds the marks.
@@ -321,7 +321,6 @@ impl<'a> Declarations<'a> {
 
             let mut declared = self.spaces().iter();
             let declared = declared.find(|declared| declared.prefix == space.prefix.as_bytes());
-            let fields = declared.map(|declared| &declared.fields[..]);
             let table = Table {
                 client,
                 name,
@@ -329,7 +328,7 @@ impl<'a> Declarations<'a> {
             };
 
             let attempt = Instant::now();
-            match table.isolate(table.set_fields(fields)).await? {
+            match table.isolate(table.set_fields(declared)).await? {
                 Ok(columns) => {
                     if columns != space.columns {
                         changed.insert(name.clone());
