@@ -6,8 +6,8 @@
 //! any more. `mirror` takes care of the lists, and `agreements::purge` of the terms of drafts.
 //!
 //! Invariants:
-//! - Nobody reads a saved item before it has been checked against all erasures that preceded their
-//!   request. Enforced by `await_erasures`.
+//! - A request gets a saved item only after it has been checked against all earlier erasures.
+//!   Enforced by `await_erasures`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Desk {
         self.remove_erased_approvers().await?;
         self.remove_erased_authors().await?;
 
-        // An item is found by a digest of its owner, so those of nobody are what remains.
+        // An item's id is a digest of its owner, so we rule out the ids of all known people.
         let stored = self.store.all::<IgnoredAny>(Shelf::Saved)?;
         let mut orphans = BTreeSet::from_iter(stored.into_iter().map(|(id, _)| id));
         let book = self.mirror.book();
@@ -131,6 +131,6 @@ impl Desk {
     }
 }
 
-fn has_erasable_values(space: &Space) -> bool {
+pub(crate) fn has_erasable_values(space: &Space) -> bool {
     space.settings.is_forgettable || space.fields.iter().any(|field| field.is_erasable)
 }

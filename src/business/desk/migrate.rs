@@ -12,6 +12,7 @@ use crate::access::files::{Files, LINKS, Membership};
 use crate::agreements::case::Draft;
 use crate::config::{Config, Grant, ProviderGroups, Registration};
 use crate::problem::Problem;
+use crate::saved::Item;
 use crate::store::{Shelf, Store};
 
 /// The groups in a generated `desk.toml` without `[provider_groups]`, and a comment above them.
@@ -45,6 +46,26 @@ pub(crate) fn implied_provider_groups(config: &Config, text: &str) -> ProviderGr
         .filter(|name| !examples.contains_key(*name));
     own.map(|name| (name.clone(), BTreeSet::from([name.clone()])))
         .collect()
+}
+
+/// A saved view or layout, which may have been stored as only its text.
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub(crate) enum SavedItem {
+    Whole(Item),
+    Text(String),
+}
+
+impl From<SavedItem> for Item {
+    fn from(stored: SavedItem) -> Self {
+        match stored {
+            SavedItem::Whole(item) => item,
+            SavedItem::Text(text) => Self {
+                text,
+                erasable_words: BTreeSet::new(),
+            },
+        }
+    }
 }
 
 /// A person in a link, a session or an approval that has its own copy of their groups.

@@ -1,15 +1,19 @@
 //! Keeps the settings that people save under a name: views of a list, and layouts of an import.
 //!
 //! They are in the encrypted store, because a filter or a constant can quote a private value.
+//!
+//! A name is free text, so nothing in it says whether a word is an erasable value. Each item
+//! therefore notes which of its words the records have had, and is removed once one of them is gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::time::Duration;
 
 use consortium_crypto::{Digest, sha256};
 use consortium_rulebook::{Field, Kind as FieldKind, Space};
 use consortium_sheets::Layout;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization;
 use url::form_urlencoded;
 
 use crate::access::caller::Caller;
@@ -17,12 +21,18 @@ use crate::access::rights::Right;
 use crate::access::view::View;
 use crate::api;
 use crate::desk::Desk;
+use crate::erasure::has_erasable_values;
+use crate::json::Json;
 use crate::listing::Selection;
+use crate::migrate::SavedItem;
+use crate::mirror::table::KeyRange;
 use crate::problem::{Code, Problem};
 use crate::store::Shelf;
 
 const ITEMS_MAX: usize = 50;
 const NAME_CHARS_MAX: usize = 80;
+/// Shorter words, such as "of" or "17", are in too many names by chance.
+const WORD_BYTES_MIN: usize = 3;
 const TEXT_BYTES_MAX: usize = 16 << 10;
 /// Every item of the store has a lifetime, and these must not expire.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
@@ -35,6 +45,16 @@ pub(crate) enum Kind {
     Layouts,
 }
 
+impl Kind {
+    /// Returns the right that its items need.
+    fn right(self) -> Right {
+        match self {
+            Self::Views => Right::Read,
+            Self::Layouts => Right::Replace,
+        }
+    }
+}
+
 impl FromStr for Kind {
     type Err = Problem;
 
@@ -45,6 +65,14 @@ impl FromStr for Kind {
             _ => Err(Code::NotFound.because("only 'views' and 'layouts' can be saved")),
         }
     }
+}
+
+/// What is stored under one name.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Item {
+    pub(crate) text: String,
+    /// Those of its free words that an erasable value has had too.
+    pub(crate) erasable_words: BTreeSet<String>,
 }
 
 /// The settings of one kind for one space and one owner.
@@ -61,13 +89,87 @@ impl Desk {
         space: &str,
         kind: Kind,
     ) -> Result<Saved<'_>, Problem> {
-        let (right, owner) = match kind {
-            Kind::Views => (Right::Read, Some(&caller.identity.subject)),
-            Kind::Layouts => (Right::Replace, None),
+        let owner = match kind {
+            Kind::Views => Some(&caller.identity.subject),
+            Kind::Layouts => None,
         };
         let book = self.mirror.book();
-        let space = caller.view(right, &book, space)?.space();
+        let space = caller.view(kind.right(), &book, space)?.space();
         Ok(Saved::new(self, kind, space, owner))
+    }
+
+    /// Saves `text` under `name`.
+    pub(crate) async fn save_item(
+        &self,
+        caller: &Caller,
+        space: &str,
+        kind: Kind,
+        name: String,
+        text: String,
+    ) -> Result<(), Problem> {
+        let saved = self.saved(caller, space, kind)?;
+        if name.trim().is_empty() || name.chars().count() > NAME_CHARS_MAX {
+            let message = format!("a name must have 1 to {NAME_CHARS_MAX} characters");
+            return Err(Code::Invalid.because(message));
+        }
+        if text.len() > TEXT_BYTES_MAX {
+            let message = format!("'{name}' can have at most {TEXT_BYTES_MAX} bytes");
+            return Err(Code::TooLarge.because(message));
+        }
+
+        let book = self.mirror.book();
+        let view = caller.view(kind.right(), &book, space)?;
+        let words = free_words(&name, &text, kind);
+        let item = Item {
+            text,
+            erasable_words: self.erasable_among(&words, &view).await?,
+        };
+        saved.change(|items| _ = items.insert(name, item)).await
+    }
+
+    /// Returns those of `words` that occur in an erasable value which `view` shows.
+    async fn erasable_among(
+        &self,
+        words: &BTreeSet<String>,
+        view: &View<'_>,
+    ) -> Result<BTreeSet<String>, Problem> {
+        let space = view.space();
+        let mut found = BTreeSet::new();
+        if words.is_empty() || !has_erasable_values(space) {
+            return Ok(found);
+        }
+
+        let current = self.current().await?;
+        self.mirror.await_spaces(current, &[&space.name]).await;
+        let sections = {
+            let copy = self.mirror.read_current(current, &[&space.name])?;
+            let table = copy.tables.get(&space.name);
+            table.map_or_default(|table| table.sections(&KeyRange::default()))
+        };
+
+        let fields = Vec::from_iter(view.fields().filter(|field| is_personal(field, space)));
+        let mut look_in = |text: &str| {
+            found.extend(
+                words_in(text)
+                    .into_iter()
+                    .filter(|word| words.contains(word)),
+            );
+        };
+        for row in sections.iter().flat_map(|section| &section.rows) {
+            let row = view.of(row);
+            for value in fields.iter().filter_map(|field| row.field(&field.name)) {
+                value.walk(&mut |part: &Json| look_in(part.text().unwrap_or_default()));
+            }
+            if space.settings.is_forgettable {
+                look_in(&String::from_utf8_lossy(
+                    row.text().map_or(&[], |text| text),
+                ));
+            }
+            if space.settings.is_forgettable && space.hides_keys {
+                look_in(&String::from_utf8_lossy(row.key()));
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -80,12 +182,30 @@ impl<'a> Saved<'a> {
 
     /// Removes the items that quote an erasable value which no record shows in `view`.
     pub(crate) async fn remove_unless_found(&self, view: &View<'_>) -> Result<(), Problem> {
-        for (name, text) in self.texts()? {
-            for quote in quotes_in(&text, self.kind, view.space()) {
-                if !self.is_found(quote, view).await? {
-                    self.set(name, None).await?;
-                    break;
-                }
+        let items = self.stored()?;
+        let words_of = |name: &str, item: &Item| free_words(name, &item.text, self.kind);
+        let words = items.iter().flat_map(|(name, item)| words_of(name, item));
+        let found = self.desk.erasable_among(&words.collect(), view).await?;
+
+        for (name, item) in items {
+            let mut is_erased = !item.erasable_words.is_subset(&found);
+            for quote in quotes_in(&item.text, self.kind, view.space()) {
+                is_erased = is_erased || !self.is_found(quote, view).await?;
+            }
+            if is_erased {
+                self.remove(&name).await?;
+                continue;
+            }
+
+            // A record can have got one of the words since the item was saved.
+            let erasable_words = &words_of(&name, &item) & &found;
+            if erasable_words != item.erasable_words {
+                let note = |items: &mut BTreeMap<String, Item>| {
+                    if let Some(item) = items.get_mut(&name).filter(|now| now.text == item.text) {
+                        item.erasable_words = erasable_words;
+                    }
+                };
+                self.change(note).await?;
             }
         }
         Ok(())
@@ -107,57 +227,76 @@ impl<'a> Saved<'a> {
     }
 
     pub(crate) fn items(&self) -> Result<api::SavedItems, Problem> {
-        let items = self
-            .texts()?
-            .into_iter()
-            .map(|(name, text)| api::SavedItem { name, text });
+        let items = self.stored()?.into_iter();
+        let items = items.map(|(name, item)| api::SavedItem {
+            name,
+            text: item.text,
+        });
         Ok(api::SavedItems {
             items: items.collect(),
         })
     }
 
-    /// Saves `text` under `name`, or removes that name if there is no text.
-    pub(crate) async fn set(&self, name: String, text: Option<String>) -> Result<(), Problem> {
-        if name.trim().is_empty() || name.chars().count() > NAME_CHARS_MAX {
-            let message = format!("a name must have 1 to {NAME_CHARS_MAX} characters");
-            return Err(Code::Invalid.because(message));
-        }
-        if text
-            .as_ref()
-            .is_some_and(|text| text.len() > TEXT_BYTES_MAX)
-        {
-            let message = format!("'{name}' can have at most {TEXT_BYTES_MAX} bytes");
-            return Err(Code::TooLarge.because(message));
-        }
+    pub(crate) async fn remove(&self, name: &str) -> Result<(), Problem> {
+        self.change(|items| _ = items.remove(name)).await
+    }
 
+    async fn change(&self, edit: impl FnOnce(&mut BTreeMap<String, Item>)) -> Result<(), Problem> {
         let _lock = self.desk.lock(self.id).await;
-        let mut texts = self.texts()?;
-        match text {
-            Some(text) => texts.insert(name, text),
-            None => texts.remove(&name),
-        };
-        if texts.len() > ITEMS_MAX {
+        let mut items = self.stored()?;
+        edit(&mut items);
+        if items.len() > ITEMS_MAX {
             let message = format!("{ITEMS_MAX} are saved already, so remove one first");
             return Err(Code::TooLarge.because(message));
         }
         self.desk
             .store
-            .put(Shelf::Saved, &self.id, &texts, CENTURY)
+            .put(Shelf::Saved, &self.id, &items, CENTURY)
             .await
     }
 
-    fn texts(&self) -> Result<BTreeMap<String, String>, Problem> {
-        Ok(self
-            .desk
-            .store
-            .get(Shelf::Saved, &self.id)?
-            .unwrap_or_default())
+    fn stored(&self) -> Result<BTreeMap<String, Item>, Problem> {
+        let stored: Option<BTreeMap<String, SavedItem>> =
+            self.desk.store.get(Shelf::Saved, &self.id)?;
+        let items = stored.into_iter().flatten();
+        Ok(items.map(|(name, item)| (name, item.into())).collect())
     }
+}
+
+/// Returns the words of an item that [`quotes_in`] cannot interpret. A program can save any text as
+/// a view, while the page saves the options of a URL, which have neither spaces nor quotes.
+fn free_words(name: &str, text: &str, kind: Kind) -> BTreeSet<String> {
+    let mut words = words_in(name);
+    if matches!(kind, Kind::Views) && text.contains([' ', '"']) {
+        words.append(&mut words_in(text));
+    }
+    words
+}
+
+/// Returns the words of `text` in lower case, without those that are too short to name anybody.
+fn words_in(text: &str) -> BTreeSet<String> {
+    let folded = String::from_iter(text.to_lowercase().nfc());
+    let words = folded.split(|letter: char| !letter.is_alphanumeric());
+    let long = words.filter(|word| word.len() >= WORD_BYTES_MIN);
+    long.map(str::to_owned).collect()
+}
+
+fn is_erasable(field: &Field, space: &Space) -> bool {
+    field.is_erasable || space.settings.is_forgettable
+}
+
+/// Returns whether an erasure can make the desk's copy the last one of a value of `field`. The
+/// rulebook itself names the choices and the companies.
+fn is_personal(field: &Field, space: &Space) -> bool {
+    is_erasable(field, space)
+        && !matches!(
+            field.kind,
+            FieldKind::Choice(_) | FieldKind::Boolean | FieldKind::Member
+        )
 }
 
 /// Returns a list for each value in a saved item that may be an erasable one of `space`.
 fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<Selection> {
-    let is_erasable = |field: &Field| field.is_erasable || space.settings.is_forgettable;
     let filtered = |filter: String| Selection {
         filters: vec![filter],
         ..Selection::default()
@@ -166,7 +305,7 @@ fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<Selection> {
     let mut quotes = Vec::new();
     if matches!(kind, Kind::Layouts) {
         // Other constants are written like cells, so no filter would find them.
-        let is_text = |field: &Field| is_erasable(field) && field.kind == FieldKind::Text;
+        let is_text = |field: &Field| is_erasable(field, space) && field.kind == FieldKind::Text;
         for (name, value) in Layout::parse(text).unwrap_or_default().constants {
             if space.field(&name).is_some_and(is_text) {
                 quotes.push(filtered(format!("{name}:contains:{value}")));
@@ -175,14 +314,6 @@ fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<Selection> {
         return quotes;
     }
 
-    // The rulebook itself names the choices and the companies.
-    let is_personal = |field: &Field| {
-        is_erasable(field)
-            && !matches!(
-                field.kind,
-                FieldKind::Choice(_) | FieldKind::Boolean | FieldKind::Member
-            )
-    };
     for (option, value) in form_urlencoded::parse(text.as_bytes()) {
         if option == "search" {
             quotes.push(Selection {
@@ -191,7 +322,9 @@ fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<Selection> {
             });
         } else if option == "filter"
             && let [name, operator, value] = Vec::from_iter(value.splitn(3, ':'))[..]
-            && space.field(name).map_or(space.hides_keys, is_personal)
+            && space
+                .field(name)
+                .map_or(space.hides_keys, |field| is_personal(field, space))
         {
             match operator {
                 "eq" | "ne" => quotes.push(filtered(format!("{name}:eq:{value}"))),

@@ -233,13 +233,17 @@ async fn save(
     uri: Uri,
     body: Body,
 ) -> Result<NoContent, Problem> {
-    let saved = app.desk.saved(&caller, &space, kind.parse()?)?;
+    let kind = kind.parse()?;
+    app.desk.saved(&caller, &space, kind)?;
     let name = Parameters::only(&uri, &["name"])?.required("name")?;
     let api::SavedText { text } = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
 
     // The body can take long enough for the caller to lose their rights.
     app.desk.confirm(&caller)?;
-    saved.set(name, Some(text)).await?;
+    let saving = app
+        .desk
+        .on_thread(async move |desk| desk.save_item(&caller, &space, kind, name, text).await);
+    saving.await?;
     Ok(NoContent)
 }
 
@@ -250,7 +254,7 @@ async fn remove(
     uri: Uri,
 ) -> Result<NoContent, Problem> {
     let saved = app.desk.saved(&caller, &space, kind.parse()?)?;
-    let name = Parameters::only(&uri, &["name"])?.required("name")?;
-    saved.set(name, None).await?;
+    let name: String = Parameters::only(&uri, &["name"])?.required("name")?;
+    saved.remove(&name).await?;
     Ok(NoContent)
 }
