@@ -36,6 +36,10 @@ const TOTALS: Failure = (
     "totals",
     "a private total is close to its limit of 256 records",
 );
+const BOOKS: Failure = (
+    "books",
+    "no member serves some closed records, so open ones that need them have no values or tasks",
+);
 const MEMORY: Failure = (
     "memory",
     "a space is too large for the desk, so it lacks the records of the largest writers",
@@ -78,6 +82,7 @@ const CHECKS: &[Failure] = &[
     READER,
     PARTNER,
     TOTALS,
+    BOOKS,
     CLOCK,
     PROVIDER,
     CERTIFICATE,
@@ -94,6 +99,7 @@ pub(crate) struct Readings {
     has_name: bool,
     is_reader: bool,
     has_full_total: bool,
+    lacks_book: bool,
     /// The companies whose new identity keys have not been accepted.
     unknown_partners: Vec<String>,
     pub(crate) is_provider_down: bool,
@@ -118,6 +124,7 @@ impl Health {
             has_name: true,
             is_reader: true,
             has_full_total: false,
+            lacks_book: false,
             unknown_partners: Vec::new(),
             is_provider_down: false,
             is_mail_failing: false,
@@ -203,6 +210,9 @@ impl Health {
                 self.readings().has_full_total = !full.is_empty();
                 findings.append(&mut full);
             }
+            let mut missing_books = desk.mirror.last_known().missing_books();
+            self.readings().lacks_book = !missing_books.is_empty();
+            findings.append(&mut missing_books);
 
             // A failure has been logged, and shows in the check of the disk.
             desk.remember_two_people(&book).await.ok();
@@ -245,6 +255,7 @@ impl Health {
             (READER, !readings.is_reader),
             (PARTNER, !readings.unknown_partners.is_empty()),
             (TOTALS, readings.has_full_total),
+            (BOOKS, readings.lacks_book),
             (CLOCK, desk.store.is_clock_wrong()),
             (PROVIDER, readings.is_provider_down),
             (

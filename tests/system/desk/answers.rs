@@ -81,12 +81,15 @@ async fn no_answer_passes_off_a_breach_a_gap_or_an_old_state_as_the_truth() {
     assert_eq!(returner.get(VIEWS).await.unwrap()["items"], json!([]));
 
     is_cut_off.store(true, Ordering::Relaxed);
+    let closing = format!("/v1/closings/{}", "0".repeat(64));
     let reads = [
         "/v1/spaces/bills/records",
         "/v1/spaces/bills/records?search=north&group_by=site",
         "/v1/spaces/bills/workbook",
         "/v1/spaces/bills/record?key=1",
         "/v1/spaces/bills/history?key=1",
+        "/v1/spaces/bills/proof?key=1",
+        &closing,
         VIEWS,
         "/v1/inbox",
         "/v1/changes",
@@ -223,6 +226,10 @@ async fn an_erased_value_leaves_the_saved_views(world: &World, erp: &Caller) {
         ("b", "sort=host&filter=guest%3Ane%3AAda+Lovelace"),
         ("c", "search=grace"),
         ("d", "filter=host%3Aeq%3Abob"),
+        ("e%20for%20Lovelace", "sort=host"),
+        ("f%20for%20Grace", "sort=host"),
+        ("g%20with%20love", "sort=host"),
+        ("h", r#"{"guest": "Ada Lovelace"}"#),
     ] {
         save_view(erp, name, options).await;
     }
@@ -232,6 +239,6 @@ async fn an_erased_value_leaves_the_saved_views(world: &World, erp: &Caller) {
     let items = kept["items"].as_array().unwrap();
     assert_eq!(
         Vec::from_iter(items.iter().map(|item| &item["name"])),
-        ["c", "d"]
+        ["c", "d", "f for Grace", "g with love"]
     );
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::world::{World, text};
+use super::world::{Caller, World, text};
 use crate::support::{Dev, Place, code, err};
 
 const RULEBOOK: &str = r#"
@@ -80,6 +80,15 @@ fn audit(world: &World, arguments: &str) -> Value {
     rule.unwrap()["result"].clone()
 }
 
+async fn until_books_fail(caller: &Caller, is_failing: bool) {
+    consortium_testing::until_async("the health check of the books", async || {
+        let request = caller.request(reqwest::Method::GET, "/health");
+        let report = request.send().await.ok()?.text().await.ok()?;
+        (report.contains("books") == is_failing).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 #[ignore = "long: it combines totals with closings"]
 async fn a_total_is_checked_from_closed_books() {
@@ -125,6 +134,7 @@ async fn a_total_is_checked_from_closed_books() {
     assert!(text(&list["known_records"][0]["breach"]).starts_with("not checked"));
     let inbox = erp.get("/v1/inbox").await.unwrap();
     assert!(text(&inbox["problems"][0]).contains("bills cannot be checked"));
+    until_books_fail(&erp, true).await;
     let sorted = erp.get("/v1/spaces/orders/records?sort=billed").await;
     assert!(text(&sorted.unwrap_err()["message"]).contains("is a total"));
 
@@ -149,6 +159,9 @@ async fn a_total_is_checked_from_closed_books() {
         is_checked.then_some(())
     })
     .await;
+    erp.until("/v1/spaces/bills/records", "/count", json!(5))
+        .await;
+    until_books_fail(&erp, false).await;
     assert_fails(world, &bill("A", 2028, 11), "is not met");
     run(world, &bill("A", 2028, 10));
     assert_eq!(audit(world, "bills/A/2028/1"), "met");

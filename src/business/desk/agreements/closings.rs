@@ -249,7 +249,7 @@ impl Desk {
             &closing.prefix,
         ))
         .await;
-        let found = found.map_err(|error| Code::Unavailable.because(error))?;
+        let found = found.map_err(|error| Code::NotCurrent.because(error))?;
         Ok(found.map(|records| records.to_string()))
     }
 
@@ -259,7 +259,8 @@ impl Desk {
         book: &Book,
         id: Digest,
     ) -> Result<Waiting, Problem> {
-        let all = self.closings_for(caller, book, Duration::ZERO).await?;
+        let all = self.closings_for(caller, book, Duration::ZERO).await;
+        let all = all.map_err(Problem::of_read)?;
         let found = all.into_iter().find(|closing| closing.id() == id);
         found.ok_or_else(|| Code::NotFound.because("no such closing waits for your decision"))
     }

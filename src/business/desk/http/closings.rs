@@ -41,7 +41,7 @@ async fn effect(
     let answer = app
         .desk
         .on_thread(async move |desk| desk.closing_effect(&caller, id).await);
-    answer.await.map(Json)
+    answer.await.map(Json).map_err(Problem::of_read)
 }
 
 async fn consent(

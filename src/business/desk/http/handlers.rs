@@ -131,7 +131,7 @@ pub(super) async fn proof(
     let file = app
         .desk
         .on_thread(async move |desk| desk.proof(&caller, &space, &key).await);
-    Ok(attachment(&name, file.await?))
+    Ok(attachment(&name, file.await.map_err(Problem::of_read)?))
 }
 
 pub(super) async fn document(

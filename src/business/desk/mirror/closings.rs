@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_client::Client;
+use consortium_client::entries::{Content, Entries};
 use consortium_client::unstable::{Meaning, News, meaning};
 use consortium_records::Phase;
+use consortium_rulebook::{Rulebook, Space};
 use tokio::time::{Instant, sleep};
 
 use super::Mirror;
 use super::copy::LocalCopy;
+use super::table::{KeyRange, Table};
 use crate::problem::Problem;
 
 /// The pause between two reviews while transactions arrive, and while none do.
@@ -46,6 +49,31 @@ impl LocalCopy {
     /// Returns the prefixes that closings had frozen at the last review.
     pub(crate) fn frozen_prefixes(&self) -> &BTreeSet<Bytes> {
         &self.frozen
+    }
+
+    /// Returns a sentence for each space with open records that cannot be checked, and whose rules
+    /// read a book that no member serves.
+    pub(crate) fn missing_books(&self) -> BTreeSet<String> {
+        let mut findings = BTreeSet::new();
+        let Some(book) = &self.book.rulebook else {
+            return findings;
+        };
+
+        let closed = Vec::from_iter(self.tables.values().flat_map(Table::closed_prefixes));
+        for space in book.spaces() {
+            if let Some(prefix) = closed.iter().find(|prefix| may_need(book, space, prefix))
+                && let Some(table) = self.tables.get(&space.name)
+                && table.rows(KeyRange::default()).any(|row| row.is_unchecked)
+            {
+                findings.insert(format!(
+                    "some records of '{}' cannot be checked, because no member serves closed \
+                     books such as '{}'. Set closed_books at a member",
+                    space.name,
+                    prefix.escape_ascii()
+                ));
+            }
+        }
+        findings
     }
 }
 
@@ -80,17 +108,18 @@ impl Closings {
 
     pub(super) async fn follow(mut self, mirror: &Mirror, client: &Client) -> ! {
         mirror.write().frozen = std::mem::take(&mut self.frozen);
-        let mut retried_at = Instant::now();
+        let entries = client.entries();
+        let mut reviewed_at = Instant::now();
         let mut round = 0;
         loop {
             sleep(PAUSE + PAUSE_PER_CLOSING * self.phases.len() as u32).await;
-            if retried_at.elapsed() >= IDLE_PAUSE {
-                self.retry_book(round, mirror);
-                retried_at = Instant::now();
-                round += 1;
-            } else if mirror.read().next_sequence <= self.sequence {
+            round += 1;
+            let has_new_book = Box::pin(self.retry_books(round, mirror, &entries)).await;
+            let has_new_transactions = mirror.read().next_sequence > self.sequence;
+            if !has_new_book && !has_new_transactions && reviewed_at.elapsed() < IDLE_PAUSE {
                 continue;
             }
+            reviewed_at = Instant::now();
 
             // The next round repeats what has failed, and the health check notices an outage.
             if let Ok(found) = Self::read(client).await {
@@ -99,17 +128,23 @@ impl Closings {
         }
     }
 
-    /// Makes the next review ask for one of the books that no member has served. They take turns.
-    fn retry_book(&mut self, round: usize, mirror: &Mirror) {
+    /// Asks for one of the books that no member has served, which take turns. If it is served now,
+    /// makes the next review list them all, because they usually come from the same archive.
+    async fn retry_books(&mut self, round: usize, mirror: &Mirror, entries: &Entries) -> bool {
         let mut lacking = Vec::from_iter(self.phases.keys().cloned());
         lacking.retain(|prefix| {
             mirror
                 .last_known_row(prefix)
                 .is_some_and(|row| row.is_closed_prefix())
         });
-        if !lacking.is_empty() {
-            self.phases.remove(&lacking[round % lacking.len()]);
+        if lacking.is_empty() || !is_served(&lacking[round % lacking.len()], entries).await {
+            return false;
         }
+
+        for prefix in &lacking {
+            self.phases.remove(prefix);
+        }
+        true
     }
 
     async fn review(&mut self, found: Self, mirror: &Mirror) {
@@ -131,4 +166,25 @@ impl Closings {
             self.phases.insert(prefix, phase);
         }
     }
+}
+
+/// Returns whether a member serves the closed records under `prefix`.
+async fn is_served(prefix: &Bytes, entries: &Entries) -> bool {
+    let Ok(mut listing) = entries.list(prefix).await else {
+        return false;
+    };
+    let first = listing.next().await;
+    first.is_ok_and(|first| first.is_none_or(|entry| entry.content != Content::Closed))
+}
+
+/// Returns whether a private rule of `space` may need records under the closed `prefix`.
+fn may_need(book: &Rulebook, space: &Space, prefix: &[u8]) -> bool {
+    let mut totals = book.spaces().iter().flat_map(|other| &other.totals);
+    let is_added_up =
+        totals.any(|total| total.is_private && prefix.starts_with(&total.total.source));
+
+    space
+        .private_rules
+        .iter()
+        .any(|rule| is_added_up && rule.reads_total() || rule.fields_under(prefix).next().is_some())
 }
