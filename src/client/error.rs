@@ -135,7 +135,7 @@ pub fn bad_file(path: &Path, reason: impl ToString) -> ClientError {
     }
 }
 
-/// Returns the error for a call that has given up. `last` describes its last attempt.
+/// Returns the error for a call that has timed out, with a description of the `last` attempt.
 pub fn timed_out(after: Duration, last: impl ToString) -> ClientError {
     ClientError::TimedOut {
         after_ms: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),

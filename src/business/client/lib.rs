@@ -1,4 +1,4 @@
-//! The business ledger's client, which submits transactions, reads and verifies the responses.
+//! The Rust client of the business ledger, which writes, reads and verifies its records.
 //!
 //! - [`entries`] writes, reads, lists, follows and proves entries in every kind of space.
 //! - [`Client`] signs and submits operations with one key.

@@ -50,7 +50,7 @@ impl Request {
 pub struct Prover {
     /// A transport that asks for short proofs, if that is possible.
     pub(crate) transport: Arc<dyn Transport>,
-    /// What the proofs are verified against.
+    /// The root of trust that verifies the proofs.
     pub rules: TrustRoot,
 }
 

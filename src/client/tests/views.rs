@@ -13,8 +13,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::read::certified::ProofReader;
 use crate::read::freshness::State;
-use crate::read::prover::Prover;
 
 const KEY: &[u8] = b"order";
 /// No test waits for this limit.
@@ -161,10 +161,9 @@ impl Member {
 
     /// Fetches and verifies a proof, which need not be current.
     async fn read(&self, rules: &TrustRoot) -> Result<CertifiedValue, AskError> {
-        let members = self.alone();
-        let prover = &Prover::of(&members.apis, rules.clone());
-        let prove = |request| prover.certified(request, KEY);
-        members.read(rules, State::Pinned, prove).await
+        let reader = ProofReader::new(&self.alone(), rules);
+        let prove = |request| reader.prover.certified(request, KEY);
+        reader.read(State::Pinned, prove).await
     }
 
     fn alone(&self) -> Members {

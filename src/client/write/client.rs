@@ -85,7 +85,7 @@ impl Options {
 /// The state that a client's clones and its background task share.
 pub struct Shared {
     pub(super) link: Mutex<Arc<Link>>,
-    /// What responses are verified against.
+    /// The root of trust that verifies the responses.
     pub rules: TrustRoot,
     /// The parameters in the genesis file.
     pub parameters: Parameters,

@@ -62,14 +62,9 @@ impl Shared {
     ) -> Result<Proof, ClientError> {
         let link = self.link();
         let prover = link.prover.short();
-        link.prove(
-            &prover,
-            submitted,
-            prover.rules.is_checked(),
-            Some(safeguard),
-            limit,
-        )
-        .await
+        let must_verify = prover.rules.is_checked();
+        link.prove(&prover, submitted, must_verify, Some(safeguard), limit)
+            .await
     }
 }
 

@@ -101,7 +101,7 @@ impl DisclosureFile {
     }
 
     /// Returns the proof of the encrypted value. If the reader has asked for short proofs, pass it
-    /// to [`Members::complete`](crate::Members::complete) before you save the file.
+    /// to [`complete`](consortium_engine_client::Members::complete) before you save the file.
     pub fn proof_mut(&mut self) -> &mut Proof {
         &mut self.state
     }

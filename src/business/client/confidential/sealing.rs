@@ -148,7 +148,7 @@ impl Keyring {
     ///
     /// Fails before anything is signed if a key under `_private/` is in no confidential space, or
     /// if the client is not one of its readers. Otherwise it fails like
-    /// [`Client::submit_named`](crate::Client::submit_named).
+    /// [`submit_named`](consortium_engine_client::Client::submit_named).
     pub async fn submit(
         &self,
         operation: Bytes,

@@ -27,7 +27,8 @@ pub enum Error {
         code: u16,
         /// The ledger's explanation, which may be empty.
         reason: String,
-        /// The transaction, whose rejection [`Client::prove`](crate::Client::prove) can prove.
+        /// The transaction, whose rejection [`prove`](consortium_engine_client::Client::prove) can
+        /// prove.
         submitted: Box<Submitted>,
     },
     /// The client could not complete a write, or has refused a request. After a timeout the write

@@ -53,7 +53,8 @@ pub struct Written {
     /// The height of its block. It is `None` if an earlier attempt with the same id has succeeded
     /// so long ago that the members have pruned its result.
     pub height: Option<Height>,
-    /// The transaction, for [`Client::prove`](crate::Client::prove). It is `None` in the same case.
+    /// The transaction, for [`prove`](consortium_engine_client::Client::prove). It is `None` in the
+    /// same case.
     pub submitted: Option<Submitted>,
     /// Whether this is the erasure of a key that could not be looked up first. That happens if the
     /// key is closed and no member serves its book, or if a token for a prefix finds no value for

@@ -37,8 +37,8 @@ impl Members {
     ///
     /// # Errors
     ///
-    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `stored` is not a salted
-    /// digest or the members return bytes that do not match it.
+    /// Fails like [`ask`](consortium_engine_client::Members::ask), and with [`AskError::Malformed`]
+    /// if `stored` is not a salted digest or the members return bytes that do not match it.
     pub async fn forgettable(&self, key: &[u8], stored: &[u8]) -> Result<Option<Bytes>, AskError> {
         let salted = self.forgettable_with_salt(key, stored).await?;
         Ok(salted.map(|(_, value)| value))

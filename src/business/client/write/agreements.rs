@@ -119,10 +119,11 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
-    /// is signed, if the agreement has a key under `_private/`, because a party must not agree to a
-    /// name or a value that it has not decrypted. Use `Keyring::accept` for those. An agreement
-    /// that has an update needs [`Client::accept_update`].
+    /// Fails like [`submit`](consortium_engine_client::Client::submit). It also fails with
+    /// [`ClientError::Refused`], before anything is signed, if the agreement has a key under
+    /// `_private/`, because a party must not agree to a name or a value that it has not decrypted.
+    /// Use `Keyring::accept` for those. An agreement that has an update needs
+    /// [`Client::accept_update`].
     pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
         refuse_update(agreement)?;
         self.accept_update(agreement).await
@@ -152,7 +153,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails like [`Client::submit`].
+    /// Fails like [`submit`](consortium_engine_client::Client::submit).
     pub async fn reject(&self, id: Digest) -> Result<Submitted, ClientError> {
         let operation = Operation::Reject(id).to_bytes().map_err(invalid)?;
         self.submit(operation.into(), Wait::Durable).await

@@ -41,7 +41,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails like [`Client::submit`].
+    /// Fails like [`submit`](consortium_engine_client::Client::submit).
     pub async fn forget(&self, key: &[u8]) -> Result<Submitted, ClientError> {
         let operation = Operation::Forget(Bytes::copy_from_slice(key)).to_bytes();
         let operation = operation.map_err(invalid)?;

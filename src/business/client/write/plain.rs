@@ -12,8 +12,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
-    /// is signed, if the transaction contains a plain value for a forgettable space.
+    /// Fails like [`submit`](consortium_engine_client::Client::submit). It also fails with
+    /// [`ClientError::Refused`], before anything is signed, if the transaction contains a plain
+    /// value for a forgettable space.
     pub async fn transact(&self, transaction: Transaction) -> Result<Submitted, ClientError> {
         let operation = Operation::Transact(transaction).to_bytes();
         self.write(operation.map_err(invalid)?).await

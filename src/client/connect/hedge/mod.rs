@@ -63,7 +63,7 @@ impl Hedge {
     /// Returns the first successful response and the member that gave it. The closure `question`
     /// sends the request, given a member and the remaining time.
     ///
-    /// If no member succeeds within `limit`, returns the most informative error (see [`weight`]).
+    /// If no member succeeds within `limit`, returns the most informative error (see `weight`).
     pub async fn first<T, F>(
         &self,
         limit: Duration,

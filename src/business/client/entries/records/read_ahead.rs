@@ -53,7 +53,7 @@ impl PlannedSpaces {
 }
 
 /// Starts the requests that the write of `terms` with `id` will need if it has private fields. Call
-/// it within [`Client::preparing`](crate::Client::preparing).
+/// it within [`preparing`](consortium_engine_client::Client::preparing).
 pub fn read_ahead(entries: &Entries, terms: &Update, id: Option<&str>) {
     read_ahead_of(entries, &terms.outline(), id);
 }

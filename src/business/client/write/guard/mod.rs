@@ -55,7 +55,7 @@ use crate::{
     AskError, Client, ClientError, ForgettableSpace, Members, Shared, TrustRoot, printable,
 };
 
-/// How long the spaces are cached, which saves [`Client::submit`] a request for each operation.
+/// How long the spaces are cached, which saves `submit` a request for each operation.
 const SPACES_AGE: Duration = Duration::from_secs(1);
 /// The refusals that a newer space or rulebook can lift.
 const REVISABLE_CODES: [ProblemCode; 3] = [
