@@ -67,14 +67,20 @@ pub mod documents;
 use consortium_postgres as postgres;
 #[doc(inline)]
 pub use {
-    consortium_api as api, consortium_application as application, consortium_blocks as blocks,
-    consortium_client as client, consortium_client::crypto, consortium_committee as committee,
+    consortium_api as api, consortium_blocks as blocks, consortium_client as client,
+    consortium_client::crypto, consortium_committee as committee,
     consortium_consensus as consensus, consortium_machine as machine,
     consortium_membership as membership, consortium_tables as tables,
 };
 use {consortium_bootstrap as bootstrap, consortium_net as net, consortium_storage as storage};
 #[cfg(feature = "lab")]
 use {consortium_lab as lab, consortium_machine::mutants, consortium_sim as sim};
+
+/// The interface for applications, and the built-in ones.
+pub mod application {
+    pub use consortium_application::*;
+    pub use consortium_records as records;
+}
 
 /// Runs a member inside another program, and reads a member's archive.
 pub mod node {

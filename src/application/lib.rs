@@ -1,8 +1,8 @@
 //! The interface for applications, which are the replicated state machines that run on the ledger.
 //!
 //! The ledger orders operations and verifies their signatures, and an [`Application`] gives them
-//! their meaning. [`kv`] and [`records`] are built in, and a [`Registry`] finds an application by
-//! the name in the genesis file.
+//! their meaning. [`kv`] is built in, and a [`Registry`] finds an application by the name in the
+//! genesis file.
 //!
 //! The *host*, which is normally a member, drives an application from one thread and has it execute
 //! each block. A block is *sealed* if the committee signs its header. After a sealed block, the
@@ -19,23 +19,19 @@
 pub mod forgettable;
 pub mod kv;
 pub mod map;
-mod read;
-pub mod records;
+pub mod read;
 mod registry;
-mod saving;
 mod services;
 mod state_machine;
 mod store;
-mod tree;
 pub mod typed;
 mod usage;
 pub mod words;
-#[cfg_attr(not(feature = "workers"), path = "no_workers.rs")]
-mod workers;
 
 #[cfg(test)]
 mod tests;
 
+use std::any::Any;
 use std::io;
 use std::sync::Arc;
 
@@ -49,17 +45,13 @@ use serde_json::Value;
 
 pub use self::kv::{Handled, Handler, QueryHandler, State};
 pub use self::read::ReadError;
-pub use self::records::Image;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 pub use self::registry::{code_name, offers};
-pub use self::saving::UnstoredPages;
 pub use self::services::{KeyAccess, ProvedQuery, Reach, Service, Unprovided};
 pub use self::state_machine::{Context, Replicated, StateMachine};
+pub use self::store::{Image, Piece, Store, Stored, UnstoredPages};
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
-pub use self::store::{Store, Stored};
-pub use self::tree::Piece;
 pub use self::usage::{ResourceUse, Usage};
-pub use self::workers::with_workers;
 
 /// The part of a block that an application executes.
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +104,17 @@ pub struct Tried {
     pub keys: Vec<Bytes>,
     /// The key of the operation whose check failed. The text of the outcome does not name it.
     pub failed_key: Option<Bytes>,
+}
+
+impl Tried {
+    /// Creates the result of a dry run.
+    pub fn new(outcome: Outcome, keys: Vec<Bytes>, failed_key: Option<Bytes>) -> Self {
+        Self {
+            outcome,
+            keys,
+            failed_key,
+        }
+    }
 }
 
 /// An immutable view of one state, which any thread can read while execution continues.
@@ -173,60 +176,17 @@ pub trait Reader: Send + Sync {
         None
     }
 
-    /// Returns whether [`Reader::undeclared`] can refuse anything. It is called for every
-    /// submission.
-    fn limits_values(&self, _intake: &records::Intake) -> bool {
-        false
-    }
-
-    /// Returns why `operation` must not be ordered, if it could publish a secret.
-    fn undeclared(
-        &self,
-        _operation: &[u8],
-        _intake: &records::Intake,
-    ) -> Option<records::Undeclared> {
-        None
-    }
-
-    /// Returns access to the closed data of `records`. Call it through `Source::of`.
-    fn closed_source(&self) -> Option<records::closed::Source> {
-        None
-    }
-
     /// Returns each account's use of the resources that the application divides between the
     /// members. It is called for every scrape of the metrics, so it should not read the disk.
     fn usage(&self) -> Usage {
         Usage::default()
     }
 
-    /// Counts the confidential spaces of `member` and its clients that reject writes, because a
-    /// reader's key has lost its name. It is called for every status request.
-    fn count_blocked_spaces(
-        &self,
-        _member: &str,
-        _name_of: &dyn Fn(&consortium_crypto::PublicKey) -> Signer,
-    ) -> usize {
-        0
-    }
-
-    /// Returns the companies whose former identity key is still the one that reads private fields
-    /// which they share with `member`. It is called for every status request.
-    fn former_field_readers(
-        &self,
-        _member: &str,
-        _name_of: &dyn Fn(&consortium_crypto::PublicKey) -> Signer,
-    ) -> std::collections::BTreeSet<String> {
-        std::collections::BTreeSet::new()
-    }
-
-    /// Returns up to `limit` changes of jointly owned spaces that wait for some of their owners.
-    fn owner_requests(&self, _limit: usize) -> Vec<records::OwnerRequest> {
-        Vec::new()
-    }
-
-    /// Returns the deadlines of the rulebooks that `voters` propose and that concern `member`.
-    fn rulebook_deadlines(&self, _member: &str, _voters: &[String]) -> records::RulebookDeadlines {
-        records::RulebookDeadlines::default()
+    /// Returns the application's own type of reader, for a service that needs more than this trait
+    /// offers. A reader that wraps another one must forward this method, because such a service may
+    /// use it to reject operations that would publish a secret.
+    fn as_any(&self) -> Option<&dyn Any> {
+        None
     }
 }
 
@@ -287,8 +247,8 @@ pub trait Application: Send + Sync {
         let _ = store;
     }
 
-    /// Returns the interface through which a member saves the state of `records`. Other
-    /// applications, including those that wrap `records`, are saved through their entries.
+    /// Returns the interface through which a member saves a state that is kept in pages on disk.
+    /// Other applications are saved through their entries.
     fn paged(&mut self) -> Option<&mut dyn Paged> {
         None
     }

@@ -41,15 +41,19 @@ pub enum ReadError {
 
 /// The name and the length limits of a variable-length field.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bound {
-    pub(crate) field: &'static str,
-    pub(crate) min: usize,
-    pub(crate) max: usize,
+pub struct Bound {
+    /// The name of the field in errors.
+    pub field: &'static str,
+    /// The minimum length in bytes.
+    pub min: usize,
+    /// The maximum length in bytes.
+    pub max: usize,
 }
 
 impl Bound {
     /// Checks that the length `have` is within the limits.
-    pub(crate) fn check(&self, have: usize) -> Result<(), ReadError> {
+    #[inline]
+    pub fn check(&self, have: usize) -> Result<(), ReadError> {
         let Self { field, min, max } = *self;
         if have < min || have > max {
             return Err(ReadError::Length {
@@ -65,14 +69,16 @@ impl Bound {
 
     /// Reads a field that has a four-byte length prefix. If the field is both too long and
     /// truncated, the error says that it is too long.
-    pub(crate) fn read<'a>(&self, cursor: &mut Cursor<'a>) -> Result<&'a [u8], ReadError> {
+    #[inline]
+    pub fn read<'a>(&self, cursor: &mut Cursor<'a>) -> Result<&'a [u8], ReadError> {
         let length = cursor.u32()? as usize;
         self.check(length)?;
         cursor.take(length)
     }
 
     /// Appends `bytes` with a four-byte length prefix.
-    pub(crate) fn write(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ReadError> {
+    #[inline]
+    pub fn write(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ReadError> {
         self.check(bytes.len())?;
         let length =
             u32::try_from(bytes.len()).expect("a field's length limit must be below 4 GiB");
@@ -84,15 +90,17 @@ impl Bound {
 }
 
 /// A reader that fails with [`ReadError::Short`] if the input ends too early.
-pub(crate) type Cursor<'a> = Reader<'a, ReadError>;
+pub type Cursor<'a> = Reader<'a, ReadError>;
 
 /// Returns a cursor at the start of `bytes`.
-pub(crate) fn cursor_over(bytes: &[u8]) -> Cursor<'_> {
+#[inline]
+pub fn cursor_over(bytes: &[u8]) -> Cursor<'_> {
     Reader::with_error(bytes, ReadError::Short)
 }
 
 /// Fails unless `rest`, the input that follows the last field, is empty.
-pub(crate) fn check_end(rest: &[u8]) -> Result<(), ReadError> {
+#[inline]
+pub fn check_end(rest: &[u8]) -> Result<(), ReadError> {
     match rest.len() {
         0 => Ok(()),
         count => Err(ReadError::Trailing { count }),
@@ -100,6 +108,7 @@ pub(crate) fn check_end(rest: &[u8]) -> Result<(), ReadError> {
 }
 
 /// Returns the error for a tag or flag byte that has no meaning.
-pub(crate) fn unknown(field: &'static str, value: u8) -> ReadError {
+#[inline]
+pub fn unknown(field: &'static str, value: u8) -> ReadError {
     ReadError::Unknown { field, value }
 }

@@ -1,11 +1,12 @@
 //! The registry of applications, in which the name from a genesis file is looked up.
 //!
-//! Other crates add applications with `inventory::submit!`. The built-in ones are also registered
+//! Other crates add applications with `inventory::submit!`. The built-in one is also registered
 //! explicitly, because the linker can drop code that nothing references.
 
 use std::sync::{Mutex, PoisonError};
 
-use super::{Application, Service, kv, records};
+use super::words::vocabularies;
+use super::{Application, Service, kv};
 
 /// An application that a genesis file can select.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ pub struct Registration(pub &'static Plugin);
 
 inventory::collect!(Registration);
 
-static BUILT_IN: [&Plugin; 2] = [&kv::PLUGIN, &records::PLUGIN];
+static BUILT_IN: [&Plugin; 1] = [&kv::PLUGIN];
 
 consortium_util::plugin_registry! {
     /// The applications available in this process, with unique names.
@@ -38,7 +39,7 @@ consortium_util::plugin_registry! {
 }
 
 impl Registry {
-    /// Returns a registry with the built-in applications and all that were submitted to
+    /// Returns a registry with the built-in application and all that were submitted to
     /// `inventory`.
     ///
     /// # Errors
@@ -73,14 +74,16 @@ pub fn offers(name: &str, service: Service) -> bool {
     is_offered
 }
 
-/// Returns the name of a result code. If the program includes a third-party application, only code
-/// 0 gets a name, because that application may give the other codes its own meanings.
+/// Returns the name of a result code. If the program includes an application without a
+/// [`Vocabulary`](crate::words::Vocabulary), only code 0 gets a name, because that application may
+/// give the other codes its own meanings.
 pub fn code_name(code: u16) -> Option<&'static str> {
-    let is_built_in = |plugin: &Plugin| BUILT_IN.iter().any(|ours| std::ptr::eq(plugin, *ours));
+    let has_names =
+        |plugin: &Plugin| vocabularies().any(|known| std::ptr::eq(known.plugin, plugin));
     // Code 0 means success in every application.
-    if code != 0 && !submitted().all(is_built_in) {
+    if code != 0 && !submitted().all(has_names) {
         return None;
     }
 
-    records::code_name(code)
+    vocabularies().find_map(|vocabulary| (vocabulary.code_name)(code))
 }

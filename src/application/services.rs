@@ -6,7 +6,7 @@ use consortium_blocks::WriteLimit;
 use crate::Application;
 
 /// Something that a member provides only if the application [offers](crate::Application::offers)
-/// it. All but the first need the state and the [`Reader`](crate::Reader) of `records`.
+/// it. All but the first belong to the business ledger, and need its state and its reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Service {
@@ -14,7 +14,7 @@ pub enum Service {
     /// application must implement [`key_access`](crate::Application::key_access), and prove its
     /// values with a [`MapProof`](crate::map::MapProof).
     PrefixTokens,
-    /// Lists, history and the other kinds of [`Query`](crate::records::Query).
+    /// Lists, history and the other queries of `records`.
     Queries,
     /// Members store the values of forgettable spaces outside the chain, and erase them on request.
     ForgettableValues,
@@ -88,6 +88,17 @@ pub struct KeyAccess {
     pub writes: Vec<Bytes>,
     /// The keys and prefixes that it makes later operations read, for example by storing a rule.
     pub later_reads: Vec<Bytes>,
+}
+
+impl KeyAccess {
+    /// Creates the access of an operation that makes no later operation read anything.
+    pub fn new(reads: Vec<Bytes>, writes: Vec<Bytes>) -> Self {
+        Self {
+            reads,
+            writes,
+            later_reads: Vec::new(),
+        }
+    }
 }
 
 /// What one operation can change, which decides whether a client with a [`WriteLimit`] may sign it.

@@ -1,17 +1,17 @@
 //! Disk space for data that an application does not want to keep in memory.
 //!
 //! The data does not survive a restart. Anything that must be durable has to be returned from
-//! `drain_changes` as well. The exception is `records`, which uses the hidden interface [`Paged`].
+//! `drain_changes` as well. The exception is an application that implements [`Paged`].
 
+use std::any::Any;
 use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use super::RestoreError;
-use super::records::Image;
-use super::tree::Piece;
 
 /// Temporary storage that a member provides to an application.
 pub trait Store: Debug + Send + Sync {
@@ -66,7 +66,7 @@ pub trait Store: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Returns how many bytes of pages `records` should keep in memory, or `None` for its default.
+    /// Returns how many bytes of pages to keep in memory, or `None` to leave that to the caller.
     fn cache_bytes(&self) -> Option<usize> {
         None
     }
@@ -76,27 +76,6 @@ pub trait Store: Debug + Send + Sync {
     /// job, and block the caller while several wait, because their pages are still in memory.
     fn offload(&self, job: Box<dyn FnOnce() + Send>) {
         job();
-    }
-}
-
-/// The approximate total size of the pages that stay in memory, unless the store asks for another.
-/// Tests use a small size, so that their few pages are evicted too.
-const CACHE_BYTES: usize = if cfg!(test) { 20 << 10 } else { 128 << 20 };
-
-/// How `records` divides [`Store::cache_bytes`] between its two Merkle trees.
-pub(crate) struct CacheShares {
-    pub(crate) map_bytes: usize,
-    pub(crate) tree_bytes: usize,
-}
-
-impl CacheShares {
-    /// The map gets a quarter, which is about its part of a state with short values.
-    pub(crate) fn of(store: &dyn Store) -> Self {
-        let bytes = store.cache_bytes().unwrap_or(CACHE_BYTES);
-        Self {
-            map_bytes: bytes / 4,
-            tree_bytes: bytes - bytes / 4,
-        }
     }
 }
 
@@ -139,6 +118,85 @@ pub trait SavedEntries {
     fn next_entry(&mut self) -> io::Result<Option<SavedEntry<'_>>>;
 }
 
+/// The state of a [`Paged`] application at one height, with what has changed since the previous
+/// image. Later execution does not affect it, and any thread can save it.
+///
+/// The images that its methods receive come from the same application, so it can downcast them.
+pub trait Image: Any + Debug + Send + Sync {
+    /// Returns the number of changes to keys.
+    fn changed_keys(&self) -> usize;
+
+    /// Takes over the changes of the previous image, which then need not be saved.
+    fn include(&mut self, earlier: Box<dyn Image>);
+
+    /// Returns the pages that [`Image::save`] would write after the image `saved`.
+    fn unstored(&self, saved: Option<&dyn Image>) -> Box<dyn UnstoredPages>;
+
+    /// Writes the pages that are not in `store` yet, and passes the entries that have changed
+    /// since the image `saved` to `put`. The image then holds only its pages.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store does. The entries are then incomplete.
+    fn save(
+        &mut self,
+        saved: Option<&dyn Image>,
+        store: &dyn Store,
+        put: PutEntry<'_>,
+    ) -> io::Result<()>;
+}
+
+/// The pages that saving an [`Image`] would write, for a member that writes them gradually first.
+pub trait UnstoredPages: Send + Sync {
+    /// Returns the approximate size of the remaining pages, including any that an eviction has
+    /// stored since.
+    fn bytes(&self) -> usize;
+
+    /// Writes the next pages together: as many as fit in `bytes_max`, but at least one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store does. The pages then remain.
+    fn write(&mut self, bytes_max: usize, store: &dyn Store) -> io::Result<()>;
+}
+
+/// A chunk of a snapshot that may not have been read yet.
+pub struct Piece {
+    id: Option<Digest>,
+    read: Box<dyn FnOnce() -> Bytes + Send>,
+}
+
+impl Piece {
+    /// Creates a piece whose bytes are determined by `id`. A member does not call `read` if its
+    /// previous snapshot has a piece with the same id.
+    pub fn deferred(id: Digest, read: impl FnOnce() -> Bytes + Send + 'static) -> Self {
+        Self {
+            id: Some(id),
+            read: Box::new(read),
+        }
+    }
+
+    /// Returns a digest that determines the bytes, if there is one that is cheaper than reading
+    /// them. It is not part of any format.
+    pub fn id(&self) -> Option<Digest> {
+        self.id
+    }
+
+    /// Reads the piece.
+    pub fn into_bytes(self) -> Bytes {
+        (self.read)()
+    }
+}
+
+impl From<Bytes> for Piece {
+    fn from(bytes: Bytes) -> Self {
+        Self {
+            id: None,
+            read: Box::new(|| bytes),
+        }
+    }
+}
+
 /// The chunks of a snapshot, which are read only on request.
 pub type Pieces = Box<dyn Iterator<Item = Piece> + Send>;
 
@@ -151,10 +209,10 @@ pub trait Paged {
 
     /// Returns the current state, with its changes since the previous image. Changes are recorded
     /// only from the first image on. Returns `None` if [`Paged::use_pages`] has not been called.
-    fn image(&mut self) -> Option<Image>;
+    fn image(&mut self) -> Option<Box<dyn Image>>;
 
     /// Returns the current state, for saving all of it.
-    fn whole_image(&mut self) -> Image;
+    fn whole_image(&mut self) -> Box<dyn Image>;
 
     /// Returns the same chunks as `Application::snapshot`.
     fn pieces(&self, piece_bytes: usize) -> Pieces;

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::kv::json::check_error;
+use crate::kv::check_error;
 use crate::{CheckError, Outcome, Reach, Signer};
 
 /// The result code of an operation for which a state machine has returned its own error.

@@ -22,6 +22,14 @@ pub struct Usage {
 }
 
 impl Usage {
+    /// Creates a report.
+    pub fn new(resources: Vec<ResourceUse>, removals: usize) -> Self {
+        Self {
+            resources,
+            removals,
+        }
+    }
+
     /// Returns the size of the application's segments in a snapshot of this state, on a ledger
     /// whose genesis sets `segment_bytes`. From format 5, a large state gets larger segments, so
     /// that its manifest can list them. All members must compute the same size.
@@ -48,12 +56,27 @@ pub struct ResourceUse {
     pub resource: Resource,
     /// How much of it the ledger has before format 5. See [`ResourceUse::limit_under`].
     pub limit: u64,
-    pub(crate) large_limit: u64,
+    large_limit: u64,
     /// How much each account uses. Accounts that use nothing are left out.
     pub accounts: Arc<BTreeMap<String, u64>>,
 }
 
 impl ResourceUse {
+    /// Creates the report on a resource, of which the ledger has `large_limit` from format 5.
+    pub fn new(
+        resource: Resource,
+        limit: u64,
+        large_limit: u64,
+        accounts: Arc<BTreeMap<String, u64>>,
+    ) -> Self {
+        Self {
+            resource,
+            limit,
+            large_limit,
+            accounts,
+        }
+    }
+
     /// Returns how much of the resource a ledger with these `rules` has.
     pub fn limit_under(&self, rules: LedgerRules) -> u64 {
         if rules.has(Feature::LargeStates) {

@@ -6,38 +6,72 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Application, kv, ordered_json, records};
+use super::{Application, Plugin, kv, ordered_json};
 
 /// The fields that name what an operation is about, which directly follow its name.
 const SUBJECTS: [&str; 4] = ["prefix", "key", "account", "id"];
 
-/// Returns the JSON form of `operation`. Unlike [`ordered_json`], it also decodes the newest
-/// operations of `records`, which events show in hex.
-pub fn readable_json(application: &dyn Application, operation: &[u8]) -> Value {
-    if let Ok(decoded) = records::Operation::from_bytes(operation) {
-        let json = decoded.to_json();
-        if application.operation_from_json(&json).as_deref() == Ok(operation) {
-            return json;
-        }
-    }
-
-    ordered_json(application, operation)
+/// The names and words of an application that extends the operations and result codes of `kv`. The
+/// application registers it with `inventory::submit!`.
+#[derive(Debug)]
+pub struct Vocabulary {
+    /// The application.
+    pub plugin: &'static Plugin,
+    /// Returns the name of a result code, in snake case.
+    pub code_name: fn(u16) -> Option<&'static str>,
+    /// Returns the JSON form of an operation, even if events show it in hex.
+    pub decode: fn(&[u8]) -> Option<Value>,
+    /// The names of the operations that have a wording of their own. Any other operation is
+    /// described by its name and its fields.
+    pub wordings: &'static [(&'static str, Wording)],
 }
 
-/// Returns whether the application called `name` has the operations of `kv`.
+/// Describes an operation, given its fields. Returns `None` if they are not understood.
+pub type Wording = fn(Words, &Map<String, Value>) -> Option<String>;
+
+inventory::collect!(Vocabulary);
+
+static KV: Vocabulary = Vocabulary {
+    plugin: &kv::PLUGIN,
+    code_name: |code| kv::Code::try_from(code).ok().map(kv::Code::name),
+    decode: |_| None,
+    wordings: &[],
+};
+
+pub(crate) fn vocabularies() -> impl Iterator<Item = &'static Vocabulary> {
+    std::iter::once(&KV).chain(inventory::iter::<Vocabulary>())
+}
+
+fn vocabulary_of(name: &str) -> Option<&'static Vocabulary> {
+    vocabularies().find(|vocabulary| vocabulary.plugin.name == name)
+}
+
+/// Returns the JSON form of `operation`. Unlike [`ordered_json`], it also decodes the operations
+/// that events show in hex.
+pub fn readable_json(application: &dyn Application, operation: &[u8]) -> Value {
+    // A form counts only if this application reads it back as the same bytes.
+    let mut forms = vocabularies().filter_map(|vocabulary| (vocabulary.decode)(operation));
+    let form = forms.find(|json| application.operation_from_json(json).as_deref() == Ok(operation));
+    form.unwrap_or_else(|| ordered_json(application, operation))
+}
+
+/// Returns whether the application called `name` has a [`Vocabulary`], and therefore the operations
+/// of `kv`.
 pub fn is_built_in(name: &str) -> bool {
-    name == records::PLUGIN.name || name == kv::PLUGIN.name
+    vocabulary_of(name).is_some()
 }
 
 /// Describes the operation `json` of the application called `name` in the imperative, such as
 /// `set "a" to "1"`. Values that are longer than `chars_max` are abbreviated.
 pub fn describe(name: &str, json: &Value, chars_max: usize) -> String {
+    let vocabulary = vocabulary_of(name);
     let words = Words {
+        vocabulary: vocabulary.unwrap_or(&KV),
         chars_max,
         is_hex: false,
     };
 
-    if is_built_in(name)
+    if vocabulary.is_some()
         && let Some(described) = words.operation(json)
     {
         return described;
@@ -45,15 +79,18 @@ pub fn describe(name: &str, json: &Value, chars_max: usize) -> String {
     format!("execute {}", words.abbreviate(json.to_string()))
 }
 
-#[derive(Clone, Copy)]
-struct Words {
+/// Describes the parts of one operation.
+#[derive(Clone, Copy, Debug)]
+pub struct Words {
+    vocabulary: &'static Vocabulary,
     chars_max: usize,
     /// Whether the operation's keys and values are written in hex.
     is_hex: bool,
 }
 
 impl Words {
-    fn operation(self, json: &Value) -> Option<String> {
+    /// Describes an operation. Returns `None` if its form is not understood.
+    pub fn operation(self, json: &Value) -> Option<String> {
         let (name, fields) = only_field(json)?;
         let is_hex = self.is_hex
             || fields
@@ -71,47 +108,17 @@ impl Words {
                 let old = old.as_deref().unwrap_or("it does not exist");
                 format!("set {} to {} if {old}", field("key")?, field("new")?)
             }
-            "transact" => words.transaction(fields)?,
-            _ => words.other(name, fields),
+            _ => match self.wording(name) {
+                Some(wording) => wording(words, fields)?,
+                None => words.other(name, fields),
+            },
         })
     }
 
-    fn transaction(self, fields: &Map<String, Value>) -> Option<String> {
-        let items = |name: &str| {
-            fields
-                .get(name)
-                .and_then(Value::as_array)
-                .into_iter()
-                .flatten()
-        };
-        let changes: Option<Vec<_>> = items("do").map(|change| self.operation(change)).collect();
-        let conditions: Option<Vec<_>> = items("if")
-            .map(|condition| self.condition(condition))
-            .collect();
-
-        let changes = changes?.join(", ");
-        let changes = if changes.is_empty() {
-            "change nothing"
-        } else {
-            &changes
-        };
-        Some(match conditions?.join(" and ").as_str() {
-            "" => changes.to_owned(),
-            conditions => format!("{changes}, if {conditions}"),
-        })
-    }
-
-    fn condition(self, json: &Value) -> Option<String> {
-        let (name, fields) = only_field(json)?;
-        let field = |name: &str| Some(self.bytes(fields.get(name)?.as_str()?));
-        let key = field("key")?;
-
-        match name {
-            "absent" => Some(format!("{key} does not exist")),
-            "value" => Some(format!("{key} is {}", field("value")?)),
-            "version" => Some(format!("{key} has version {}", fields.get("version")?)),
-            _ => None,
-        }
+    fn wording(self, name: &str) -> Option<Wording> {
+        let mut wordings = self.vocabulary.wordings.iter();
+        let (_, wording) = wordings.find(|(known, _)| *known == name)?;
+        Some(*wording)
     }
 
     /// Describes any operation by its name and its fields.
@@ -126,9 +133,10 @@ impl Words {
                 continue;
             }
 
-            let inner = match field.as_str() {
-                "transact" => self.operation(&json!({ "transact": value })),
-                _ => None,
+            // A field that is named after an operation contains such an operation.
+            let inner = match self.wording(field) {
+                Some(_) => self.operation(&json!({ field: value })),
+                None => None,
             };
             let value = inner.unwrap_or_else(|| self.abbreviate(value.to_string()));
             details.push(format!("{}: {value}", field.replace('_', " ")));
@@ -142,7 +150,7 @@ impl Words {
     }
 
     /// Formats a key or a value.
-    fn bytes(self, text: &str) -> String {
+    pub fn bytes(self, text: &str) -> String {
         if !self.is_hex {
             return self.abbreviate(Value::from(text).to_string());
         }
@@ -169,7 +177,7 @@ impl Words {
 }
 
 /// Returns the name and the fields of an object of the form `{"name": {fields}}`.
-fn only_field(json: &Value) -> Option<(&str, &Map<String, Value>)> {
+pub fn only_field(json: &Value) -> Option<(&str, &Map<String, Value>)> {
     let object = json.as_object()?;
     if object.len() != 1 {
         return None;
@@ -199,26 +207,13 @@ mod tests {
                 r#"set "a" to "1" if it does not exist"#,
             ),
             (
-                r#"{"transact":{"if":[{"version":{"key":"a","version":2}}],
-                    "do":[{"del":{"key":"a"}}]}}"#,
-                r#"delete "a", if "a" has version 2"#,
-            ),
-            (
-                r#"{"change_space":{"prefix":"i/","add_writers":["bob"],"keep_versions":0}}"#,
-                r#"change space "i/" (add writers: ["bob"]; keep versions: 0)"#,
-            ),
-            (
                 r#"{"get":{"key":"0123456789abcdefg"}}"#,
                 r#"read "0123456789abcde"…"#,
-            ),
-            (
-                r#"{"accept":{"id":"ab","transact":{"do":[{"del":{"key":"a"}}]}}}"#,
-                r#"accept "ab" (transact: delete "a")"#,
             ),
             (r#""00ff""#, r#"execute "00ff""#),
         ] {
             let json = serde_json::from_str(json).expect(json);
-            assert_eq!(describe("records", &json, 16), want);
+            assert_eq!(describe("kv", &json, 16), want);
         }
         let foreign = json!({"del": {"key": "a"}});
         assert_eq!(

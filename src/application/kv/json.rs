@@ -13,33 +13,39 @@ use serde_json::{Value, json};
 use super::super::{CheckError, Outcome};
 use super::{Code, Operation};
 
+/// How keys and values are written in JSON.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Encoding {
+pub enum Encoding {
+    /// As text.
     #[default]
     Utf8,
+    /// As hex digits.
     Hex,
 }
 
 impl Encoding {
-    pub(crate) fn is_utf8(&self) -> bool {
+    /// Returns whether this is the default, which JSON leaves out.
+    pub fn is_utf8(&self) -> bool {
         *self == Encoding::Utf8
     }
 
     /// Returns UTF-8 if all `parts` are valid text, and hex otherwise.
-    pub(crate) fn of(parts: &[&[u8]]) -> Self {
+    pub fn of(parts: &[&[u8]]) -> Self {
         let text = parts.iter().all(|part| std::str::from_utf8(part).is_ok());
         if text { Encoding::Utf8 } else { Encoding::Hex }
     }
 
-    pub(crate) fn write(self, bytes: &[u8]) -> String {
+    /// Encodes `bytes` as text.
+    pub fn write(self, bytes: &[u8]) -> String {
         match self {
             Encoding::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
             Encoding::Hex => hex::encode(bytes),
         }
     }
 
-    pub(crate) fn read(self, text: &str) -> Result<Vec<u8>, CheckError> {
+    /// Decodes `text`, and fails if it should be hex but is not.
+    pub fn read(self, text: &str) -> Result<Vec<u8>, CheckError> {
         match self {
             Encoding::Utf8 => Ok(text.as_bytes().to_vec()),
             Encoding::Hex => hex::decode(text).map_err(check_error),
@@ -80,7 +86,8 @@ enum Form {
     },
 }
 
-pub(crate) fn check_error(error: impl ToString) -> CheckError {
+/// Returns the rejection of an operation for the reason `error`.
+pub fn check_error(error: impl ToString) -> CheckError {
     CheckError {
         reason: error.to_string(),
     }

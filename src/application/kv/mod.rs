@@ -7,11 +7,11 @@
 //! release, because block certificates commit to results.
 
 mod handler;
-pub(super) mod json;
+mod json;
 mod operation;
 mod scan;
 mod snapshot;
-pub(super) mod view;
+mod view;
 
 #[cfg(test)]
 mod tests;
@@ -25,10 +25,11 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use serde_json::Value;
 
 pub use self::handler::{FULL, Handled, Handler, QueryHandler, State, UNFIT};
+pub use self::json::{Encoding, check_error};
 pub use self::operation::{Code, Operation};
 pub use self::snapshot::SNAPSHOT_VERSION;
-pub use self::view::Answer;
 use self::view::View;
+pub use self::view::{Answer, malformed, requested_key};
 use super::map::{Edit, KEY, Map, MapProof, VALUE, key_path, value_digest};
 pub use super::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::{
@@ -270,7 +271,9 @@ impl Kv {
     }
 }
 
-pub(super) fn outcome(code: Code, bytes: Bytes) -> Outcome {
+/// Returns an outcome with one of the codes of `kv`.
+#[inline]
+pub fn outcome(code: Code, bytes: Bytes) -> Outcome {
     Outcome {
         code: code as u16,
         bytes,

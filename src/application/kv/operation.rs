@@ -76,7 +76,8 @@ impl<'a> Operation<'a> {
     }
 
     /// Returns the key whose value the operation returns or compares.
-    pub(crate) fn read_key(&self) -> Option<&'a [u8]> {
+    #[inline]
+    pub fn read_key(&self) -> Option<&'a [u8]> {
         match *self {
             Operation::Get { key } | Operation::CompareAndSet { key, .. } => Some(key),
             Operation::Put { .. } | Operation::Delete { .. } | Operation::Raw { .. } => None,
@@ -84,7 +85,7 @@ impl<'a> Operation<'a> {
     }
 
     /// See `Application::key_access`.
-    pub(crate) fn into_key_access(self) -> KeyAccess {
+    pub fn into_key_access(self) -> KeyAccess {
         let written = match self {
             Operation::Put { key, .. }
             | Operation::Delete { key }

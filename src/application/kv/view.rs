@@ -73,7 +73,7 @@ impl Reader for View {
 }
 
 /// Decodes a read request, and returns the key that it asks for.
-pub(crate) fn requested_key(request: &[u8]) -> Result<&[u8], QueryError> {
+pub fn requested_key(request: &[u8]) -> Result<&[u8], QueryError> {
     let Operation::Get { key } = Operation::from_bytes(request).map_err(malformed)? else {
         return Err(malformed(
             "a read request supports only the `get` operation",
@@ -82,7 +82,8 @@ pub(crate) fn requested_key(request: &[u8]) -> Result<&[u8], QueryError> {
     Ok(key)
 }
 
-pub(crate) fn malformed(reason: impl ToString) -> QueryError {
+/// Returns the error for a request that cannot be decoded.
+pub fn malformed(reason: impl ToString) -> QueryError {
     let reason = reason.to_string();
     QueryError::Malformed { reason }
 }

@@ -27,11 +27,15 @@ pub(super) struct Bucket(Arc<[u8]>);
 
 /// An entry of the map.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Entry<'a> {
-    pub(super) path: &'a [u8; 32],
-    pub(super) digest: &'a [u8; 32],
-    pub(super) key: &'a [u8],
-    pub(super) value: &'a [u8],
+pub struct Entry<'a> {
+    /// The digest of the key.
+    pub path: &'a [u8; 32],
+    /// The digest of the value.
+    pub digest: &'a [u8; 32],
+    /// The key, which no hash depends on directly.
+    pub key: &'a [u8],
+    /// The value, which no hash depends on directly.
+    pub value: &'a [u8],
 }
 
 impl Entry<'_> {
@@ -77,7 +81,7 @@ pub(super) fn hash_of(entries: &[Entry<'_>]) -> Digest {
 }
 
 /// Adds the steps of the proof for `path` within `entries`, and returns the entry at their end.
-pub(super) fn prove<'a>(
+pub fn prove<'a>(
     mut entries: &[Entry<'a>],
     path: &Digest,
     steps: &mut Vec<(u8, Digest)>,

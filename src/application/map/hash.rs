@@ -33,7 +33,8 @@ fn hash(kind: u8, bytes: &[u8]) -> Digest {
     hasher.finish()
 }
 
-pub(super) fn empty_hash() -> Digest {
+/// Returns the root of an empty map.
+pub fn empty_hash() -> Digest {
     hash(EMPTY, &[])
 }
 
@@ -41,7 +42,8 @@ pub(super) fn leaf_hash(path: &Digest, value: &Digest) -> Digest {
     hash(LEAF, [path.0, value.0].as_flattened())
 }
 
-pub(super) fn branch_hash(bit: u8, [low, high]: [&Digest; 2]) -> Digest {
+/// Returns the hash of a branch that tests `bit`, given those of its two sides.
+pub fn branch_hash(bit: u8, [low, high]: [&Digest; 2]) -> Digest {
     let mut bytes = [0; BRANCH_BYTES];
     bytes[..2].copy_from_slice(&[BRANCH, bit]);
     bytes[2..34].copy_from_slice(low.as_bytes());
@@ -55,7 +57,7 @@ pub fn value_digest(value: &[u8]) -> Digest {
 }
 
 /// Returns the path of a key, which is its digest.
-pub(crate) fn key_path(key: &[u8]) -> Digest {
+pub fn key_path(key: &[u8]) -> Digest {
     hash(KEY, key)
 }
 
@@ -92,17 +94,20 @@ fn hash_each<'a>(kind: u8, inputs: impl Iterator<Item = &'a [u8]>) -> Vec<Digest
 }
 
 /// Returns the first 32 bits of a path, which are nearly always enough to tell paths apart.
-pub(super) fn prefix(path: &Digest) -> u32 {
+#[inline]
+pub fn prefix(path: &Digest) -> u32 {
     let [a, b, c, d, ..] = path.0;
     u32::from_be_bytes([a, b, c, d])
 }
 
 /// Returns one bit of the key digest `path`. Bit 0 is the most significant bit of the first byte.
-pub(super) fn side(path: &Digest, bit: u8) -> usize {
+#[inline]
+pub fn side(path: &Digest, bit: u8) -> usize {
     (path.0[usize::from(bit / 8)] >> (7 - bit % 8) & 1).into()
 }
 
 /// Returns the index of the first bit in which two paths differ.
+#[inline]
 pub(super) fn first_difference(one: &Digest, other: &Digest) -> Option<u8> {
     if prefix(one) != prefix(other) {
         return Some((prefix(one) ^ prefix(other)).leading_zeros() as u8);

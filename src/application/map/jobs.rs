@@ -8,10 +8,12 @@ use smallvec::SmallVec;
 
 use super::hash::{BRANCH, BRANCH_BYTES, LEAF, LEAF_BYTES, first_difference};
 
+/// A hash that is known, or that [`Hashes`] will compute.
 #[derive(Clone, Copy)]
-pub(super) enum Hash<'a> {
+pub enum Hash<'a> {
+    /// The hash itself.
     Known(&'a [u8; 32]),
-    /// An index into [`Hashes::jobs`].
+    /// The index of its job.
     Pending(u32),
 }
 
@@ -25,8 +27,9 @@ struct Job {
     side: u8,
 }
 
+/// The hashes of a subtree that have to be computed.
 #[derive(Default)]
-pub(super) struct Hashes {
+pub struct Hashes {
     jobs: Vec<Job>,
     /// The indexes of the jobs on each level.
     levels: Vec<Vec<u32>>,
@@ -40,7 +43,8 @@ impl Hashes {
         }
     }
 
-    pub(super) fn clear(&mut self) {
+    /// Removes all jobs, and keeps their memory.
+    pub fn clear(&mut self) {
         self.jobs.clear();
         self.levels.iter_mut().for_each(Vec::clear);
     }
@@ -51,14 +55,15 @@ impl Hashes {
     }
 
     /// Returns the computed hash of a job, unless it is the top one.
-    pub(super) fn output(&self, job: u32) -> Option<Digest> {
+    #[inline]
+    pub fn output(&self, job: u32) -> Option<Digest> {
         let Job { parent, side, .. } = self.jobs[job as usize];
         let parent = self.jobs.get(parent as usize)?;
         Some(Digest(parent.input[2..].as_chunks().0[usize::from(side)]))
     }
 
     /// Adds the jobs for a bucket, given its sorted paths and digests, and returns the top one.
-    pub(super) fn of_entries<'a>(
+    pub fn of_entries<'a>(
         &mut self,
         entries: impl Iterator<Item = (&'a [u8; 32], &'a [u8; 32])>,
     ) -> u32 {
@@ -90,8 +95,9 @@ impl Hashes {
         top
     }
 
+    /// Adds the job for a branch that tests `bit`, and returns it.
     #[inline(always)]
-    pub(super) fn of_branch(&mut self, bit: u8, sides: [Hash<'_>; 2]) -> u32 {
+    pub fn of_branch(&mut self, bit: u8, sides: [Hash<'_>; 2]) -> u32 {
         let mut level = 1;
         for (side, hash) in (0..).zip(sides) {
             if let Hash::Pending(job) = hash {
@@ -154,7 +160,7 @@ impl Hashes {
     }
 
     /// Computes all hashes, and returns that of the only job without a parent.
-    pub(super) fn compute(&mut self) -> Digest {
+    pub fn compute(&mut self) -> Digest {
         let mut top = Digest::ZERO;
         for (level, indexes) in self.levels.iter().enumerate() {
             if indexes.is_empty() {

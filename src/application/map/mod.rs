@@ -8,8 +8,8 @@
 //! Branches are slots in one array that all versions share (`nodes`), and hold the hashes of their
 //! children, so a change reads no sibling. Subtrees of up to six entries are packed into
 //! *buckets*. An entry then takes about 95 bytes besides its key and value. A block's edits are
-//! sorted, walk down together, and are hashed level by level (`update`). `records` needs only
-//! the digests, and keeps most of them on disk (`paged`).
+//! sorted, walk down together, and are hashed level by level (`update`). An application
+//! can keep the same trie in another layout, for example on disk ([`trie`]).
 //!
 //! Invariants:
 //! - The trie's shape depends only on the set of keys, so the root depends only on the contents.
@@ -21,8 +21,8 @@ mod hash;
 mod iter;
 mod jobs;
 mod nodes;
-pub(crate) mod paged;
 mod proof;
+pub mod trie;
 mod update;
 mod value_cache;
 
@@ -35,12 +35,13 @@ use bytes::Bytes;
 use consortium_crypto::Digest;
 
 use self::bucket::{Bucket, Entry};
-pub(crate) use self::hash::key_path;
 pub use self::hash::value_digest;
-use self::hash::{empty_hash, key_paths, prefix, side, value_digests};
+use self::hash::{empty_hash, key_paths, side};
 pub use self::iter::{Entries, Pieces};
 use self::nodes::Root;
 pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
+use self::trie::last_edits;
+pub(crate) use self::trie::{Edit, key_path};
 use self::update::{Scratch, Size, update};
 use self::value_cache::ValueCache;
 use super::Change;
@@ -52,12 +53,14 @@ pub const KEY_BYTES_MAX: usize = 1024;
 /// The maximum length of a value in bytes. Decoders reject longer values.
 pub const VALUE_BYTES_MAX: usize = 128 * 1024;
 
-pub(crate) const KEY: Bound = Bound {
+/// The limits of a key.
+pub const KEY: Bound = Bound {
     field: "key",
     min: 1,
     max: KEY_BYTES_MAX,
 };
-pub(crate) const VALUE: Bound = Bound {
+/// The limits of a value.
+pub const VALUE: Bound = Bound {
     field: "value",
     min: 0,
     max: VALUE_BYTES_MAX,
@@ -66,51 +69,6 @@ pub(crate) const VALUE: Bound = Bound {
 /// The number of edits that walk down together. Their paths fit in the processor's cache, and
 /// readers wait only while the nodes of one such group are stored.
 const EDITS_AT_ONCE: usize = if cfg!(test) { 16 } else { 64 };
-
-/// A change to one key, with its digests.
-#[derive(Clone, Debug)]
-pub(crate) struct Edit<'a> {
-    pub(crate) path: Digest,
-    /// The digest of the new value, or `None` if the key is removed.
-    pub(crate) digest: Option<Digest>,
-    key: &'a [u8],
-    value: &'a [u8],
-}
-
-impl<'a> Edit<'a> {
-    /// Returns the edits that set each key to its value, or remove it if the value is `None`.
-    pub(crate) fn all<K: AsRef<[u8]>, V: AsRef<[u8]>>(changes: &'a [(K, Option<V>)]) -> Vec<Self> {
-        let paths = key_paths(changes.iter().map(|(key, _)| key.as_ref()));
-        let values = changes.iter().flat_map(|(_, value)| value);
-        let mut digests = value_digests(values.map(V::as_ref)).into_iter();
-
-        let edits = changes.iter().zip(paths).map(|((key, value), path)| Self {
-            path,
-            digest: value.as_ref().and_then(|_| digests.next()),
-            key: key.as_ref(),
-            value: value.as_ref().map_or(&[], V::as_ref),
-        });
-        edits.collect()
-    }
-}
-
-/// Returns the last edit of each key, sorted by path.
-fn last_edits<'a>(edits: impl Iterator<Item = &'a Edit<'a>>) -> Vec<&'a Edit<'a>> {
-    let mut sorted: Vec<(u32, &Edit<'_>)> = edits.map(|edit| (prefix(&edit.path), edit)).collect();
-    // The sort must be stable, so that the last edit of a key stays last.
-    sorted.sort_by(|(one_prefix, one), (other_prefix, other)| {
-        one_prefix
-            .cmp(other_prefix)
-            .then_with(|| one.path.cmp(&other.path))
-    });
-
-    let same_keys = sorted.chunk_by(|(one_prefix, one), (next_prefix, next)| {
-        one_prefix == next_prefix && one.path == next.path
-    });
-    same_keys
-        .filter_map(|edits| Some(edits.last()?.1))
-        .collect()
-}
 
 /// A Merkle map. Cloning it takes constant time, and the clone is an independent snapshot.
 #[derive(Clone, Debug, Default)]

@@ -54,7 +54,8 @@ enum End {
 }
 
 impl MapProof {
-    pub(super) fn nothing(path: Digest) -> Self {
+    /// Creates a proof that the map is empty, for the key whose digest is `path`.
+    pub fn nothing(path: Digest) -> Self {
         Self {
             end: End::Nothing { path },
             steps: Vec::new(),
@@ -62,7 +63,7 @@ impl MapProof {
     }
 
     /// Creates a proof that a key has `value`.
-    pub(super) fn present(value: Bytes, steps: Vec<(u8, Digest)>) -> Self {
+    pub fn present(value: Bytes, steps: Vec<(u8, Digest)>) -> Self {
         let end = End::Present { value };
         Self { end, steps }
     }
@@ -70,12 +71,7 @@ impl MapProof {
     /// Creates a proof that a key is absent. `path` is the digest of that key. A lookup of `path`
     /// in the trie ends at a different entry: `leaf` is the digest of that entry's key, and `value`
     /// is the digest of its value.
-    pub(super) fn other(
-        path: Digest,
-        leaf: Digest,
-        value: Digest,
-        steps: Vec<(u8, Digest)>,
-    ) -> Self {
+    pub fn other(path: Digest, leaf: Digest, value: Digest, steps: Vec<(u8, Digest)>) -> Self {
         let end = End::Other { path, leaf, value };
         Self { end, steps }
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::journal::Record;
 use super::saved::Saved;
 use super::{Context, StateMachine};
-use crate::kv::json::check_error;
+use crate::kv::check_error;
 use crate::kv::{FULL, Kv, UNFIT};
 use crate::read::cursor_over;
 use crate::typed::{self, REJECTED, ResultBudget};

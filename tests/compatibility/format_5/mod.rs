@@ -10,7 +10,7 @@
 //! - The limits of 80 GiB and 1 TiB and the size of segments, the 64 requests of an account and the
 //!   writers that a large prefix waits for, and the writes that a new rulebook postpones. They are
 //!   in `quotas.rs`, `closings/agreed.rs` and `rulebooks.rs` of
-//!   `src/application/records/tests`, whose `updates.rs` has the work of updates in a block.
+//!   `src/business/records/tests`, whose `updates.rs` has the work of updates in a block.
 //! - The rules that a rulebook compiles to and the limits of its file, in
 //!   `src/business/rulebook/tests`.
 //! - The room for further clients, in `src/membership/register/tests/names.rs`.

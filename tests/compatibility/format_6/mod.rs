@@ -10,7 +10,7 @@
 //! - How long a twin is remembered, its bytes in a snapshot, and the postponed id of a key that has
 //!   just got its name, in `src/consortium/ledger/tests/twins.rs`.
 //! - The room for totals, and the closings that wait for a count, in `transcripts/totals.txt` and
-//!   `totals.rs` of `src/application/records/tests`.
+//!   `totals.rs` of `src/business/records/tests`.
 //! - The moments at which a time zone's clocks change, in `src/business/rules/tests/third.rs`.
 
 mod edition;

@@ -9,7 +9,6 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::Change;
-use crate::map::paged::{MapCache, PagedMap};
 
 fn key(number: u32) -> Bytes {
     format!("key {number}").into()
@@ -48,33 +47,27 @@ fn slots(map: &Map) -> (usize, usize) {
 fn roots_proofs_and_pieces_are_those_of_the_previous_layout_in_every_clone() {
     for seed in 0..4 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut versions = vec![(Map::new(), PagedMap::default(), previous::Map::default())];
+        let mut versions = vec![(Map::new(), previous::Map::default())];
         for round in 0..50 {
             // Continue from any of the retained versions, so that their histories fork.
             let from = rng.random_range(0..versions.len());
-            let (mut map, mut digests, mut oracle) = versions[from].clone();
+            let (mut map, mut oracle) = versions[from].clone();
             let changes = any_changes(&mut rng, if round < 25 { 0.1 } else { 0.9 });
             map.change_all(&changes);
-            digests.apply(&changes, &MapCache::default());
             oracle.apply(&changes);
             assert_eq!(map.root(), oracle.root(), "seed {seed}");
-            assert_eq!(digests.root(), oracle.root(), "seed {seed}");
-            versions.push((map, digests, oracle));
+            versions.push((map, oracle));
             if versions.len() > 3 {
                 versions.remove(rng.random_range(0..3));
             }
 
-            let (map, digests, oracle) = &versions[0];
+            let (map, oracle) = &versions[0];
             for key in (0..10).map(|_| any_key(&mut rng)) {
-                let (proof, value) = (oracle.prove(&key), map.read(&key));
-                assert_eq!(map.prove(&key), proof, "seed {seed}");
-                assert_eq!(digests.prove_with(&key, value), proof, "seed {seed}");
+                assert_eq!(map.prove(&key), oracle.prove(&key), "seed {seed}");
             }
             let most = rng.random_range(0..5000);
             let pieces = map.pieces(8, most).map(Vec::from_iter);
             assert!(pieces.eq(oracle.pieces(8, most as u64)), "seed {seed}");
-            let bytes = map.entries().map(|(key, _)| key.len() as u64 + 32).sum();
-            assert_eq!((digests.len(), digests.bytes()), (map.len(), bytes));
         }
     }
 }

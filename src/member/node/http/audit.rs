@@ -12,6 +12,7 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 use consortium_datadir::store::audit_notes::{Notes, Proposal, sets_address};
 use consortium_membership::register::{Act, BALLOT_BLOCKS_MAX, Deed, Register, words};
+use consortium_records::RecordsReader;
 
 use super::responses::membership_at;
 use crate::handle::Parts;

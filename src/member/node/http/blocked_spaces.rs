@@ -1,6 +1,7 @@
 //! Warns a member of confidential spaces that reject writes because a reader has lost its name.
 
 use consortium_membership::register::Member;
+use consortium_records::RecordsReader;
 
 use crate::handle::Parts;
 

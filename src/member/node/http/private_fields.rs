@@ -16,6 +16,7 @@ use consortium_application::Reader;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_crypto::PublicKey;
 use consortium_records::Intake;
+use consortium_records::RecordsReader;
 use consortium_replica::Verdict;
 
 use super::dry_run;

@@ -1,5 +1,6 @@
 //! Warns of rulebooks that wait for its answer, will soon expire, or have unfinished totals.
 
+use consortium_records::RecordsReader;
 use consortium_records::unstable::INCOMPLETE_TOTALS;
 use consortium_records::{Query, Range};
 

@@ -39,7 +39,7 @@ pub enum StateChanges {
     /// The changed entries.
     Entries(Vec<Change>),
     /// The state of a paged application.
-    Image(Box<Image>),
+    Image(Box<dyn Image>),
 }
 
 impl StateChanges {
@@ -49,7 +49,7 @@ impl StateChanges {
         watch(&changes);
 
         match application.paged().and_then(Paged::image) {
-            Some(image) => Self::Image(Box::new(image)),
+            Some(image) => Self::Image(image),
             None => Self::Entries(changes),
         }
     }
@@ -110,7 +110,7 @@ pub fn save_whole(
     pages: &PageFile,
     runs: &mut StateRuns,
     tables: &dyn Tables,
-) -> Result<Image, TableError> {
+) -> Result<Box<dyn Image>, TableError> {
     let mut image = application.whole_image();
     let mut batch = Batch::new();
     let store = PageStore::new(pages.clone());
@@ -152,10 +152,10 @@ pub(crate) struct SavedState {
     waiting: VecDeque<(Height, StateChanges)>,
     /// The changes of the commit that has begun, and the pages that it has yet to write.
     saving: Option<StateChanges>,
-    unstored: UnstoredPages,
+    unstored: Option<Box<dyn UnstoredPages>>,
     pages: Option<PageFile>,
     /// The last image that was flushed, followed by those that have been committed since.
-    images: Vec<Image>,
+    images: Vec<Box<dyn Image>>,
 }
 
 impl SavedState {
@@ -164,7 +164,7 @@ impl SavedState {
             runs,
             waiting: VecDeque::new(),
             saving: None,
-            unstored: UnstoredPages::default(),
+            unstored: None,
             pages: None,
             images: Vec::new(),
         }
@@ -209,7 +209,7 @@ impl SavedState {
             if let Some((_, StateChanges::Image(earlier))) = self.waiting.pop_front()
                 && let Some((_, StateChanges::Image(later))) = self.waiting.front_mut()
             {
-                later.include(*earlier);
+                later.include(earlier);
             }
         }
     }
@@ -243,7 +243,8 @@ impl SavedState {
             match changes {
                 StateChanges::Entries(changes) => entries.extend(changes),
                 StateChanges::Image(image) => {
-                    self.unstored = image.unstored(self.images.last());
+                    let saved = self.images.last().map(Box::as_ref);
+                    self.unstored = Some(image.unstored(saved));
                     self.saving = Some(StateChanges::Image(image));
                     return;
                 }
@@ -255,17 +256,17 @@ impl SavedState {
 
     /// Returns the size of the pages that [`SavedState::put`] would still have to write.
     pub(crate) fn unwritten_bytes(&self) -> usize {
-        self.unstored.bytes()
+        self.unstored.as_ref().map_or(0, |pages| pages.bytes())
     }
 
     /// Writes about `bytes_max` of those pages.
     pub(crate) fn write_pages(&mut self, bytes_max: usize) -> Result<(), TableError> {
-        let Some(pages) = &self.pages else {
+        let (Some(pages), Some(unstored)) = (&self.pages, &mut self.unstored) else {
             return Ok(());
         };
 
         let store = PageStore::new(pages.clone());
-        self.unstored
+        unstored
             .write(bytes_max, &store)
             .map_err(|error| not_written(pages, &error))
     }
@@ -274,17 +275,17 @@ impl SavedState {
     /// that they need durable.
     pub(crate) fn put(&mut self, tables: &dyn Tables, batch: &mut Batch) -> Result<(), TableError> {
         let mut image = match self.saving.take().expect("a commit must have begun") {
-            StateChanges::Image(image) => *image,
+            StateChanges::Image(image) => image,
             StateChanges::Entries(entries) => {
                 self.runs.add(entries, batch);
                 return Ok(());
             }
         };
 
-        self.unstored = UnstoredPages::default();
+        self.unstored = None;
         let pages = self.pages.as_ref();
         let pages = pages.expect("a paged application must have been given the page file");
-        let saved = self.images.last();
+        let saved = self.images.last().map(Box::as_ref);
         let store = PageStore::new(pages.clone());
         self.runs.add_sorted(tables, batch, |put| {
             image

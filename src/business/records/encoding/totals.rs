@@ -1,0 +1,313 @@
+//! The definitions of totals, the entries that hold them, and what one record adds to each.
+//!
+//! A total has one entry for each *group* of records, such as the transfers from one account.
+//! Members and readers of private fields use the same functions, so both reach the same figure.
+//! Certified results depend on them, and `docs/reference/records-state.md` specifies them.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use consortium_application::read::{Cursor, unknown};
+use consortium_crypto::sha256;
+
+use super::declared_fields::count;
+use super::fields::{Field, fields_of, string_in};
+use super::form::{FormError, copy, read_flag, read_name, require, write_name};
+use super::space::PREFIX;
+
+/// The start of every key that belongs to a total. No operation can write such a key.
+pub const TOTALS: &str = "_tables/total,";
+/// The start of the keys that [`incomplete_key_of`] returns.
+pub const INCOMPLETE_TOTALS: &str = "_tables/total,incomplete,";
+/// The value that rules see for a total that has no entry.
+pub const ZERO_TOTAL: &[u8] = br#"{"total":0}"#;
+/// The most totals that a rulebook can declare.
+pub const TOTALS_MAX: usize = 64;
+
+/// The length of the digest prefix that identifies a definition.
+const ID_BYTES: usize = 16;
+/// The length of [`Total::key_prefix`].
+pub(crate) const TOTAL_PREFIX_BYTES: usize = TOTALS.len() + 2 * ID_BYTES + 1;
+/// The longest group whose total still has a valid key.
+const GROUP_BYTES_MAX: usize = consortium_application::kv::KEY_BYTES_MAX - TOTAL_PREFIX_BYTES;
+/// The most decimal places of a field.
+const PLACES_MAX: u8 = 12;
+
+/// A figure over the records of one space.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Total {
+    /// The prefix of the records' space.
+    pub source: Bytes,
+    /// The quantity that is added up.
+    pub measure: Measure,
+}
+
+/// The quantity of a [`Total`]. `reference` is the field whose text is a record's group, and
+/// `condition` is a field with the string that it must have.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
+pub enum Measure {
+    /// The sum of `field`, which has at most `places` decimal places.
+    Sum {
+        reference: String,
+        field: String,
+        places: u8,
+        condition: Option<(String, String)>,
+    },
+    /// The number of records.
+    Count {
+        reference: String,
+        condition: Option<(String, String)>,
+    },
+    /// Rises by one with every write, deletion or removal of a record that is or was in the group.
+    /// It begins at zero when it is declared, and never falls.
+    Writes { reference: String },
+    /// The highest number that a written or proposed key has ended with. The group is the key after
+    /// the source, without those digits. It never falls.
+    Highest,
+}
+
+/// Returns whether `key` belongs to a total.
+pub fn is_total_key(key: &[u8]) -> bool {
+    key.starts_with(TOTALS.as_bytes())
+}
+
+/// The remaining work for an incomplete total.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// Its entries are being removed, because a rulebook has dropped it.
+    Clearing,
+    /// The records from the key `next` on have not been counted.
+    Counting { next: Bytes },
+}
+
+impl Progress {
+    pub(crate) fn to_value(&self) -> Vec<u8> {
+        match self {
+            Self::Clearing => b"clearing".to_vec(),
+            Self::Counting { next } => [&b"counting "[..], next].concat(),
+        }
+    }
+
+    pub(crate) fn read(value: &[u8]) -> Option<Self> {
+        if value == b"clearing" {
+            return Some(Self::Clearing);
+        }
+        let next = Bytes::copy_from_slice(value.strip_prefix(b"counting ")?);
+        Some(Self::Counting { next })
+    }
+}
+
+/// Returns the key with the [`Progress`] of the total at `prefix`.
+pub(crate) fn progress_key(prefix: &[u8]) -> Bytes {
+    let id = &prefix[TOTALS.len()..TOTAL_PREFIX_BYTES - 1];
+    [INCOMPLETE_TOTALS.as_bytes(), id].concat().into()
+}
+
+/// Reverses [`progress_key`].
+pub(crate) fn total_prefix(progress_key: &[u8]) -> Bytes {
+    let id = &progress_key[INCOMPLETE_TOTALS.len()..];
+    [TOTALS.as_bytes(), id, b","].concat().into()
+}
+
+/// Returns the key that has a value while the total with the entry `key` is incomplete. The entry
+/// means nothing until then. Returns `None` if `key` is no such entry.
+pub fn incomplete_key_of(key: &[u8]) -> Option<Bytes> {
+    let is_entry = is_total_key(key) && !key.starts_with(INCOMPLETE_TOTALS.as_bytes());
+    (is_entry && key.len() >= TOTAL_PREFIX_BYTES).then(|| progress_key(key))
+}
+
+impl Total {
+    /// Returns the start of the total's keys, which the group follows. It contains a digest of the
+    /// definition, so a changed definition is a new total.
+    pub fn key_prefix(&self) -> String {
+        // A definition that is too large cannot be declared, so its prefix names no entries.
+        let mut encoded = Vec::new();
+        if self.write(&mut encoded).is_err() {
+            encoded = format!("{self:?}").into_bytes();
+        }
+
+        let digest = sha256(&[b"total\0", &encoded]);
+        format!("{TOTALS}{},", hex::encode(&digest.as_bytes()[..ID_BYTES]))
+    }
+
+    /// Returns the group of the `record` at `key`, and the amount that it contributes in smallest
+    /// units. A summed field that is missing or has another type contributes 0. Returns `None` if
+    /// the record is in no group or does not meet the condition.
+    pub fn contribution(&self, key: &[u8], record: &[u8]) -> Option<(Bytes, i128)> {
+        let fields = fields_of(record).unwrap_or_default();
+        let (group, units) = self.measure_record(key, &fields)?;
+        Some((group.into_owned().into(), units))
+    }
+
+    /// Like [`Total::contribution`], for a record that has been parsed.
+    pub(crate) fn measure_record<'a>(
+        &self,
+        key: &'a [u8],
+        fields: &[Field<'a>],
+    ) -> Option<(Cow<'a, [u8]>, i128)> {
+        let rest = key.strip_prefix(&self.source[..])?;
+        let value_of = |name: &str| Some(fields.iter().find(|field| field.name == name)?.value);
+        let bounded = |group: Cow<'a, [u8]>, units: i64| {
+            (group.len() <= GROUP_BYTES_MAX).then_some((group, units.into()))
+        };
+
+        let (reference, condition) = match &self.measure {
+            Measure::Sum {
+                reference,
+                condition,
+                ..
+            }
+            | Measure::Count {
+                reference,
+                condition,
+            } => (reference, condition.as_ref()),
+            Measure::Writes { reference } => (reference, None),
+            Measure::Highest => {
+                let digits = rest.iter().rev().take_while(|byte| byte.is_ascii_digit());
+                let (group, digits) = rest.split_at(rest.len() - digits.count());
+                return bounded(group.into(), str::from_utf8(digits).ok()?.parse().ok()?);
+            }
+        };
+
+        if let Some((name, wanted)) = condition
+            && string_in(value_of(name)?)? != *wanted
+        {
+            return None;
+        }
+        let group = match string_in(value_of(reference)?)? {
+            Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
+            Cow::Owned(text) => Cow::Owned(text.into_bytes()),
+        };
+
+        let Measure::Sum { field, places, .. } = &self.measure else {
+            return bounded(group, 1);
+        };
+        // With amounts of 64 bits, no number of records can overflow the sum.
+        let units = value_of(field).and_then(|number| units_of(number, *places)?.try_into().ok());
+        bounded(group, units.unwrap_or(0))
+    }
+
+    fn places(&self) -> u8 {
+        match self.measure {
+            Measure::Sum { places, .. } => places,
+            Measure::Count { .. } | Measure::Writes { .. } | Measure::Highest => 0,
+        }
+    }
+
+    /// Returns the value of an entry, such as `{"total":12.50}` for 1,250 hundredths.
+    pub fn to_value(&self, units: i128) -> Bytes {
+        let places = usize::from(self.places());
+        let digits = format!("{:0width$}", units.unsigned_abs(), width = places + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - places);
+
+        let sign = if units < 0 { "-" } else { "" };
+        let point = if places > 0 { "." } else { "" };
+        let parts = [r#"{"total":"#, sign, whole, point, fraction, "}"];
+        parts.concat().into()
+    }
+
+    /// Reverses [`Total::to_value`]. It also reads [`ZERO_TOTAL`].
+    pub fn from_value(&self, value: &[u8]) -> Option<i128> {
+        let number = value.strip_prefix(br#"{"total":"#)?.strip_suffix(b"}")?;
+        units_of(str::from_utf8(number).ok()?, self.places())
+    }
+
+    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
+        require(self.places() <= PLACES_MAX, "a total has too many places")?;
+        PREFIX.write(&self.source, out)?;
+
+        let (kind, mut names, condition) = match &self.measure {
+            Measure::Sum {
+                reference,
+                field,
+                condition,
+                ..
+            } => (0, vec![reference, field], condition),
+            Measure::Count {
+                reference,
+                condition,
+            } => (1, vec![reference], condition),
+            Measure::Writes { reference } => (2, vec![reference], &None),
+            Measure::Highest => (3, Vec::new(), &None),
+        };
+        out.extend([kind, self.places(), condition.is_some().into()]);
+
+        if let Some((name, wanted)) = condition {
+            names.extend([name, wanted]);
+        }
+        for name in names {
+            count(name.len())?;
+            write_name(name, out);
+        }
+        Ok(())
+    }
+
+    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+        let source = copy(cursor, PREFIX)?;
+        let kind = cursor.u8()?;
+        let places = cursor.u8()?;
+        let has_condition = read_flag(cursor)?;
+
+        let mut name = || read_name(cursor).map(str::to_owned);
+        let mut measure = match (kind, places, has_condition) {
+            (0, ..=PLACES_MAX, _) => Measure::Sum {
+                reference: name()?,
+                field: name()?,
+                places,
+                condition: None,
+            },
+            (1, 0, _) => Measure::Count {
+                reference: name()?,
+                condition: None,
+            },
+            (2, 0, false) => Measure::Writes { reference: name()? },
+            (3, 0, false) => Measure::Highest,
+            _ => return Err(unknown("kind of total", kind).into()),
+        };
+
+        if let Measure::Sum { condition, .. } | Measure::Count { condition, .. } = &mut measure
+            && has_condition
+        {
+            *condition = Some((name()?, name()?));
+        }
+        Ok(Self { source, measure })
+    }
+}
+
+/// Returns the JSON number `text` in units of 10^-`places`, unless that needs rounding. As in
+/// rules, the spelling does not matter, so `5e2` is 500.
+fn units_of(text: &str, places: u8) -> Option<i128> {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    if whole.is_empty() {
+        return None;
+    }
+
+    // Zeros are multiplied in only when another digit follows, so any number of them can trail.
+    let mut units: i128 = 0;
+    let mut zeros = 0;
+    for digit in whole.chars().chain(fraction.chars()) {
+        match digit.to_digit(10)? {
+            0 => zeros += u32::from(units != 0),
+            digit => {
+                units = units.checked_mul(10_i128.checked_pow(zeros + 1)?)?;
+                units = units.checked_add(digit.into())?;
+                zeros = 0;
+            }
+        }
+    }
+    if units == 0 {
+        return Some(0);
+    }
+
+    let exponent = i64::from(exponent.parse::<i32>().ok()?);
+    let shift = exponent + i64::from(zeros) + i64::from(places) - fraction.len() as i64;
+    let units = units.checked_mul(10_i128.checked_pow(shift.try_into().ok()?)?)?;
+    Some(if unsigned.len() < text.len() {
+        -units
+    } else {
+        units
+    })
+}
