@@ -72,6 +72,11 @@ pub use {
     consortium_consensus as consensus, consortium_machine as machine,
     consortium_membership as membership, consortium_tables as tables,
 };
+#[doc(inline)]
+pub use {
+    consortium_application::{Context, StateMachine, register},
+    consortium_embed::{Applied, Client, Error, Follower, Member, Submission, TestLedger},
+};
 use {consortium_bootstrap as bootstrap, consortium_net as net, consortium_storage as storage};
 #[cfg(feature = "lab")]
 use {consortium_lab as lab, consortium_machine::mutants, consortium_sim as sim};
@@ -91,6 +96,7 @@ pub mod node {
 /// Runs the Rust examples in these manual pages as documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/use/entries.md")]
+#[doc = include_str!("../docs/use/handlers.md")]
 #[doc = include_str!("../docs/use/write-a-client.md")]
 #[doc = include_str!("../docs/use/write-an-application.md")]
 mod pages {}

@@ -85,12 +85,12 @@ pub fn query_to_json(query: Value) -> Value {
 }
 
 /// Returns the JSON of the query in `bytes`, or `None` if they are not a query.
-pub(crate) fn as_query(bytes: &[u8]) -> Option<&[u8]> {
+pub fn as_query(bytes: &[u8]) -> Option<&[u8]> {
     bytes.strip_prefix(&[QUERY_MARK])
 }
 
 /// Reverses [`query_to_json`], or returns `None` if `request` is not a query.
-pub(crate) fn query_from_json(request: &Value) -> Option<&Value> {
+pub fn query_from_json(request: &Value) -> Option<&Value> {
     let fields = request.as_object().filter(|fields| fields.len() == 1)?;
     fields.get(QUERY_FIELD)
 }

@@ -1,4 +1,4 @@
-//! A small example application with accounts and transfers. `docs/use/write-an-application.md`
+//! A small example application with accounts and transfers. `docs/use/handlers.md`
 //! walks through it.
 //!
 //! Anyone can read a balance with a proof. A transfer never creates or destroys money, and only an

@@ -1,6 +1,6 @@
-//! Runs the commands of the page about writing an application, with the program of this package.
+//! Runs the commands of the page about handlers, with the program of this package.
 //!
-//! The page is `docs/use/write-an-application.md`.
+//! The page is `docs/use/handlers.md`.
 //! `tests/system/docs/` explains how the blocks of a page are run.
 
 use std::fs;
@@ -20,7 +20,7 @@ fn root() -> &'static Path {
 
 #[test]
 fn the_page_opens_accounts_moves_money_and_proves_a_balance() {
-    let name = "docs/use/write-an-application.md";
+    let name = "docs/use/handlers.md";
     let page = fs::read_to_string(root().join(name)).expect("is there");
     let said = typing::run_page(name, &page);
     // What was typed stands behind a `$`; what it said follows.

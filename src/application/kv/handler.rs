@@ -3,7 +3,7 @@
 //!
 //! The `kv` application provides the state, proofs, snapshots and persistence. An operation's
 //! writes are buffered, and are discarded if the handler rejects it.
-//! `docs/use/write-an-application.md` is a tutorial.
+//! `docs/use/handlers.md` is a tutorial.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};

@@ -35,8 +35,10 @@ mod typing;
 const NAME: &str = "consortium";
 const PROGRAM: &str = env!("CARGO_BIN_EXE_consortium");
 
-/// Typed by the tests of `examples/accounts`, whose program it is about.
+/// Typed by the tests of `examples/counter`, whose program it is about.
 const APPLICATION: &str = "docs/use/write-an-application.md";
+/// Typed by the tests of `examples/accounts`.
+const HANDLERS: &str = "docs/use/handlers.md";
 /// Typed by the tests of `examples/engine`.
 const ENGINE: &str = "docs/use/write-an-engine.md";
 
@@ -94,7 +96,7 @@ fn quick_version(path: &str, page: &str) -> String {
 /// Declares a test for each page, and the list of all.
 macro_rules! pages {
     ($($test:ident: $path:literal,)*) => {
-        const PAGES: &[&str] = &["README.md", APPLICATION, ENGINE, $($path),*];
+        const PAGES: &[&str] = &["README.md", APPLICATION, HANDLERS, ENGINE, $($path),*];
         $(
             #[test]
             fn $test() {
@@ -112,6 +114,7 @@ pages! {
     tutorial: "docs/tutorial.md",
     application: "docs/application.md",
     threat_model: "docs/threat-model.md",
+    use_embed: "docs/use/embed.md",
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
     use_rulebook: "docs/use/rulebook.md",

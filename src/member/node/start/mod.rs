@@ -111,6 +111,20 @@ impl Node {
         threads::start(files, recovered, prefetched, options)
     }
 
+    /// Makes the first start of a new member download the latest checkpoint, even if the others
+    /// still have all blocks. It has no effect on a member that has run before.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the member's files are invalid or in use.
+    pub fn prefer_checkpoint(options: &Options) -> Result<(), NodeError> {
+        let files = MemberFiles::open(options)?;
+        if is_new(&files) {
+            state_sync::want(files.store.dir(), Height(0))?;
+        }
+        Ok(())
+    }
+
     /// Returns whether the member must be started again after shutdown, for example to fetch a
     /// checkpoint.
     pub fn restarts(&self) -> bool {
@@ -129,9 +143,14 @@ impl Node {
 
     /// Waits until the process receives SIGTERM or SIGINT, or the member stops by itself.
     pub async fn wait(&self) {
+        self.wait_until(signalled()).await;
+    }
+
+    /// Waits until `stop` completes, or the member stops by itself. It handles no signals.
+    pub async fn wait_until(&self, stop: impl Future<Output = ()>) {
         let mut ending = self.shared_status.ending();
         tokio::select! {
-            () = signalled() => {}
+            () = stop => {}
             // An error means that the sender is gone, which also counts as stopping.
             _ended = ending.wait_for(|ends| *ends) => {}
             () = peer_warnings::log_changes(&self.net, &self.shared_status) => {}
@@ -211,6 +230,11 @@ fn check_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
     }
 }
 
+/// Returns whether the member has neither voted nor stored a block.
+fn is_new(files: &MemberFiles) -> bool {
+    !files.has_voted && is_empty_dir(&files.store.log_dir())
+}
+
 /// Fetches a checkpoint if this member needs one, and returns the blocks that were fetched with it.
 fn catch_up(
     files: &MemberFiles,
@@ -219,8 +243,7 @@ fn catch_up(
 ) -> Result<Option<PrefetchedBlocks>, NodeError> {
     let data = files.store.dir();
     if state_sync::wanted(data)?.is_none() {
-        let is_new = !files.has_voted && is_empty_dir(&files.store.log_dir());
-        if options.config.pin.is_none() || !is_new {
+        if options.config.pin.is_none() || !is_new(files) {
             return Ok(None);
         }
 

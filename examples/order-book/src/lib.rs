@@ -1,0 +1,10 @@
+//! The order book of `docs/use/write-an-application.md`.
+
+mod book;
+
+pub use self::book::{Bid, Operation, OrderBook, Rejection};
+
+/// Runs the Rust examples of the page that embeds the order book as documentation tests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/use/embed.md")]
+mod page {}

@@ -1,0 +1,93 @@
+//! The failures of a ledger, as opposed to the errors with which an application rejects operations.
+
+use std::path::{Path, PathBuf};
+
+use consortium_blocks::Outcome;
+use consortium_engine_client::{AskError, ClientError};
+use consortium_membership::register::{LimitRefusal, Refusal};
+
+pub(crate) type Source = Box<dyn std::error::Error + Send + Sync>;
+
+/// The reason why a client or a member has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The members have not given a verified result. After a timeout, the operation may still
+    /// execute, so retry it only if it has an id.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// No member could supply the next verified result to a follower.
+    #[error("cannot follow the ledger: {0}")]
+    Follow(#[from] AskError),
+    /// The request was ordered, but its certified outcome is not a result of the application.
+    ///
+    /// With the code [`UNREPORTABLE`](consortium_application::typed::UNREPORTABLE), the operation
+    /// has executed. With a higher code, it has changed nothing. With a lower one, it has executed,
+    /// but this program's types do not match those of the members.
+    #[error("the request has the result code {code}: {reason}")]
+    Outcome {
+        /// The result code.
+        code: u16,
+        /// What the code means.
+        reason: String,
+    },
+    /// An operation or a query cannot be converted to or from JSON.
+    #[error("cannot convert a request to or from JSON: {0}")]
+    Json(#[from] serde_json::Error),
+    /// The genesis file names another application than the client's type.
+    #[error("the ledger runs the application '{found}', but this client is for '{expected}'")]
+    OtherApplication {
+        /// The name that belongs to the client's type.
+        expected: &'static str,
+        /// The name in the genesis file.
+        found: String,
+    },
+    /// A ledger cannot be founded with these members or this application.
+    #[error("cannot found the ledger: {source}")]
+    Founding {
+        /// What is wrong.
+        source: Source,
+    },
+    /// An action on a member has failed.
+    #[error("cannot {action} the member in {}: {source}", dir.display())]
+    Member {
+        /// What was attempted.
+        action: &'static str,
+        /// The member's directory.
+        dir: PathBuf,
+        /// Why it has failed.
+        source: Source,
+    },
+}
+
+impl Error {
+    /// Explains an outcome that the application's types cannot express.
+    pub(crate) fn of_outcome(outcome: &Outcome) -> Self {
+        let code = outcome.code;
+        let text = String::from_utf8_lossy(&outcome.bytes);
+        let reason = if let Some(refusal) = Refusal::of(code) {
+            refusal.to_string()
+        } else if let Some(refusal) = LimitRefusal::of(code) {
+            refusal.to_string()
+        } else if code < consortium_application::typed::UNREPORTABLE {
+            format!("this program's types cannot decode {text}")
+        } else {
+            text.into_owned()
+        };
+        Self::Outcome { code, reason }
+    }
+
+    pub(crate) fn founding(source: impl Into<Source>) -> Self {
+        let source = source.into();
+        Self::Founding { source }
+    }
+
+    /// Returns a function that reports the failure of `action` on the member in `dir`.
+    pub(crate) fn at<E: Into<Source>>(action: &'static str, dir: &Path) -> impl Fn(E) -> Self {
+        move |source| Self::Member {
+            action,
+            dir: dir.into(),
+            source: source.into(),
+        }
+    }
+}
