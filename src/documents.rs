@@ -20,9 +20,9 @@
 
 use std::fmt;
 
+use consortium_business_procedures::documents::{self, Destination};
 use consortium_client::entries::Entries;
 use consortium_documents::Document;
-use consortium_procedures::documents::{self, Destination};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 

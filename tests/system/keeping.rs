@@ -1,5 +1,5 @@
 //! Runs `archive` as the keeper of closed books, with a directory and with the cloud emulators.
-//! The decisions and the rarer cases are tested in `consortium_procedures::keeping`.
+//! The decisions and the rarer cases are tested in `consortium_business_procedures::keeping`.
 
 use std::fs;
 use std::process::{Output, Stdio};

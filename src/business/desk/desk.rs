@@ -7,12 +7,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use consortium_api::BOOTSTRAPPING;
+use consortium_business_procedures::ledger::Clients;
+use consortium_business_procedures::{Ledger, RequestError};
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
 use consortium_client::unstable::with_id_store;
 use consortium_client::{Client, Keystore};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
-use consortium_procedures::{Ledger, RequestError};
 use consortium_records::{Query, RULEBOOK};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -155,7 +156,7 @@ impl Desk {
             return Err(StartError::NotClient(key.public()));
         };
 
-        let client = ledger.client(key.clone()).await?;
+        let client = ledger.records_client(key.clone()).await?;
         let page = client.query(Query::Get(RULEBOOK.into(), None)).await;
         let page = page.map_err(RequestError::from)?;
 

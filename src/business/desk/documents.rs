@@ -3,11 +3,11 @@
 //! A download is checked against its digest before its first byte is sent, and it stays in memory.
 
 use bytes::Bytes;
+use consortium_business_procedures::documents::acceptance::{self, Proposed};
+use consortium_business_procedures::documents::fields::{self, Found};
+use consortium_business_procedures::documents::{self, Destination, Error};
 use consortium_client::entries::Content;
 use consortium_documents::Document;
-use consortium_procedures::documents::acceptance::{self, Proposed};
-use consortium_procedures::documents::fields::{self, Found};
-use consortium_procedures::documents::{self, Destination, Error};
 use consortium_records::{Agreement, Update};
 
 use crate::access::caller::Caller;

@@ -11,12 +11,12 @@ use std::io::Cursor;
 
 use bytes::Bytes;
 use consortium_api::ProblemCode;
+use consortium_business_procedures::import::{
+    self as procedure, Decision, Existing, Judge, Numbering, Plan, Refusal,
+};
 use consortium_client::ClientError;
 use consortium_client::unstable::derived_records;
 use consortium_crypto::{Digest, sha256};
-use consortium_procedures::import::{
-    self as procedure, Decision, Existing, Judge, Numbering, Plan, Refusal,
-};
 use consortium_records::{Condition, Transaction, Update, Who};
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, Layout, OffsetChanges, Options, Preview, Reader, UtcOffset};

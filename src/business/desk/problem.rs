@@ -3,9 +3,9 @@
 use std::io;
 
 use consortium_api::ProblemCode;
+use consortium_business_procedures::RequestError;
 use consortium_client::entries::Error;
 use consortium_client::{ClientError, confidential::ConfidentialError};
-use consortium_procedures::RequestError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;

@@ -4,11 +4,11 @@
 //! Each step is skipped if it has been done, so a repetition finishes an interrupted setup. A
 //! limit on what the key writes stays as it is.
 
+use consortium_business_procedures::clients::{self, Member};
+use consortium_business_procedures::consent::{AnnounceError, ClientConsent};
+use consortium_business_procedures::{Ledger, scopes};
 use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_membership::register::Act;
-use consortium_procedures::clients::{self, Member};
-use consortium_procedures::consent::{AnnounceError, ClientConsent};
-use consortium_procedures::{Ledger, scopes};
 use consortium_records::{Query, RULEBOOK, Who};
 
 use crate::mirror::book_in;

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use consortium_blocks::time;
+use consortium_business_procedures::RequestError;
+use consortium_business_procedures::pending::{self, Matter, Pending};
 use consortium_committee::MemberId;
-use consortium_procedures::RequestError;
-use consortium_procedures::pending::{self, Matter, Pending};
 
 use crate::api::{Task, TaskKind};
 use crate::desk::Desk;

@@ -4,9 +4,11 @@
 //! Members do not vote on a successor, so its founders must check by hand that they all have the
 //! same chain id. See `docs/operate/recover.md`.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use consortium_business_procedures::restore::{closings, losses};
 use consortium_datadir::PredecessorState;
 use consortium_datadir::member_dir::{self, read_genesis};
 use consortium_datadir::shell_quoting::word;
@@ -254,9 +256,12 @@ fn successor(
         out: &out,
         allows_missing_values: args.allow_missing_values,
         show: terminal::bytes,
+        find_losses: Some(losses),
     };
+    let closings_count = Cell::new(0);
     let verify = || -> Result<_, Failure> {
         let (report, legacy) = source.newest_state(common, old)?;
+        closings_count.set(closings(&legacy));
         let faults = report.faults.into_iter().map(|found| Damage {
             file: found.file,
             what: found.what,
@@ -282,7 +287,7 @@ fn successor(
         successor_of: genesis.successor_of.expect("it is a successor"),
         certified: restored.certified,
         clients: restored.clients,
-        closings: restored.closings,
+        closings: closings_count.get(),
         losses: restored.losses,
     })
 }

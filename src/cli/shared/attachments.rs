@@ -1,7 +1,7 @@
 //! The options with which `submit` and `agreement propose` attach files to fields.
 
 use clap::Args;
-use consortium_procedures::documents::attach::{Attachment, Attachments};
+use consortium_business_procedures::documents::attach::{Attachment, Attachments};
 
 use crate::api::Submitted;
 use crate::cli::shared::document_report::{explain, printer};

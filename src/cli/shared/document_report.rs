@@ -1,7 +1,7 @@
 //! Shows the progress and the notes of the procedures for documents, and explains their errors.
 
+use consortium_business_procedures::documents::{Direction, Error, Event};
 use consortium_datadir::shell_quoting::word;
-use consortium_procedures::documents::{Direction, Error, Event};
 use consortium_storage::ObjectsError;
 
 use crate::application::kv;

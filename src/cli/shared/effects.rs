@@ -1,11 +1,13 @@
 //! Shows the effect of a closing or of a vote that removes data, and asks before that step.
 //!
-//! The effect is computed by `consortium_procedures::effects`.
+//! The effect is computed by `consortium_business_procedures::effects`.
 
 use std::io::{self, IsTerminal};
 
 use bytes::Bytes;
-use consortium_procedures::effects::{Effect, ErasedBook, Part, Reason, Subject, Tally, Writer};
+use consortium_business_procedures::effects::{
+    Effect, ErasedBook, Part, Reason, Subject, Tally, Writer,
+};
 use serde_json::{Value, json};
 
 use crate::api::Encoding;
@@ -348,7 +350,7 @@ pub(crate) fn prefix_json(prefix: &Bytes) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use consortium_procedures::effects::Gap;
+    use consortium_business_procedures::effects::Gap;
 
     use super::*;
 

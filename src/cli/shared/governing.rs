@@ -1,6 +1,6 @@
 //! Says which version of the rulebook governed a write, for `rulebook prove` and `verify`.
 
-use consortium_procedures::rulebook::Governing;
+use consortium_business_procedures::rulebook::Governing;
 use serde_json::{Value, json};
 
 use crate::blocks::time;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consortium_procedures::agreements::query;
-use consortium_procedures::prospects::Prospects;
+use consortium_business_procedures::agreements::query;
+use consortium_business_procedures::prospects::Prospects;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 

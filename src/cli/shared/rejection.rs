@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use consortium_business_procedures::rejection::{self, Denial, Rejection};
 use consortium_datadir::shell_quoting::word;
-use consortium_procedures::rejection::{self, Denial, Rejection};
 
 use crate::api::{Outcome, Submitted};
 use crate::application::{code_name, kv};

@@ -1,6 +1,8 @@
 //! Shows the plans of rulebooks, for `rulebook` and `member pending`, and explains errors.
 
-use consortium_procedures::rulebook::{Error, Plan, Section, Sentence, Topic, consent_in_words};
+use consortium_business_procedures::rulebook::{
+    Error, Plan, Section, Sentence, Topic, consent_in_words,
+};
 use consortium_procedures::upgrade::NeedsUpgrade;
 use consortium_rulebook::ExportError;
 use serde_json::{Value, json};

@@ -42,3 +42,9 @@ impl From<SettingsError> for Failure {
         }
     }
 }
+
+impl From<!> for Failure {
+    fn from(never: !) -> Self {
+        never
+    }
+}

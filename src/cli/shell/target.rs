@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember, LocalAccess};
+use consortium_business_procedures::ledger::Clients;
 use consortium_datadir::Config;
 use consortium_datadir::member_dir::{has_settings, read_genesis};
 use consortium_datadir::shell_quoting::word;
@@ -53,6 +54,7 @@ impl Target {
 pub(crate) struct Targets {
     pub(crate) members: Vec<Target>,
     ledger: Ledger,
+    asks: crate::client::Members,
 }
 
 impl Deref for Targets {
@@ -79,9 +81,15 @@ impl Targets {
 
         let apis = members.iter().map(|member| member.api.clone()).collect();
         let ledger = Ledger::new(apis, origin, genesis, limit)
+            .assuming(consortium_records::PLUGIN.name)
             .remembering_in(keystore())
             .reporting_to(print_notice);
-        Ok(Self { members, ledger })
+        let asks = ledger.records_asks();
+        Ok(Self {
+            members,
+            ledger,
+            asks,
+        })
     }
 
     /// Returns the members that the global options select.
@@ -255,13 +263,21 @@ impl Targets {
         Ok(self.ledger.rules().await?)
     }
 
+    pub(crate) fn asks(&self) -> &crate::client::Members {
+        &self.asks
+    }
+
+    pub(crate) async fn client(&self, secret: SecretKey) -> Result<Client, RequestError> {
+        self.ledger.records_client(secret).await
+    }
+
     /// Returns a client that signs with `secret`.
     pub(crate) async fn client_of(
         &self,
         secret: SecretKey,
         options: Options,
     ) -> Result<Client, Failure> {
-        Ok(self.ledger.client_of(secret, options).await?)
+        Ok(self.ledger.records_client_of(secret, options).await?)
     }
 
     /// Fetches the status of the member `target`. Fails if another ledger or another member has

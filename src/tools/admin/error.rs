@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use consortium_client::ClientError;
 use consortium_datadir::member_dir::{DirError, FileError};
+use consortium_engine_client::ClientError;
 use rand::rngs::SysError;
 
 /// Why a test ledger cannot be created or run. `dir` is the directory of the whole ledger.

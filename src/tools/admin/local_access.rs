@@ -7,10 +7,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use consortium_client::{ClientError, Credentials, Roots};
 use consortium_datadir::access::files::replace_private;
 use consortium_datadir::access::{OPERATOR_FILE, SERVED_FILE, random_secret};
 use consortium_datadir::config::Config;
+use consortium_engine_client::{ClientError, Credentials, Roots};
 
 /// How to reach the API of a member on this machine.
 #[derive(Clone, Debug)]

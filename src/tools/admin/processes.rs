@@ -14,10 +14,10 @@ use futures_util::future::join_all;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use consortium_client::Api;
 use consortium_committee::Sizes;
 use consortium_datadir::config::{Config, default_cache_bytes};
 use consortium_datadir::shell_quoting::word;
+use consortium_engine_client::Api;
 
 use crate::local_access::{LocalAccess, without_scheme};
 use crate::{AdminError, Cluster, ClusterMember, FileError, LedgerOptions, ports};

@@ -1,12 +1,10 @@
-//! The keystores of this machine, which hold client keys and what is known of confidential spaces.
+//! The keystores of this machine, which hold client keys and what clients remember of ledgers.
 
 use std::path::Path;
 
-use consortium_client::confidential::Keyring;
-use consortium_client::{ClientError, Keystore};
 use consortium_crypto::SecretKey;
+use consortium_engine_client::{ClientError, Keystore};
 
-use crate::ledger::{Ledger, RequestError};
 use crate::rights::{self, SERVICE_HOME, ServiceUser};
 
 /// The start of the name under which a client's replaced key is kept.
@@ -14,13 +12,13 @@ pub const REVOKED_PREFIX: &str = "revoked-";
 
 /// A key in the keystore.
 #[derive(Clone)]
-pub(crate) struct LocalKey {
-    pub(crate) file: String,
-    pub(crate) secret: SecretKey,
+pub struct LocalKey {
+    pub file: String,
+    pub secret: SecretKey,
 }
 
 /// The keystores that a procedure uses. A missing one is an error only when it is needed, because
-/// most members have no confidential spaces.
+/// many procedures never use it.
 pub struct Home {
     /// The keystore with the user's client keys.
     keys: Result<Keystore, ClientError>,
@@ -45,8 +43,8 @@ impl Home {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn at(folder: &Path) -> Self {
+    /// Returns a home whose only keystore is in `folder`.
+    pub fn at(folder: &Path) -> Self {
         Self {
             keys: Ok(Keystore::at(folder)),
             own: Ok(Keystore::at(folder)),
@@ -54,16 +52,16 @@ impl Home {
         }
     }
 
-    pub(crate) fn keystore(&self) -> Result<&Keystore, ClientError> {
+    pub fn keystore(&self) -> Result<&Keystore, ClientError> {
         self.own.as_ref().map_err(Clone::clone)
     }
 
-    pub(crate) fn services(&self) -> Option<&Keystore> {
+    pub fn services(&self) -> Option<&Keystore> {
         self.services.as_ref()
     }
 
     /// Returns the client keys, and reports why each of the others cannot be read.
-    pub(crate) fn keys(&self, mut report: impl FnMut(ClientError)) -> Vec<LocalKey> {
+    pub fn keys(&self, mut report: impl FnMut(ClientError)) -> Vec<LocalKey> {
         let Ok(keystore) = &self.keys else {
             return Vec::new();
         };
@@ -75,17 +73,6 @@ impl Home {
         rights::reading([keystore.key_path("default")], || {
             keystore.names().into_iter().filter_map(read).collect()
         })
-    }
-
-    /// Returns a keyring that signs with `secret`, and remembers spaces here.
-    pub async fn keyring(
-        &self,
-        ledger: &Ledger,
-        secret: &SecretKey,
-    ) -> Result<Keyring, RequestError> {
-        ledger.need_genesis()?;
-        let client = ledger.client(secret.clone()).await?;
-        Ok(Keyring::new(&client, Some(self.keystore()?.clone())))
     }
 }
 

@@ -26,55 +26,38 @@
 //! | Subject | Procedures |
 //! |---|---|
 //! | Members | [`join`], [`rejoin`], [`identity`], [`takeover`] |
-//! | Keys and readers | [`replace`], [`accept`], [`repair`] |
-//! | Entries | [`import`], [`documents`], [`closing`] |
-//! | The whole ledger | [`rulebook`], [`upgrade`], [`restore`] |
+//! | Clients | [`replace`] |
+//! | The whole ledger | [`upgrade`], [`restore`] |
 //!
-//! They reach the members through a [`Ledger`], and use [`votes`] and [`rejection`] to submit
-//! operations. [`effects`] tells what a permanent step would do, before anybody agrees to it.
-//! [`keeping`] looks after closed books. It is not a procedure, because it is never done.
+//! They reach the members through a [`Ledger`], and use [`votes`] to submit operations. None of
+//! them knows an application. If one has steps of its own, it supplies a [`handover::Handover`] for
+//! the replacement of a key, and a [`restore::FindLosses`] for a restore.
 
-#![expect(missing_docs, reason = "only the command line uses this crate")]
+#![expect(missing_docs, reason = "only our own crates use this one")]
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
 
-pub mod accept;
 pub mod address;
-pub mod agreements;
-pub mod book_copies;
 pub mod client_rights;
 pub mod clients;
-pub mod closing;
 pub mod consent;
-pub mod documents;
-pub mod effects;
-mod field_spaces;
 pub mod founders;
-pub mod frozen;
 pub mod handover;
 pub mod home;
 pub mod identity;
-pub mod import;
 pub mod join;
-pub mod keeping;
 pub mod ledger;
 pub mod members;
 pub mod pending;
-mod procedure;
-pub mod prospects;
-pub mod rejection;
+pub mod procedure;
 pub mod rejoin;
-pub mod repair;
 pub mod replace;
 pub mod restore;
 pub mod rights;
-pub mod rulebook;
 pub mod scopes;
 pub mod setup;
-pub mod survey;
 pub mod takeover;
-pub mod terms;
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod upgrade;
 pub mod votes;
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use consortium_api::Scopes;
 use consortium_api::statements::{ClientGrant, Directory, DirectoryClient, Statement, next_serial};
 use consortium_blocks::WriteLimit;
-use consortium_client::{Api, AskError};
 use consortium_committee::{Height, Sizes};
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::access::STATEMENTS_FILE;
 use consortium_datadir::member_dir::FileError;
+use consortium_engine_client::{Api, AskError};
 use consortium_util::fs::replace_file;
 use tokio::time::{Instant, sleep};
 
@@ -160,7 +160,7 @@ pub async fn limit_of(ledger: &Ledger, key: &PublicKey) -> Option<WriteLimit> {
 }
 
 /// Returns the names and limits of the clients that have one, as one member reports them.
-pub(crate) async fn limits(ledger: &Ledger) -> Vec<(String, WriteLimit)> {
+pub async fn limits(ledger: &Ledger) -> Vec<(String, WriteLimit)> {
     let Ok(listing) = directory(ledger).await else {
         return Vec::new();
     };

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use consortium_api::{Membership, Outcome, Submitted};
 use consortium_blocks::Genesis;
-use consortium_client::ClientError;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, SecretKey};
 use consortium_datadir::keys::{self, KeyError};
+use consortium_engine_client::ClientError;
 use consortium_membership::register::{
     Act, Done, LimitRefusal, MOVED_BYTES_MAX, Motion, Operation, Refusal,
 };
@@ -202,7 +202,7 @@ pub async fn move_act(ledger: &Ledger, dirs: &[PathBuf], act: &Act) -> Result<De
 
 /// Like [`move_act`], but returns the state of the ballot if the members in `dirs` have already
 /// approved it, so that a procedure can be repeated.
-pub(crate) async fn propose_act(
+pub async fn propose_act(
     ledger: &Ledger,
     dirs: &[PathBuf],
     act: &Act,

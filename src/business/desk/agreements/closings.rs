@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consortium_api::NamedMember;
 use consortium_blocks::time;
+use consortium_business_procedures::closing::{is_voted, unfinished};
+use consortium_business_procedures::effects;
+use consortium_business_procedures::pending::{self, Matter};
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, sha256};
-use consortium_procedures::closing::{is_voted, unfinished};
-use consortium_procedures::effects;
-use consortium_procedures::pending::{self, Matter};
 use consortium_records::{Operation, Stamp};
 use tokio::sync::Mutex;
 

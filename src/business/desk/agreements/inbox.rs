@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_blocks::time;
+use consortium_business_procedures::agreements::query;
 use consortium_client::confidential::is_private;
 use consortium_crypto::Digest;
-use consortium_procedures::agreements::query;
 use consortium_records::{Agreement, AgreementState, Condition, Stamp, Who, record_of_part};
 use consortium_rulebook::Space;
 use futures_util::{StreamExt, stream};

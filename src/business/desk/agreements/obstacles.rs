@@ -7,9 +7,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use consortium_business_procedures::prospects::Prospects;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_procedures::prospects::Prospects;
 use consortium_records::{Agreement, Operation, Query, Who};
 use consortium_rulebook::PrivateRule;
 use futures_util::future::join_all;

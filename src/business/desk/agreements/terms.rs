@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_business_procedures::terms::{Group, groups_with};
 use consortium_client::entries::HiddenField;
 use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
-use consortium_procedures::terms::{Group, groups_with};
 use consortium_records::unstable::is_erasure_count;
 use consortium_records::{Agreement, Condition, FieldSet, FieldValue};
 use consortium_rulebook::Space;

@@ -29,6 +29,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_business_procedures::ledger::Clients;
 use consortium_client::entries::{Entries, Error};
 use consortium_client::unstable::amid_removal;
 use consortium_client::{Client, Page};
@@ -157,7 +158,7 @@ impl Mirror {
     }
 
     async fn is_removing(&self, desk: &Desk) -> Result<bool, Problem> {
-        let members = desk.ledger.asks();
+        let members = desk.ledger.records_asks();
         let asked = members.is_removing(self.start_height, desk.ledger.trust()?);
         Ok(asked.await.map_err(Error::from)?.0)
     }

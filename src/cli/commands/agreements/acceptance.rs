@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use consortium_procedures::documents::Event;
-use consortium_procedures::documents::acceptance::{self, Check};
+use consortium_business_procedures::documents::Event;
+use consortium_business_procedures::documents::acceptance::{self, Check};
 
 use crate::cli::shared::document_report::{explain, printer};
 use crate::cli::shared::writer::Writer;

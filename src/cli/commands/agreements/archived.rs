@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use consortium_procedures::terms;
+use consortium_business_procedures::terms;
 
 use crate::cli::shared::agreements::{note_hidden, show, with_public_records};
 use crate::cli::shared::entry_advice;

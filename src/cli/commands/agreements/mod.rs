@@ -13,9 +13,9 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use consortium_procedures::ledger::Scan;
-use consortium_procedures::prospects::Prospects;
-use consortium_procedures::{agreements, survey, terms};
+use consortium_business_procedures::ledger::Scan;
+use consortium_business_procedures::prospects::Prospects;
+use consortium_business_procedures::{agreements, survey, terms};
 use serde_json::json;
 
 use self::acceptance::DocumentCheck;

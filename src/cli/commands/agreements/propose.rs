@@ -1,7 +1,7 @@
 //! Makes a proposal, for `agreement propose` and for `file put --with`.
 
 use bytes::Bytes;
-use consortium_procedures::documents::attach::Attachments;
+use consortium_business_procedures::documents::attach::Attachments;
 
 use super::trial::{self, Trial};
 use crate::api::Wait;

@@ -1,6 +1,6 @@
 //! Runs the keeper of the member's closed books for `archive`, and reports what it finds.
 //!
-//! The work is done by `consortium_procedures::keeping`. It has its own thread, because copying a
+//! The work is done by `consortium_business_procedures::keeping`. It has its own thread, because copying a
 //! book can take hours, during which blocks must be archived and the job must report.
 
 use std::collections::BTreeSet;
@@ -10,10 +10,10 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use consortium_admin::LocalAccess;
+use consortium_business_procedures::keeping::{Connect, Event, Keeper, Kind, Problem};
 use consortium_datadir::Config;
 use consortium_datadir::books::locations;
 use consortium_procedures::Ledger;
-use consortium_procedures::keeping::{Connect, Event, Keeper, Kind, Problem};
 use consortium_storage::{OLD_VERSIONS_ADVICE, Objects};
 
 use super::{ArchiveArgs, sleep};

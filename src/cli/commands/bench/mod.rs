@@ -19,9 +19,9 @@ use consortium_bench::{
     BenchError, Flood, Keys, LedgerTarget, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step,
     SubmitTo, TempDir, limit_cache,
 };
+use consortium_business_procedures::rulebook::{Approval, Depth, Outcome, Plan, Records};
 use consortium_datadir::config::CONFIG_FILE;
 use consortium_procedures::home::Home;
-use consortium_procedures::rulebook::{Approval, Depth, Outcome, Plan, Records};
 use consortium_procedures::votes;
 use consortium_workloads::PAYMENTS_RULEBOOK;
 

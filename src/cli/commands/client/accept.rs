@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_procedures::accept::Accept;
+use consortium_business_procedures::accept::Accept;
+use consortium_business_procedures::repair::{Cause, Event, NewKey, Remainder};
+use consortium_business_procedures::survey::Remedy;
 use consortium_procedures::home::Home;
-use consortium_procedures::repair::{Cause, Event, NewKey, Remainder};
-use consortium_procedures::survey::Remedy;
 use serde::Serialize;
 
 use crate::cli::shared::confidential::{advice, blocked, repair};

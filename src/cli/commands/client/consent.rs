@@ -1,8 +1,9 @@
 //! The `client consent` command, and the use of its line in the commands that name a key.
 
 use clap::Args;
+use consortium_business_procedures::consent::{AnnounceError, ClientConsent, ParseError};
 use consortium_datadir::shell_quoting::word;
-use consortium_procedures::consent::{AnnounceError, ClientConsent, ParseError};
+use consortium_procedures::consent::ParseError::{NoKey, NoSignature};
 use serde::Serialize;
 
 use crate::blocks::Genesis;
@@ -142,8 +143,8 @@ pub(super) fn parse(
 ) -> Result<Option<ClientConsent>, Failure> {
     let what = match ClientConsent::parse(text) {
         Ok(line) => return Ok(Some(line)),
-        Err(ParseError::NoKey) => return Ok(None),
-        Err(ParseError::NoSignature) => {
+        Err(ParseError::Consent(NoKey)) => return Ok(None),
+        Err(ParseError::Consent(NoSignature)) => {
             "a key can be added only with its holder's consent. Expected the key and the holder's \
              signature in the form KEY:SIGNATURE"
                 .to_owned()

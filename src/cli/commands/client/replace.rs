@@ -1,8 +1,9 @@
 //! `client replace`, which passes a client's name, scopes and confidential spaces to a new key.
 
-use std::path::Path;
+use std::fmt::Display;
 
-use consortium_datadir::shell_quoting;
+use consortium_business_procedures::handover::{self, HandedOver, Spaces};
+use consortium_business_procedures::repair::Event as RepairEvent;
 use consortium_procedures::clients::Member;
 use consortium_procedures::home::Home;
 use consortium_procedures::replace::{Error, Event, Outcome, ReplaceClient};
@@ -10,7 +11,6 @@ use serde::Serialize;
 
 use crate::cli::commands::client::consent::{self, ask_for_consent};
 use crate::cli::commands::client::{Changed, scopes};
-use crate::cli::shared::agreements::prospects::note_withdrawal;
 use crate::cli::shared::confidential::accept::{self, Request};
 use crate::cli::shared::confidential::{advice, repair};
 use crate::cli::shared::membership;
@@ -41,19 +41,22 @@ pub(super) async fn run(
     let given = match line {
         Some(line) => match consent::parse(line, &member.name, name)? {
             Some(given) => Some(given),
-            None => return Err(Error::NoConsent { name: full_name }.into()),
+            None => return Err(Error::<handover::Error>::NoConsent { name: full_name }.into()),
         },
         None => None,
     };
 
     let mut has_begun = false;
-    let report = &mut |event: Event| {
+    let report = &mut |event: Event<handover::Event>| {
         has_begun |= matches!(event, Event::Planned { .. });
         note(event);
     };
 
     let home = Home::from_environment(common.dir.as_deref());
-    let procedure = ReplaceClient::new(targets, &home, member, name, given, report).await?;
+    let consent = given.as_ref().map(|given| given.consent);
+    let spaces = Spaces::new(&home).announcing(given);
+    let procedure =
+        ReplaceClient::new(targets, &home, spaces, member, name, consent, report).await?;
     let result = consortium_procedures::run(procedure, report).await;
     if result.is_err() && has_begun {
         say(
@@ -66,8 +69,8 @@ pub(super) async fn run(
 }
 
 /// Prints the result of a finished replacement, and what people must know and do now.
-fn print(common: &Common, name: String, outcome: &Outcome) -> Result<(), Failure> {
-    let acceptance = &outcome.spaces.acceptance;
+fn print(common: &Common, name: String, outcome: &Outcome<HandedOver>) -> Result<(), Failure> {
+    let acceptance = &outcome.handed_over.acceptance;
     let replaced = Replaced {
         changed: Changed {
             operation: "replace_client",
@@ -75,7 +78,7 @@ fn print(common: &Common, name: String, outcome: &Outcome) -> Result<(), Failure
             key: Some(acceptance.new.key),
             height: outcome.height,
             writes: None,
-            remains: accept::remains(&outcome.spaces),
+            remains: accept::remains(&outcome.handed_over),
         },
         accept: Request::of(acceptance),
     };
@@ -89,7 +92,7 @@ fn print(common: &Common, name: String, outcome: &Outcome) -> Result<(), Failure
     Ok(())
 }
 
-fn note(event: Event) {
+fn note(event: Event<handover::Event>) {
     match event {
         Event::Planned { is_resumed: false } => {}
         Event::Planned { is_resumed: true } => {
@@ -106,35 +109,18 @@ fn note(event: Event) {
              can write, until it has passed on its spaces",
         ),
         Event::Granted(spread) => scopes::report(&spread),
-        Event::NotAnnounced(error) => say(format!(
-            "note: the reading key is not announced, because {}",
-            terminal::line(&error.to_string())
-        )),
         Event::FilesMoved { path, retired } => say(format!(
             "note: {} now holds the new key, and the old one is called {retired}. Back it up, and \
              restart the programs that use it, such as `share` and `apply`",
             path.display()
         )),
-        Event::Withdrawn { agreement } => note_withdrawal(agreement),
-        Event::PassedOn {
-            prefix,
-            readers,
-            key_file,
-        } => say(terminal::line(&format!(
-            "warning: the old key owned {prefix}, so it could have added readers or writers. The \
-             readers are now {readers}. Before anyone writes again, check the writers too, and \
-             remove each unexpected reader with `consortium space change {prefix} \
-             --remove-readers READER --key {key}`",
-            prefix = advice::word(&prefix),
-            readers = readers.join(", "),
-            key = shell_quoting::word(Path::new(&key_file))
-        ))),
-        Event::Spaces(event) => repair::note(&event),
+        Event::UnreadableKey(error) => repair::note(&RepairEvent::UnreadableKey(error)),
+        Event::Handover(event) => repair::note_handover(event),
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
+impl<E: Display + Into<Self>> From<Error<E>> for Failure {
+    fn from(error: Error<E>) -> Self {
         match error {
             Error::NoConsent { ref name } => {
                 Self::usage(ErrorName::NoConsent, &error, ask_for_consent(name))

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use consortium_business_procedures::restore::share_private_fields;
 use consortium_datadir::member_dir;
 use consortium_procedures::home::Home;
 use consortium_procedures::restore::clients::{Error, List, Request, RestoreClients};
@@ -79,7 +80,7 @@ pub(super) async fn run(
     }
 
     let home = Home::from_environment(Some(dir));
-    let shared = outcome.share_private_fields(targets, &home, &member.identity, &member.name);
+    let shared = share_private_fields(&outcome, targets, &home, &member.identity, &member.name);
     shared.await?;
 
     let done = Restored {

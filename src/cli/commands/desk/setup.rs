@@ -1,9 +1,9 @@
 //! `desk setup`, with which a company gives its desk a name and all that it needs to read.
 
 use clap::Args;
+use consortium_business_procedures::consent::ClientConsent;
 use consortium_desk::setup::{self, Error};
 use consortium_procedures::clients::Member;
-use consortium_procedures::consent::ClientConsent;
 use consortium_procedures::scopes::until_serving;
 use serde_json::json;
 

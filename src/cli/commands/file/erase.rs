@@ -1,8 +1,8 @@
 //! `file erase`, which erases the pieces of a document at the members.
 
 use clap::Args;
-use consortium_procedures::documents::get::document_of;
-use consortium_procedures::documents::{Error, erase};
+use consortium_business_procedures::documents::get::document_of;
+use consortium_business_procedures::documents::{Error, erase};
 use serde_json::json;
 
 use crate::cli::shared::document_report::explain;

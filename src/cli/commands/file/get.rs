@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use consortium_business_procedures::documents::get::{Get, Lookup, Transfer};
+use consortium_business_procedures::documents::{Error, acceptance};
 use consortium_procedures::RunError;
-use consortium_procedures::documents::get::{Get, Lookup, Transfer};
-use consortium_procedures::documents::{Error, acceptance};
 
 use crate::cli::commands::file::print;
 use crate::cli::shared::agreements;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use consortium_business_procedures::documents::Error;
+use consortium_business_procedures::documents::put::{Outcome, Put, Request};
 use consortium_procedures::RunError;
-use consortium_procedures::documents::Error;
-use consortium_procedures::documents::put::{Outcome, Put, Request};
 
 use crate::cli::commands::file::print;
 use crate::cli::shared::agreements::{self, Proposer};

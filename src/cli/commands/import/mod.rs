@@ -8,7 +8,7 @@ use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use consortium_procedures::import::{self, Import};
+use consortium_business_procedures::import::{self, Import};
 use consortium_rulebook::Rulebook;
 use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader, UtcOffset};
 use consortium_util::text_file;

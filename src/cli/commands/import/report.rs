@@ -5,7 +5,9 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use consortium_procedures::import::{Counts, Error, Event, PROBLEMS_MAX, Problem, Step, Verdict};
+use consortium_business_procedures::import::{
+    Counts, Error, Event, PROBLEMS_MAX, Problem, Step, Verdict,
+};
 use consortium_procedures::{RequestError, RunError};
 use consortium_sheets::Entry;
 use futures_util::FutureExt;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use consortium_business_procedures::book_copies::{ShortBook, short_without};
 use consortium_datadir::keys;
-use consortium_procedures::book_copies::{ShortBook, short_without};
 use consortium_procedures::members::{entry, has_vote, obstacle};
 use consortium_procedures::votes::{propose, unless_overtaken};
 use tokio::time::{sleep, timeout};

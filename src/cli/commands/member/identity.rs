@@ -1,5 +1,8 @@
 //! `member identity`, which replaces the identity key of a running member.
 
+use std::fmt::Display;
+
+use consortium_business_procedures::handover::{self, Spaces};
 use consortium_datadir::keys::IDENTITY_FILE;
 use consortium_procedures::home::Home;
 use consortium_procedures::identity::{
@@ -7,7 +10,6 @@ use consortium_procedures::identity::{
 };
 use consortium_procedures::{Ledger, Observer};
 
-use crate::cli::shared::agreements::prospects::note_withdrawal;
 use crate::cli::shared::confidential::{accept, repair};
 use crate::cli::shared::membership::submit_operation::OperationResult;
 use crate::cli::shared::membership::{self, own_folder};
@@ -31,7 +33,7 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
     let dir = &own_folder(common)?;
     let connect = |reach| connect(common, reach).map_err(|failure| failure.what);
     let home = Home::from_environment(Some(dir));
-    let procedure = ReplaceIdentity::new(targets, &connect, &home, dir)?;
+    let procedure = ReplaceIdentity::new(targets, &connect, Spaces::new(&home), dir)?;
 
     match consortium_procedures::run(procedure, &mut Notes).await? {
         Outcome::Unfinished { announced_at } => {
@@ -44,7 +46,7 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
             id,
             height,
             retired,
-            spaces,
+            handed_over: spaces,
         } => {
             say(format!(
                 "note: this member now has the member id {id}, which is derived from its new \
@@ -78,21 +80,13 @@ fn connect(common: &Common, reach: Reach) -> Result<Ledger, Failure> {
 
 struct Notes;
 
-impl Observer<ReplaceIdentity<'_>> for Notes {
-    fn on_event(&mut self, event: Event) {
+impl Observer<ReplaceIdentity<'_, Spaces<'_>>> for Notes {
+    fn on_event(&mut self, event: Event<handover::Event>) {
         match event {
             Event::Resuming => {
                 say("note: finishing an earlier replacement. For another key, repeat this command");
             }
-            Event::Ending {
-                agreement,
-                proposer,
-            } => say(terminal::line(&format!(
-                "warning: the open agreement {agreement} has private fields for the old key, so \
-                 {proposer} must propose it again after this replacement"
-            ))),
-            Event::Withdrawn { agreement } => note_withdrawal(agreement),
-            Event::Spaces(event) => repair::note(&event),
+            Event::Handover(event) => repair::note_handover(event),
         }
     }
 
@@ -103,8 +97,8 @@ impl Observer<ReplaceIdentity<'_>> for Notes {
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
+impl<E: Display + Into<Self>> From<Error<E>> for Failure {
+    fn from(error: Error<E>) -> Self {
         match error {
             Error::NotRunning => Self::refused(
                 ErrorName::MemberNotRunning,

@@ -1,12 +1,12 @@
 //! `member pending`, which shows what waits for a member, each with the command that decides it.
 //!
-//! The items are collected by `consortium_procedures::pending`.
+//! The items are collected by `consortium_business_procedures::pending`.
 
 use std::collections::BTreeSet;
 
+use consortium_business_procedures::pending::{self, Item, Matter, Source};
+use consortium_business_procedures::rulebook::{Error, Plan, Proposed};
 use consortium_datadir::member_dir;
-use consortium_procedures::pending::{self, Item, Matter, Source};
-use consortium_procedures::rulebook::{Error, Plan, Proposed};
 use serde::Serialize;
 use serde_json::Value;
 

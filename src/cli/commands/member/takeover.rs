@@ -2,6 +2,7 @@
 //!
 //! The command only prepares the directory. `start` moves the seat.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use consortium_datadir::shell_quoting::word;
@@ -66,8 +67,8 @@ impl From<PrepareError> for Failure {
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
+impl<E: Display + Into<Self>> From<Error<E>> for Failure {
+    fn from(error: Error<E>) -> Self {
         match error {
             Error::Unprepared { .. } => Self::refused(
                 ErrorName::ReplacementUnfinished,

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use consortium_admin::{Cluster, LocalAccess};
+use consortium_business_procedures::handover::Spaces;
 use consortium_datadir::{Config, NodeError, member_dir};
 use consortium_node::access::{self, Exposure};
 use consortium_node::{HttpServer, Launch, Node, Options};
@@ -435,7 +436,7 @@ pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Fail
     })?;
 
     let home = Home::from_environment(None);
-    let claim = Claim::new(&targets, &home, prepared).await?;
+    let claim = Claim::new(&targets, Spaces::new(&home), prepared).await?;
     Ok(consortium_procedures::run(claim, &mut drop).await?)
 }
 

@@ -1,7 +1,7 @@
 //! The `forget` command. See `docs/use/forgetting.md`.
 
 use clap::Args;
-use consortium_procedures::documents::erase::{self, Gap, Kept};
+use consortium_business_procedures::documents::erase::{self, Gap, Kept};
 
 use crate::api::Wait;
 use crate::cli::shared::document_report::how_to_erase;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use consortium_procedures::home::Home;
-use consortium_procedures::rulebook::{
+use consortium_business_procedures::rulebook::{
     self, Approval, Depth, Outcome, Plan, Records, missing_in_words, possible_readers,
 };
+use consortium_procedures::home::Home;
 use serde_json::json;
 
 use crate::cli::commands::rulebook::check;

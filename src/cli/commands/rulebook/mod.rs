@@ -9,7 +9,7 @@ mod show;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use consortium_procedures::rulebook::Records;
+use consortium_business_procedures::rulebook::Records;
 
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::{Common, Signing};

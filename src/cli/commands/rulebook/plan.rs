@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consortium_procedures::rulebook::{Depth, Error, Plan, Proposed, Records};
+use consortium_business_procedures::rulebook::{Depth, Error, Plan, Proposed, Records};
 
 use crate::cli::commands::rulebook::check;
 use crate::cli::shared::rulebook::{plan_json, plan_text};

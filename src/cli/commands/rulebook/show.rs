@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use consortium_procedures::rulebook::{Adopted, Governing, Proposed, Records, missing_in_words};
+use consortium_business_procedures::rulebook::{
+    Adopted, Governing, Proposed, Records, missing_in_words,
+};
 use serde_json::{Value, json};
 
 use crate::blocks::time;
@@ -147,7 +149,7 @@ pub(super) async fn export(
     prefixes: &[String],
 ) -> Result<(), Failure> {
     let prefixes = Vec::from_iter(prefixes.iter().map(|prefix| prefix.clone().into()));
-    let exported = consortium_procedures::rulebook::export(records, &prefixes).await?;
+    let exported = consortium_business_procedures::rulebook::export(records, &prefixes).await?;
     print_text(Output::new(common), &exported.text)?;
 
     if exported.left_out > 0 {

@@ -1,6 +1,6 @@
 //! `submit --attach`, which tries a write before it uploads the files for its fields.
 
-use consortium_procedures::documents::attach::{Attachments, with_terms};
+use consortium_business_procedures::documents::attach::{Attachments, with_terms};
 
 use crate::cli::shared::document_report::{explain, printer};
 use crate::cli::shared::outcome::{Kind, describe};

@@ -1,8 +1,8 @@
 //! `submit --dry-run`, which tells whether a write would pass now.
 
 use bytes::Bytes;
+use consortium_business_procedures::documents::attach::terms_of;
 use consortium_client::unstable::derived_records;
-use consortium_procedures::documents::attach::terms_of;
 
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shared::rejection::{at_key, rejection};

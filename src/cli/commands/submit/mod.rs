@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_procedures::documents::attach::{terms_of, with_terms};
+use consortium_business_procedures::documents::attach::{terms_of, with_terms};
 
 use self::lines::Sender;
 use crate::api::{Submitted, Wait};

@@ -1,7 +1,7 @@
 //! Reports on the closed books in an archive, and on those that it lacks, for `verify --archive`.
 
+use consortium_business_procedures::closing::open_books;
 use consortium_offline::{Absence, AbsentBook, BookVerdict, ReplayedClosings, verify_book};
-use consortium_procedures::closing::open_books;
 use tokio::task::block_in_place;
 
 use crate::api::Encoding;

@@ -1,9 +1,9 @@
 //! Says why an open agreement cannot execute, and withdraws the proposals of former keys.
 
-use consortium_procedures::agreements;
-use consortium_procedures::ledger::Scan;
-use consortium_procedures::prospects::Prospects;
-use consortium_procedures::survey;
+use consortium_business_procedures::agreements;
+use consortium_business_procedures::ledger::Scan;
+use consortium_business_procedures::prospects::Prospects;
+use consortium_business_procedures::survey;
 
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::say;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_procedures::terms::Group;
+use consortium_business_procedures::terms::Group;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use consortium_procedures::accept::Acceptance;
-use consortium_procedures::handover::HandedOver;
-use consortium_procedures::repair::NewKey;
+use consortium_business_procedures::accept::Acceptance;
+use consortium_business_procedures::handover::HandedOver;
+use consortium_business_procedures::repair::NewKey;
 use serde::Serialize;
 
 use crate::cli::shared::confidential::{advice, blocked, repair};

@@ -1,6 +1,6 @@
 //! Says why a confidential space rejects writes, and who must do what about it.
 
-use consortium_procedures::survey::{self, Blocked, Lost, Remedy};
+use consortium_business_procedures::survey::{self, Blocked, Lost, Remedy};
 
 use crate::cli::shared::confidential::advice;
 use crate::cli::shell::failure::Failure;

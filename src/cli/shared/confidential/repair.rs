@@ -1,11 +1,15 @@
 //! `space repair`, and the text for the spaces that a repair leaves blocked.
 
-use consortium_procedures::handover;
+use std::path::Path;
+
+use consortium_business_procedures::handover;
+use consortium_business_procedures::repair::{Cause, Error, Event, Remainder, Repair, Scope};
+use consortium_business_procedures::survey::Lost;
+use consortium_datadir::shell_quoting;
 use consortium_procedures::home::Home;
-use consortium_procedures::repair::{Cause, Error, Event, Remainder, Repair, Scope};
-use consortium_procedures::survey::Lost;
 use serde::Serialize;
 
+use crate::cli::shared::agreements::prospects::note_withdrawal;
 use crate::cli::shared::confidential::{accept, advice, blocked};
 use crate::cli::shared::private_fields::in_words;
 use crate::cli::shell::failure::{ErrorName, Exit, Failure};
@@ -215,6 +219,38 @@ fn unconfirmed(prefix: &str, first: &Lost, all: &[Lost]) -> Failure {
             advice::name(who)
         ),
     )
+}
+
+/// Prints an event of the handover to a new key.
+pub(crate) fn note_handover(event: handover::Event) {
+    match event {
+        handover::Event::Ending {
+            agreement,
+            proposer,
+        } => say(terminal::line(&format!(
+            "warning: the open agreement {agreement} has private fields for the old key, so \
+             {proposer} must propose it again after this replacement"
+        ))),
+        handover::Event::NotAnnounced(error) => say(format!(
+            "note: the reading key is not announced, because {}",
+            terminal::line(&error.to_string())
+        )),
+        handover::Event::Withdrawn { agreement } => note_withdrawal(agreement),
+        handover::Event::PassedOn {
+            prefix,
+            readers,
+            key_file,
+        } => say(terminal::line(&format!(
+            "warning: the old key owned {prefix}, so it could have added readers or writers. The \
+             readers are now {readers}. Before anyone writes again, check the writers too, and \
+             remove each unexpected reader with `consortium space change {prefix} \
+             --remove-readers READER --key {key}`",
+            prefix = advice::word(&prefix),
+            readers = readers.join(", "),
+            key = shell_quoting::word(Path::new(&key_file))
+        ))),
+        handover::Event::Spaces(event) => note(&event),
+    }
 }
 
 impl From<Error> for Failure {

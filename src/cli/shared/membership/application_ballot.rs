@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_procedures::effects::{Effect, Subject, of_act, of_ballot};
+use consortium_business_procedures::effects::{Effect, Subject, of_act, of_ballot};
 use consortium_procedures::votes::{self, Decision};
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
-//! Warns about the entries that rules would freeze, which `consortium_procedures::frozen` finds.
+//! Warns about the entries that rules would freeze, which `consortium_business_procedures::frozen` finds.
 
-use consortium_procedures::frozen::{self, Gap, Report};
+use consortium_business_procedures::frozen::{self, Gap, Report};
 use consortium_procedures::ledger::Ledger;
 use consortium_rules::RuleSet;
 

@@ -3,8 +3,8 @@
 //! The ledger accepts such rules, because it cannot know what is intended, and because the spaces
 //! that they read can change later.
 
+use consortium_business_procedures::effects::is_part_lookup;
 use consortium_confidential::PRIVATE;
-use consortium_procedures::effects::is_part_lookup;
 use consortium_records::unstable::is_total_key;
 use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, RuleSet};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use consortium_procedures::documents::{describe, fields};
+use consortium_business_procedures::documents::{describe, fields};
 
 use crate::cli::shared::operation_words::KeyUse;
 use crate::cli::shared::verification::statement::quoted;

@@ -1,6 +1,6 @@
 //! Checks a proof file with several pages, and says what it proves and what it cannot show.
 
-use consortium_procedures::rulebook::Governing;
+use consortium_business_procedures::rulebook::Governing;
 use serde::Serialize;
 use serde_json::{Map, Value};
 

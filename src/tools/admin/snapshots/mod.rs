@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use consortium_api::{CheckpointEntry, SectionName};
 use consortium_checkpoint::{Leaf, MANIFEST_LEAVES_MAX, Manifest, Section};
-use consortium_client::{Api, AskError};
 use consortium_committee::{Height, MemberId};
+use consortium_engine_client::{Api, AskError};
 use serde::Serialize;
 
 pub use self::judge::{Agreed, Difference, Dispute};

@@ -5,8 +5,8 @@
 //! starting another.
 //!
 //! Invariants:
-//! - The ledger learns of the new key only after the member has loaded it, and after that key can
-//!   read the member's confidential spaces. Enforced by `before_announcement`.
+//! - The ledger learns of the new key only after the member has loaded it, and after the
+//!   application's [`Handover`] is prepared. Enforced by `before_announcement`.
 //! - The old key is retired last, so an unfinished replacement stays recognisable. Enforced by
 //!   `after_switch`.
 
@@ -23,20 +23,18 @@ use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_membership::register::{Deed, Operation};
 use consortium_util::fs::replace_file;
 
-use crate::agreements::{encrypted_for, withdraw_orphans};
-use crate::handover::{self, HandedOver, Successor};
-use crate::home::Home;
+use crate::handover::{Handover, Successor};
 use crate::ledger::{Ledger, QUICK, RequestError};
 use crate::members::{Obstacle, entry, is_in_service, obstacle, voter};
 use crate::procedure::{self, Procedure, Reporter};
+use crate::setup;
 use crate::votes::{self, VoteError};
-use crate::{repair, setup};
 
 /// How long the member may take to load the new key, which may involve a key management service.
 const ACCEPT_MAX: Duration = Duration::from_secs(15);
 
 type History = procedure::History<Step, Wait>;
-type Next = procedure::Next<Step, Wait, Outcome>;
+type Next<T> = procedure::Next<Step, Wait, Outcome<T>>;
 
 /// The members that a new connection must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +48,7 @@ pub enum Reach {
 pub type Connect<'a> = &'a dyn Fn(Reach) -> Result<Ledger, String>;
 
 #[derive(Clone, Debug)]
-pub enum State {
+pub enum State<T> {
     /// The member has not been seen running.
     Stopped,
     Unannounced(Box<Unannounced>),
@@ -58,7 +56,7 @@ pub enum State {
     Switching {
         announced_at: Option<Height>,
     },
-    Switched(Switched),
+    Switched(Switched<T>),
 }
 
 /// The state while the ledger knows only the old key.
@@ -75,7 +73,7 @@ pub struct Unannounced {
 
 /// The state once the member serves with the new key.
 #[derive(Clone, Debug)]
-pub struct Switched {
+pub struct Switched<T> {
     id: MemberId,
     /// A height at which the ledger has the new key.
     height: Height,
@@ -83,8 +81,8 @@ pub struct Switched {
     inherited_key: Option<PublicKey>,
     /// Whether a new view, and with it a new consensus key, was already due.
     is_view_due: bool,
-    /// The confidential spaces, once this run has moved them.
-    spaces: Option<Box<HandedOver>>,
+    /// The outcome of the handover, once this run has finished it.
+    handed_over: Option<Box<T>>,
     /// The file to which this run has moved the old key.
     retired: Option<PathBuf>,
 }
@@ -95,11 +93,11 @@ pub enum Step {
     /// Create the new key, or take that of an earlier attempt, and offer it to the member.
     OfferKey,
     WithdrawOffer,
-    ShareSpaces,
+    PrepareHandover,
     Announce,
     RenewConsensusKey,
-    WithdrawProposals,
-    MoveSpaces,
+    WithdrawRequests,
+    FinishHandover,
     RetireOldKey,
 }
 
@@ -113,22 +111,14 @@ pub enum Wait {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum Event<E> {
     /// The run continues an earlier replacement, instead of creating another key.
     Resuming,
-    /// An open agreement has private fields for the old key, and must be proposed again.
-    Ending {
-        agreement: Digest,
-        proposer: String,
-    },
-    Withdrawn {
-        agreement: Digest,
-    },
-    Spaces(repair::Event),
+    Handover(E),
 }
 
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub enum Outcome<T> {
     /// The member switches when the next view starts, and another run must then finish.
     Unfinished { announced_at: Option<Height> },
     Replaced {
@@ -136,7 +126,7 @@ pub enum Outcome {
         height: Height,
         /// The file that now has the old key.
         retired: PathBuf,
-        spaces: Box<HandedOver>,
+        handed_over: Box<T>,
     },
 }
 
@@ -150,7 +140,7 @@ pub enum Hindrance {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum Error<E> {
     #[error("this member is not running, so it could not take over its seat with a new key")]
     NotRunning,
     #[error(transparent)]
@@ -164,8 +154,8 @@ pub enum Error {
     NoRandomness { source: io::Error },
     #[error("{reason}")]
     NotConnected { reason: String },
-    #[error(transparent)]
-    Handover(#[from] handover::Error),
+    #[error("{0}")]
+    Handover(E),
     #[error(transparent)]
     Request(#[from] RequestError),
     #[error(transparent)]
@@ -180,7 +170,7 @@ pub enum Error {
     Config(#[from] ConfigError),
 }
 
-fn next_step(state: &State, history: &History) -> Result<Next, Error> {
+fn next_step<T: Clone, E>(state: &State<T>, history: &History) -> Result<Next<T>, Error<E>> {
     match state {
         State::Stopped if history.has_timed_out(&Wait::Process) => Err(Error::NotRunning),
         State::Stopped => Ok(Next::Wait(Wait::Process)),
@@ -193,7 +183,7 @@ fn next_step(state: &State, history: &History) -> Result<Next, Error> {
     }
 }
 
-fn before_announcement(state: &Unannounced, history: &History) -> Result<Next, Error> {
+fn before_announcement<T, E>(state: &Unannounced, history: &History) -> Result<Next<T>, Error<E>> {
     check(&state.list, state.me, state.obstacle.clone())?;
 
     if let Some(name) = &state.unsaved_name {
@@ -214,13 +204,13 @@ fn before_announcement(state: &Unannounced, history: &History) -> Result<Next, E
         return Ok(Next::Wait(Wait::Acceptance));
     }
 
-    if !history.has_taken(&Step::ShareSpaces) {
-        return Ok(Next::Step(Step::ShareSpaces));
+    if !history.has_taken(&Step::PrepareHandover) {
+        return Ok(Next::Step(Step::PrepareHandover));
     }
     Ok(Next::Step(Step::Announce))
 }
 
-fn after_switch(state: &Switched, history: &History) -> Next {
+fn after_switch<T: Clone>(state: &Switched<T>, history: &History) -> Next<T> {
     // A thief of the identity key probably has the consensus key too.
     if state.inherited_key.is_some() && !history.has_timed_out(&Wait::ConsensusKey) {
         if state.is_view_due || history.has_taken(&Step::RenewConsensusKey) {
@@ -229,11 +219,11 @@ fn after_switch(state: &Switched, history: &History) -> Next {
         return Next::Step(Step::RenewConsensusKey);
     }
 
-    if !history.has_taken(&Step::WithdrawProposals) {
-        return Next::Step(Step::WithdrawProposals);
+    if !history.has_taken(&Step::WithdrawRequests) {
+        return Next::Step(Step::WithdrawRequests);
     }
-    let Some(spaces) = &state.spaces else {
-        return Next::Step(Step::MoveSpaces);
+    let Some(handed_over) = &state.handed_over else {
+        return Next::Step(Step::FinishHandover);
     };
     let Some(retired) = &state.retired else {
         return Next::Step(Step::RetireOldKey);
@@ -243,7 +233,7 @@ fn after_switch(state: &Switched, history: &History) -> Next {
         id: state.id,
         height: state.height,
         retired: retired.clone(),
-        spaces: spaces.clone(),
+        handed_over: handed_over.clone(),
     })
 }
 
@@ -261,25 +251,25 @@ pub(crate) fn check(
 }
 
 /// The procedure for the member in one directory.
-pub struct ReplaceIdentity<'a> {
+pub struct ReplaceIdentity<'a, H: Handover> {
     ledger: Ledger,
     connect: Connect<'a>,
-    home: &'a Home,
+    handover: H,
     dir: &'a Path,
     /// The keys are read once, because each reading may call a key management service.
     old: SecretKey,
     new: Option<SecretKey>,
     /// Whether the member had already exchanged its key files when they were read.
     has_switched: bool,
-    state: State,
+    state: State<H::Outcome>,
 }
 
-impl<'a> ReplaceIdentity<'a> {
+impl<'a, H: Handover> ReplaceIdentity<'a, H> {
     /// Reads the identity keys of the member in `dir`.
     pub fn new(
         ledger: &Ledger,
         connect: Connect<'a>,
-        home: &'a Home,
+        handover: H,
         dir: &'a Path,
     ) -> Result<Self, KeyError> {
         // The member may switch at any moment, so look for its previous key last.
@@ -296,7 +286,7 @@ impl<'a> ReplaceIdentity<'a> {
         Ok(Self {
             ledger: ledger.clone(),
             connect,
-            home,
+            handover,
             dir,
             old,
             new,
@@ -310,14 +300,14 @@ impl<'a> ReplaceIdentity<'a> {
         new.expect("the new key must have been offered before this step")
     }
 
-    fn reconnect(&mut self) -> Result<(), Error> {
+    fn reconnect(&mut self) -> Result<(), Error<H::Error>> {
         let connected = (self.connect)(Reach::AnyMembers);
         self.ledger = connected.map_err(|reason| Error::NotConnected { reason })?;
         Ok(())
     }
 
     /// Finds out how far an earlier run has come.
-    async fn first_state(&mut self) -> Result<State, Error> {
+    async fn first_state(&mut self) -> Result<State<H::Outcome>, Error<H::Error>> {
         if self.has_switched {
             return Ok(State::Switching { announced_at: None });
         }
@@ -357,7 +347,10 @@ impl<'a> ReplaceIdentity<'a> {
         list.is_ok_and(|list| is_in_service(&list, id))
     }
 
-    async fn switched(&mut self, announced_at: Option<Height>) -> Result<State, Error> {
+    async fn switched(
+        &mut self,
+        announced_at: Option<Height>,
+    ) -> Result<State<H::Outcome>, Error<H::Error>> {
         self.reconnect()?;
         let id = MemberId::of(&self.new_key().public());
         let list = self.ledger.last_known_membership(true).await?;
@@ -373,19 +366,19 @@ impl<'a> ReplaceIdentity<'a> {
             height: announced_at.unwrap_or(list.height),
             inherited_key: voting_key(&list, id).filter(is_inherited),
             is_view_due: list.changed,
-            spaces: None,
+            handed_over: None,
             retired: None,
         }))
     }
 
-    fn save_name(&self, name: &str) -> Result<(), Error> {
+    fn save_name(&self, name: &str) -> Result<(), Error<H::Error>> {
         let path = self.dir.join(CONFIG_FILE);
         let text = Config::text_with(self.dir, &[("name", name)])?;
         Ok(replace_file(&path, text.as_bytes()).map_err(FileError::at(&path))?)
     }
 
     /// Puts the new key on the ledger, and returns the height of that transaction.
-    async fn announce(&self) -> Result<Height, Error> {
+    async fn announce(&self) -> Result<Height, Error<H::Error>> {
         // The new identity inherits the consensus key, so it can vote even if it misses the request
         // for a fresh one. A member outside the committee may have none, and creates one when it is
         // drawn.
@@ -411,19 +404,19 @@ fn voting_key(list: &Membership, id: MemberId) -> Option<PublicKey> {
     entry(list, id).filter(|member| member.seated)?.consensus
 }
 
-impl Procedure for ReplaceIdentity<'_> {
-    type State = State;
+impl<H: Handover> Procedure for ReplaceIdentity<'_, H> {
+    type State = State<H::Outcome>;
     type Step = Step;
     type Wait = Wait;
-    type Event = Event;
-    type Outcome = Outcome;
-    type Error = Error;
+    type Event = Event<H::Event>;
+    type Outcome = Outcome<H::Outcome>;
+    type Error = Error<H::Error>;
 
     async fn observe(
         &mut self,
         history: &History,
-        report: Reporter<'_, Event>,
-    ) -> Result<State, Self::Error> {
+        report: Reporter<'_, Event<H::Event>>,
+    ) -> Result<State<H::Outcome>, Self::Error> {
         if matches!(self.state, State::Stopped) && setup::is_running(self.dir) {
             if self.new.is_some() {
                 report(Event::Resuming);
@@ -453,17 +446,21 @@ impl Procedure for ReplaceIdentity<'_> {
         Ok(self.state.clone())
     }
 
-    fn next_step(state: &State, history: &History) -> Result<Next, Self::Error> {
+    fn next_step(
+        state: &State<H::Outcome>,
+        history: &History,
+    ) -> Result<Next<H::Outcome>, Self::Error> {
         next_step(state, history)
     }
 
     async fn execute(
         &mut self,
         step: &Step,
-        report: Reporter<'_, Event>,
+        report: Reporter<'_, Event<H::Event>>,
     ) -> Result<(), Self::Error> {
         let ledger = &self.ledger;
         let old = self.old.public();
+        let report = &mut |event| report(Event::Handover(event));
         match step {
             Step::SaveName(name) => {
                 self.save_name(name)?;
@@ -473,16 +470,11 @@ impl Procedure for ReplaceIdentity<'_> {
             }
             Step::OfferKey => self.new = Some(succession::offer(self.dir)?),
             Step::WithdrawOffer => succession::withdraw(self.dir)?,
-            Step::ShareSpaces => {
-                // This only informs, so a failure must not keep a stolen key in use.
-                let ending = encrypted_for(ledger, &old).await.unwrap_or_default();
-                for (agreement, proposer) in ending {
-                    report(Event::Ending {
-                        agreement,
-                        proposer,
-                    });
-                }
-                handover::prepare(ledger, self.home, &self.old, &self.old, self.new_key()).await?;
+            Step::PrepareHandover => {
+                let prepared =
+                    self.handover
+                        .prepare(ledger, &self.old, &self.old, self.new_key(), report);
+                prepared.await.map_err(Error::Handover)?;
             }
             Step::Announce => {
                 let announced_at = Some(self.announce().await?);
@@ -493,23 +485,24 @@ impl Procedure for ReplaceIdentity<'_> {
                 let renewed = votes::submit_signed(ledger, new, &Operation::Renew).await;
                 renewed.map_err(|source| Error::NotRenewed { source })?;
             }
-            Step::WithdrawProposals => {
-                let report = |agreement| report(Event::Withdrawn { agreement });
-                let withdrawn = withdraw_orphans(ledger, self.new_key(), &old, report).await;
-                withdrawn.map_err(handover::Error::from)?;
+            Step::WithdrawRequests => {
+                let withdrawn = self.handover.withdraw(ledger, self.new_key(), &old, report);
+                withdrawn.await.map_err(Error::Handover)?;
             }
-            Step::MoveSpaces => {
+            Step::FinishHandover => {
                 let identity = self.new_key();
                 let new = Successor {
                     client: None,
                     key: identity.public(),
                     secret: Some(identity),
+                    file: None,
                 };
-                let report = &mut |event| report(Event::Spaces(event));
-                let spaces =
-                    handover::finish(ledger, self.home, identity, old, new, report).await?;
+                let finished = self
+                    .handover
+                    .finish(ledger, identity, Some(old), new, report);
+                let handed_over = finished.await.map_err(Error::Handover)?;
                 if let State::Switched(state) = &mut self.state {
-                    state.spaces = Some(Box::new(spaces));
+                    state.handed_over = Some(Box::new(handed_over));
                 }
             }
             Step::RetireOldKey => {

@@ -1,16 +1,13 @@
 //! Tests the order of a replacement's steps, and a replacement whose runs are interrupted.
 
-use consortium_records::Who;
-
 use super::*;
-use crate::accept::Acceptance;
-use crate::repair::NewKey;
-use crate::testing::{HEIGHT, TestLedger, assert_decides, id, interrupted, key, list};
+use crate::handover::NoHandover;
+use crate::testing::{APPLICATION, HEIGHT, TestLedger, assert_decides, id, interrupted, key, list};
 
-type Decision = Result<Next, Error>;
+type Decision = Result<Next<()>, Error<!>>;
 
 #[track_caller]
-fn check(state: &State, taken: &[Step], timed_out: &[Wait], want: Decision) {
+fn check(state: &State<()>, taken: &[Step], timed_out: &[Wait], want: Decision) {
     let history = History::of(taken.to_vec(), timed_out.to_vec());
     assert_decides(next_step(state, &history), want);
 }
@@ -19,7 +16,7 @@ fn step(step: Step) -> Decision {
     Ok(Next::Step(step))
 }
 
-fn unannounced(change: impl Fn(&mut Unannounced)) -> State {
+fn unannounced(change: impl Fn(&mut Unannounced)) -> State<()> {
     let mut state = Unannounced {
         me: id(1),
         list: list(&[1, 2]),
@@ -31,13 +28,13 @@ fn unannounced(change: impl Fn(&mut Unannounced)) -> State {
     State::Unannounced(Box::new(state))
 }
 
-fn switched(change: impl Fn(&mut Switched)) -> State {
+fn switched(change: impl Fn(&mut Switched<()>)) -> State<()> {
     let mut state = Switched {
         id: id(3),
         height: HEIGHT,
         inherited_key: None,
         is_view_due: false,
-        spaces: None,
+        handed_over: None,
         retired: None,
     };
     change(&mut state);
@@ -92,10 +89,10 @@ fn a_key_is_announced_only_after_a_running_member_has_loaded_it() {
 
     // A withdrawn offer leaves no file either, and must not pass for an accepted one.
     let no_offer = unannounced(|_| {});
-    let shared = [Step::OfferKey, Step::ShareSpaces];
+    let shared = [Step::OfferKey, Step::PrepareHandover];
     check(&no_offer, &withdrawn, &late, Err(Error::NotLoaded));
     check(&no_offer, &[], &[], step(Step::OfferKey));
-    check(&no_offer, &shared[..1], &[], step(Step::ShareSpaces));
+    check(&no_offer, &shared[..1], &[], step(Step::PrepareHandover));
     check(&no_offer, &shared, &[], step(Step::Announce));
 }
 
@@ -117,7 +114,7 @@ fn the_old_keys_are_given_up_only_after_the_switch() {
         &[],
         Ok(Next::Wait(Wait::ConsensusKey)),
     );
-    check(&inherited, &renewed, &late, step(Step::WithdrawProposals));
+    check(&inherited, &renewed, &late, step(Step::WithdrawRequests));
 
     let due = switched(|state| {
         state.inherited_key = Some(key(1).public());
@@ -125,33 +122,24 @@ fn the_old_keys_are_given_up_only_after_the_switch() {
     });
     check(&due, &[], &[], Ok(Next::Wait(Wait::ConsensusKey)));
 
-    let withdrawn = [Step::WithdrawProposals];
-    let spaces = HandedOver {
-        lacks_reading_key: false,
-        acceptance: Acceptance {
-            new: NewKey {
-                who: Who::Member("member-1".into()),
-                key: key(3).public(),
-            },
-            repairs: Default::default(),
-            accepted: Vec::new(),
-            waiting: Vec::new(),
-            partners: Default::default(),
-        },
-    };
-    let moved = switched(|state| state.spaces = Some(Box::new(spaces.clone())));
-    check(&switched(|_| {}), &withdrawn, &[], step(Step::MoveSpaces));
+    let withdrawn = [Step::WithdrawRequests];
+    let moved = switched(|state| state.handed_over = Some(Box::new(())));
+    check(
+        &switched(|_| {}),
+        &withdrawn,
+        &[],
+        step(Step::FinishHandover),
+    );
     check(&moved, &withdrawn, &[], step(Step::RetireOldKey));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_interrupted_replacement_announces_one_key() {
-    let members = TestLedger::start(1).await;
+    let members = TestLedger::start(APPLICATION, 1).await;
     let ledger = members.connect();
     let dir = members.dir(0);
     let old = keys::member(&dir).unwrap();
 
-    let home = Home::at(&members.path("home"));
     let connect = |_| Ok(members.connect());
     let fresh = async |steps: &[Step]| {
         // A run that began in the middle of the restart would find the member stopped.
@@ -162,7 +150,7 @@ async fn an_interrupted_replacement_announces_one_key() {
             };
             consortium_testing::until_async("the restart", has_restarted).await;
         }
-        ReplaceIdentity::new(&ledger, &connect, &home, &dir).unwrap()
+        ReplaceIdentity::new(&ledger, &connect, NoHandover, &dir).unwrap()
     };
     // After the last step, nothing is left to resume, and a run would start another replacement.
     let mut runs = interrupted(fresh, |step| *step != Step::RetireOldKey).await;
@@ -177,10 +165,10 @@ async fn an_interrupted_replacement_announces_one_key() {
     runs.steps.retain(|step| *step != Step::RenewConsensusKey);
     let steps = [
         Step::OfferKey,
-        Step::ShareSpaces,
+        Step::PrepareHandover,
         Step::Announce,
-        Step::WithdrawProposals,
-        Step::MoveSpaces,
+        Step::WithdrawRequests,
+        Step::FinishHandover,
         Step::RetireOldKey,
     ];
     assert_eq!(runs.steps, steps);

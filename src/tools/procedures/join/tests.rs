@@ -4,7 +4,7 @@ use consortium_committee::ViewId;
 use consortium_membership::register::Done;
 
 use super::*;
-use crate::testing::{HEIGHT, TestLedger, assert_decides, id, interrupted, list};
+use crate::testing::{APPLICATION, HEIGHT, TestLedger, assert_decides, id, interrupted, list};
 
 /// Checks the decision for member 1, which is listed and serves, after `change` to that state.
 #[track_caller]
@@ -97,7 +97,7 @@ fn a_listed_member_asks_nothing_and_waits_for_its_seat() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_interrupted_newcomer_asks_once_and_gets_its_seat() {
-    let mut members = TestLedger::start(1).await;
+    let mut members = TestLedger::start(APPLICATION, 1).await;
     let ledger = members.connect();
     let dir = members.path("dave");
     let config = setup::new_settings(&dir, "dave", "").unwrap();

@@ -10,8 +10,8 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use consortium_api::{Ballots, Membership, Signers};
-use consortium_client::{Api, AskError, not_current};
 use consortium_committee::{Height, Sizes};
+use consortium_engine_client::{Api, AskError, not_current};
 use tokio::time::{Instant, sleep};
 
 use super::{Ledger, RequestError};

@@ -5,7 +5,6 @@
 
 mod lookups;
 mod progress;
-mod scan;
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -13,18 +12,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{MemberName, Standing, Submitted, Wait};
+use consortium_application::kv;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Genesis, Parameters};
-use consortium_client::{
+use consortium_crypto::{Digest, SecretKey};
+use consortium_engine_client::{
     Api, AskError, Client, ClientError, HttpTransport, Keystore, Members, Options, TrustRoot,
     other_ledger,
 };
-use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::Refusal;
-use consortium_records as records;
 
 pub use self::progress::Progress;
-pub use self::scan::Scan;
 
 /// The timeout for requests that a member serves from memory.
 pub const QUICK: Duration = Duration::from_secs(2);
@@ -99,6 +97,8 @@ pub struct Ledger {
     /// The verified committees, once a request has needed them.
     trust: OnceLock<TrustRoot>,
     notify: fn(Notice),
+    /// The name of the application, if there is no genesis file to say it.
+    assumed: &'static str,
 }
 
 impl Ledger {
@@ -114,6 +114,7 @@ impl Ledger {
             keystore: None,
             trust: OnceLock::new(),
             notify: drop,
+            assumed: kv::PLUGIN.name,
         }
     }
 
@@ -126,15 +127,22 @@ impl Ledger {
         Self { notify, ..self }
     }
 
+    /// Assumes this `application` instead of `kv` if there is no genesis file.
+    pub fn assuming(self, application: &'static str) -> Self {
+        Self {
+            assumed: application,
+            ..self
+        }
+    }
+
     pub(crate) fn notify(&self, notice: Notice) {
         (self.notify)(notice);
     }
 
-    /// Returns the name of the ledger's application. Without a genesis file it assumes `records`,
-    /// which also understands the operations of `kv`.
+    /// Returns the name of the ledger's application, or the assumed one without a genesis file.
     pub fn application(&self) -> &str {
         let genesis = self.genesis.as_ref();
-        genesis.map_or(records::PLUGIN.name, |genesis| {
+        genesis.map_or(self.assumed, |genesis| {
             genesis.parameters.application_name()
         })
     }

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use consortium_blocks::Genesis;
-use consortium_client::{AskError, Proved, other_ledger};
 use consortium_committee::{Height, Sizes};
+use consortium_engine_client::{AskError, Proved, other_ledger};
 use futures_util::FutureExt;
 use futures_util::future::try_join;
 use tokio::sync::Notify;

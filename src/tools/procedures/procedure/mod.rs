@@ -97,7 +97,7 @@ enum Pause<Step, Wait> {
 
 impl<Step: PartialEq, Wait: PartialEq> History<Step, Wait> {
     /// Returns the history of a run that has taken `steps`, and whose waits `timed_out` are over.
-    pub(crate) fn of(steps: Vec<Step>, timed_out: Vec<Wait>) -> Self {
+    pub fn of(steps: Vec<Step>, timed_out: Vec<Wait>) -> Self {
         Self {
             steps,
             timed_out,

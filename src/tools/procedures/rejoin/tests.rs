@@ -9,7 +9,7 @@ use consortium_datadir::init::GENESIS_FILE;
 
 use super::*;
 use crate::ledger::QUICK;
-use crate::testing::{HEIGHT, TestLedger, assert_decides, id, interrupted, key, list};
+use crate::testing::{APPLICATION, HEIGHT, TestLedger, assert_decides, id, interrupted, key, list};
 
 /// Returns a committee of the members 0 to 3 that needs three votes. Those in `lost` have no key.
 fn committee(condition: Condition, lost: &[u8]) -> Committee {
@@ -166,7 +166,7 @@ fn only_a_member_whose_key_the_ledger_lacks_sends_a_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_interrupted_rejoin_moves_the_data_once_and_asks_once() {
-    let mut members = TestLedger::start(4).await;
+    let mut members = TestLedger::start(APPLICATION, 4).await;
     let ledger = members.connect();
     let put = kv::Operation::Put {
         key: b"key",

@@ -1,14 +1,14 @@
-//! Passes a client's name, scopes and confidential spaces to a new key.
+//! Passes a client's name and scopes to a new key.
 //!
 //! This takes several transactions, and the ledger forgets the scopes after the first. The plan is
 //! therefore saved in the keystore, and a later run finishes that plan. The limit on the client's
 //! writes belongs to its name, so it stays by itself.
 //!
-//! Only the old key can pass on a space that the client owns, and it needs its name for that.
+//! The old key may need its name for the application's [`Handover`], so that is prepared first.
 //!
 //! Invariants:
-//! - The old key may have leaked, so it loses its scopes first, and is revoked even if a space
-//!   cannot be passed on. Tested by `a_run_takes_only_the_steps_that_are_left`.
+//! - The old key may have leaked, so it loses its scopes first, and is revoked even if the
+//!   handover fails. Tested by `a_run_takes_only_the_steps_that_are_left`.
 //! - A replacement that cannot work changes nothing. Tested by
 //!   `a_replacement_that_cannot_work_saves_no_plan`.
 
@@ -20,30 +20,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_client::Keystore;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Verifier};
 use consortium_datadir::member_dir::FileError;
+use consortium_engine_client::{ClientError, Keystore};
 use consortium_membership::register::{Act, Consent};
-use consortium_records::Who;
-use consortium_records::unstable::successor_name;
 use consortium_util::fs::sync_parent;
 
 use self::plan::Plan;
 use self::steps::{History, Holder, Next, next_step};
 pub use self::steps::{Planned, State, Step, Unplanned};
-use crate::agreements::withdraw_orphans;
 use crate::clients::{self, Member};
-use crate::consent::{AnnounceError, ClientConsent};
-use crate::handover::{self, HandedOver, Successor};
+use crate::handover::{Handover, Successor};
 use crate::home::{Home, LocalKey, REVOKED_PREFIX};
 use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{Procedure, Reporter};
 use crate::scopes::{self, Spread};
-use crate::{repair, survey};
 
 #[derive(Debug)]
-pub enum Event {
+pub enum Event<E> {
     /// The plan is saved, so from now on an error leaves the replacement unfinished. `is_resumed`
     /// says that the run continues an earlier one, instead of creating another key.
     Planned {
@@ -52,38 +47,30 @@ pub enum Event {
     /// The name already has the key in the consent.
     AlreadyReplaced,
     NamingOldKey,
-    /// The old key was revoked, although it has not passed on its spaces.
+    /// The old key was revoked, although it has not prepared the handover.
     GaveUp,
     Granted(Spread),
-    NotAnnounced(AnnounceError),
     /// `path` now holds the new key, and the old one has the name `retired` in the keystore.
     FilesMoved {
         path: PathBuf,
         retired: String,
     },
-    Withdrawn {
-        agreement: Digest,
-    },
-    /// The new key now owns a space of the old one, with all readers and writers that a thief may
-    /// have added. `key_file` is the new key's name in the keystore.
-    PassedOn {
-        prefix: Bytes,
-        readers: Vec<String>,
-        key_file: String,
-    },
-    Spaces(repair::Event),
+    UnreadableKey(ClientError),
+    Handover(E),
 }
 
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct Outcome<T> {
+    /// The new key.
+    pub key: PublicKey,
     /// A height at which the new key has the name.
     pub height: Height,
-    pub spaces: HandedOver,
+    pub handed_over: T,
 }
 
 /// Each `name` has the form `MEMBER/CLIENT`.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum Error<E> {
     #[error("this is not a consent to the name {name} on this ledger")]
     NoConsent { name: String },
     #[error("there is no client {name}")]
@@ -102,21 +89,21 @@ pub enum Error {
     Clients(#[from] clients::Error),
     #[error(transparent)]
     Scopes(#[from] scopes::Error),
-    #[error(transparent)]
-    Handover(#[from] handover::Error),
+    #[error("{0}")]
+    Handover(E),
     #[error(transparent)]
     File(#[from] FileError),
 }
 
 /// The procedure for one client of one member.
-pub struct ReplaceClient<'a> {
+pub struct ReplaceClient<'a, H: Handover> {
     ledger: &'a Ledger,
-    home: &'a Home,
+    handover: H,
     keystore: &'a Keystore,
     chain: Digest,
     member: Member,
     name: &'a str,
-    given: Option<ClientConsent>,
+    given: Option<Consent>,
     local: Vec<LocalKey>,
     plan_path: PathBuf,
     /// The plan that this run follows.
@@ -124,32 +111,32 @@ pub struct ReplaceClient<'a> {
     /// The plan of an earlier run, if it no longer fits.
     abandoned: Option<Plan>,
     /// The state, unless a step has made it out of date.
-    state: Option<State>,
-    /// The reason why the spaces could not be passed on.
-    failure: Option<Error>,
-    outcome: Option<Outcome>,
+    state: Option<State<H::Outcome>>,
+    /// The reason why the handover could not be prepared.
+    failure: Option<Error<H::Error>>,
+    outcome: Option<Outcome<H::Outcome>>,
 }
 
-impl<'a> ReplaceClient<'a> {
+impl<'a, H: Handover> ReplaceClient<'a, H> {
     /// Prepares to replace the key of the client `name` with that in the consent that is `given`,
     /// or else with a new key in the keystore.
     pub async fn new(
         ledger: &'a Ledger,
         home: &'a Home,
+        handover: H,
         member: Member,
         name: &'a str,
-        given: Option<ClientConsent>,
-        report: Reporter<'_, Event>,
-    ) -> Result<Self, Error> {
+        given: Option<Consent>,
+        report: Reporter<'_, Event<H::Event>>,
+    ) -> Result<Self, Error<H::Error>> {
         let chain = ledger.chain().await?;
         let keystore = home.keystore().map_err(RequestError::from)?;
-        let local = home.keys(|error| report(Event::Spaces(repair::Event::UnreadableKey(error))));
+        let local = home.keys(|error| report(Event::UnreadableKey(error)));
         let full_name = member.full_name(name);
 
         // The ledger checks the consent too, but that would be too late to keep the old key.
-        let consent = given.as_ref().map(|given| given.consent);
         let statement = Consent::statement(&chain, &member.name, name);
-        if let Some(Consent { key, signature }) = &consent
+        if let Some(Consent { key, signature }) = &given
             && !Verifier::ed25519().is_valid(key, &statement, signature)
         {
             return Err(Error::NoConsent { name: full_name });
@@ -157,7 +144,7 @@ impl<'a> ReplaceClient<'a> {
 
         let plan_path = Plan::path(keystore, &chain, &full_name).map_err(RequestError::from)?;
         let mut abandoned = Plan::load(&plan_path)?;
-        let given_key = consent.map(|consent| consent.key);
+        let given_key = given.map(|consent| consent.key);
         let plan = abandoned.take_if(|plan| plan.fits(member.key_of(name), given_key));
         if plan.is_some() {
             report(Event::Planned { is_resumed: true });
@@ -165,7 +152,7 @@ impl<'a> ReplaceClient<'a> {
 
         Ok(Self {
             ledger,
-            home,
+            handover,
             keystore,
             chain,
             member,
@@ -186,12 +173,8 @@ impl<'a> ReplaceClient<'a> {
         plan.expect("the plan must have been saved before this step")
     }
 
-    fn who(&self) -> Who {
-        Who::Client(self.member.name.clone(), self.name.into())
-    }
-
     fn given_key(&self) -> Option<PublicKey> {
-        self.given.as_ref().map(|given| given.consent.key)
+        self.given.map(|given| given.key)
     }
 
     fn local(&self, key: &PublicKey) -> Option<&LocalKey> {
@@ -208,7 +191,18 @@ impl<'a> ReplaceClient<'a> {
             .secret
     }
 
-    async fn unplanned(&self) -> Result<Unplanned, Error> {
+    async fn stranded(
+        &self,
+        old: &PublicKey,
+        new: Option<&PublicKey>,
+    ) -> Result<Option<Bytes>, Error<H::Error>> {
+        let found = self
+            .handover
+            .stranded(self.ledger, &self.member, self.name, old, new);
+        found.await.map_err(Error::Handover)
+    }
+
+    async fn unplanned(&self) -> Result<Unplanned, Error<H::Error>> {
         let member = &self.member;
         let old = member.key_of(self.name);
         let given = self.given_key();
@@ -218,12 +212,7 @@ impl<'a> ReplaceClient<'a> {
         if let Some(old) = old
             && (is_remote(old) || given.is_some_and(is_remote))
         {
-            let identity = member.identity.public();
-            let spaces = survey::spaces(self.ledger, Some(&[&member.name])).await?;
-            stranded = spaces.into_iter().find(|owned| {
-                owned.is_managed_by(&old, &member.named)
-                    && !owned.is_managed_by(&identity, &member.named)
-            });
+            stranded = self.stranded(&old, None).await?;
         }
 
         let other = given.and_then(|key| member.named.entry_of(&key));
@@ -231,30 +220,26 @@ impl<'a> ReplaceClient<'a> {
             name: member.full_name(self.name),
             is_named: old.is_some(),
             other_name: other.map(|entry| entry.name.clone()),
-            stranded: stranded.map(|owned| owned.prefix),
+            stranded,
             has_successor: given.is_some() || !old.is_none_or(is_remote),
         })
     }
 
-    async fn planned(&self, plan: &Plan) -> Result<Planned, Error> {
+    async fn planned(&self, plan: &Plan) -> Result<Planned, Error<H::Error>> {
         let member = &self.member;
         let holder = match member.key_of(self.name) {
             Some(key) if key == plan.new => Holder::New,
             Some(_) => Holder::Old,
             None => {
-                let name = member.full_name(self.name);
-                let spaces = survey::spaces(self.ledger, Some(&[&member.name])).await?;
-                let needs_old_key = spaces.iter().any(|owned| {
-                    owned.owner.to_string() == name
-                        && owned.first_epoch(&plan.old) < owned.first_epoch(&plan.new)
-                });
+                let needs_old_key = self.stranded(&plan.old, Some(&plan.new)).await?.is_some();
                 Holder::Nobody { needs_old_key }
             }
         };
 
+        let temporary = self.handover.temporary_name(&plan.new);
         Ok(Planned {
             holder,
-            has_temporary_name: member.key_of(&successor_name(&plan.new)).is_some(),
+            has_temporary_name: temporary.is_some_and(|name| member.key_of(&name).is_some()),
             has_old_secret: self.local(&plan.old).is_some(),
             has_new_secret: self.local(&plan.new).is_some(),
             has_consent: self.given.is_some(),
@@ -264,7 +249,7 @@ impl<'a> ReplaceClient<'a> {
         })
     }
 
-    async fn save_plan(&mut self) -> Result<(), Error> {
+    async fn save_plan(&mut self) -> Result<(), Error<H::Error>> {
         let old = self.member.key_of(self.name);
         let old = old.expect("this step is chosen only for a client that has a key");
         let scopes = scopes::of(self.ledger, &self.member.full_name(self.name)).await?;
@@ -300,9 +285,9 @@ impl<'a> ReplaceClient<'a> {
         Ok(key)
     }
 
-    async fn name_key(&self, key: &PublicKey) -> Result<(), Error> {
+    async fn name_key(&self, key: &PublicKey) -> Result<(), Error<H::Error>> {
         let consent = match &self.given {
-            Some(given) if given.consent.key == *key => given.consent,
+            Some(given) if given.key == *key => *given,
             _ => Consent::make(&self.chain, &self.member.name, self.name, self.secret(key)),
         };
 
@@ -311,28 +296,36 @@ impl<'a> ReplaceClient<'a> {
         Ok(())
     }
 
-    async fn revoke(&self, name: &str) -> Result<(), Error> {
+    async fn revoke(&self, name: &str) -> Result<(), Error<H::Error>> {
         let act = Act::StrikeClient(name.into());
         self.member.submit(self.ledger, &act, name).await?;
         Ok(())
     }
 
-    async fn read_names(&mut self) -> Result<(), Error> {
+    async fn read_names(&mut self) -> Result<(), Error<H::Error>> {
         self.member = Member::of(self.ledger, &self.member.identity).await?;
         self.state = None;
         Ok(())
     }
 
-    async fn share_spaces(&mut self) -> Result<(), Error> {
+    async fn prepare_handover(
+        &mut self,
+        report: Reporter<'_, Event<H::Event>>,
+    ) -> Result<(), Error<H::Error>> {
         let plan = self.plan();
         let old = self.secret(&plan.old);
         let new = self.secret(&plan.new);
-        handover::prepare(self.ledger, self.home, &self.member.identity, old, new).await?;
+
+        let report = &mut |event| report(Event::Handover(event));
+        let prepared = self
+            .handover
+            .prepare(self.ledger, &self.member.identity, old, new, report);
+        prepared.await.map_err(Error::Handover)?;
         self.read_names().await
     }
 
     /// Keeps the error of a step after which the old key must still be revoked.
-    fn defer(&mut self, result: Result<(), Error>) {
+    fn defer(&mut self, result: Result<(), Error<H::Error>>) {
         if let Err(error) = result
             && let Some(State::Planned(state)) = &mut self.state
         {
@@ -341,26 +334,32 @@ impl<'a> ReplaceClient<'a> {
         }
     }
 
-    async fn give_up(&mut self, report: Reporter<'_, Event>) -> Result<(), Error> {
+    async fn give_up(
+        &mut self,
+        report: Reporter<'_, Event<H::Event>>,
+    ) -> Result<(), Error<H::Error>> {
         self.read_names().await?;
         if self.member.key_of(self.name).is_some() {
             self.revoke(self.name).await?;
         }
 
         // The next run does this again, so the first error is the one to report.
-        self.withdraw_proposals(report).await.ok();
+        self.withdraw(report).await.ok();
         report(Event::GaveUp);
         Err(self.failure.take().expect("this step follows a failure"))
     }
 
-    async fn withdraw_proposals(&self, report: Reporter<'_, Event>) -> Result<(), Error> {
-        let report = |agreement| report(Event::Withdrawn { agreement });
+    async fn withdraw(&self, report: Reporter<'_, Event<H::Event>>) -> Result<(), Error<H::Error>> {
+        let report = &mut |event| report(Event::Handover(event));
         let identity = &self.member.identity;
-        Ok(withdraw_orphans(self.ledger, identity, &self.plan().old, report).await?)
+        let withdrawn = self
+            .handover
+            .withdraw(self.ledger, identity, &self.plan().old, report);
+        withdrawn.await.map_err(Error::Handover)
     }
 
     /// Puts the new key into the old one's file. The old key is kept for other ledgers that use it.
-    fn move_files(&self) -> Result<Event, FileError> {
+    fn move_files(&self) -> Result<Event<H::Event>, FileError> {
         let plan = self.plan();
         let file = plan.file.as_ref().expect("this step needs a file");
         let retired = format!("{REVOKED_PREFIX}{:.12}", plan.old.to_string());
@@ -377,68 +376,51 @@ impl<'a> ReplaceClient<'a> {
         Ok(Event::FilesMoved { path, retired })
     }
 
-    async fn move_spaces(&self, report: Reporter<'_, Event>) -> Result<Outcome, Error> {
-        let plan = self.plan();
+    /// Finishes the handover to `key`. There is no plan if an earlier run has already done that.
+    async fn finish_handover(
+        &self,
+        key: PublicKey,
+        report: Reporter<'_, Event<H::Event>>,
+    ) -> Result<Outcome<H::Outcome>, Error<H::Error>> {
+        let plan = self.plan.as_ref();
+        let local = self.local(&key);
+        let moved_to = plan.and_then(|plan| plan.file.as_deref());
         let new = Successor {
             client: Some(self.name),
-            key: plan.new,
-            secret: self.local(&plan.new).map(|local| &local.secret),
+            key,
+            secret: local.map(|local| &local.secret),
+            file: moved_to.or(local.map(|local| local.file.as_str())),
         };
 
-        let client = self.who();
-        let key_file = match (&plan.file, self.local(&plan.new)) {
-            (Some(file), _) => file.as_str(),
-            (None, Some(local)) => local.file.as_str(),
-            (None, None) => self.name,
-        };
-        let report = &mut |event: repair::Event| match event {
-            repair::Event::Repaired {
-                prefix,
-                owner,
-                readers,
-                ..
-            } if owner == client => report(Event::PassedOn {
-                prefix,
-                readers,
-                key_file: key_file.to_owned(),
-            }),
-            repair::Event::Repaired { .. } | repair::Event::UnreadableKey(_) => {
-                report(Event::Spaces(event));
-            }
-        };
-
-        let identity = &self.member.identity;
-        let spaces = handover::finish(self.ledger, self.home, identity, plan.old, new, report);
-        let spaces = spaces.await?;
+        let report = &mut |event| report(Event::Handover(event));
+        let old = plan.map(|plan| plan.old);
+        let finished = self
+            .handover
+            .finish(self.ledger, &self.member.identity, old, new, report);
+        let handed_over = finished.await.map_err(Error::Handover)?;
 
         let height = self.ledger.signers().await?.height;
-        Ok(Outcome { height, spaces })
-    }
-
-    async fn repeat_acceptance(&self, report: Reporter<'_, Event>) -> Result<Outcome, Error> {
-        let new = repair::NewKey {
-            who: self.who(),
-            key: self.given_key().expect("this step needs a consent"),
-        };
-
-        let report = &mut |event| report(Event::Spaces(event));
-        let identity = &self.member.identity;
-        let spaces = handover::repeat(self.ledger, self.home, identity, new, report).await?;
-
-        let height = self.ledger.signers().await?.height;
-        Ok(Outcome { height, spaces })
+        Ok(Outcome {
+            key,
+            height,
+            handed_over,
+        })
     }
 }
 
-impl Procedure for ReplaceClient<'_> {
-    type State = State;
+impl<H: Handover> Procedure for ReplaceClient<'_, H> {
+    type State = State<H::Outcome>;
     type Step = Step;
     type Wait = !;
-    type Event = Event;
-    type Outcome = Outcome;
-    type Error = Error;
+    type Event = Event<H::Event>;
+    type Outcome = Outcome<H::Outcome>;
+    type Error = Error<H::Error>;
 
-    async fn observe(&mut self, _: &History, _: Reporter<'_, Event>) -> Result<State, Error> {
+    async fn observe(
+        &mut self,
+        _: &History,
+        _: Reporter<'_, Event<H::Event>>,
+    ) -> Result<State<H::Outcome>, Error<H::Error>> {
         let state = match (self.state.take(), &self.plan) {
             (Some(state), _) => state,
             (None, Some(plan)) => State::Planned(self.planned(plan).await?),
@@ -447,11 +429,18 @@ impl Procedure for ReplaceClient<'_> {
         Ok(self.state.insert(state).clone())
     }
 
-    fn next_step(state: &State, history: &History) -> Result<Next, Error> {
+    fn next_step(
+        state: &State<H::Outcome>,
+        history: &History,
+    ) -> Result<Next<H::Outcome>, Error<H::Error>> {
         next_step(state, history)
     }
 
-    async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
+    async fn execute(
+        &mut self,
+        step: &Step,
+        report: Reporter<'_, Event<H::Event>>,
+    ) -> Result<(), Error<H::Error>> {
         let ledger = self.ledger;
         match step {
             Step::SavePlan => {
@@ -459,9 +448,10 @@ impl Procedure for ReplaceClient<'_> {
                 self.state = None;
                 report(Event::Planned { is_resumed: false });
             }
-            Step::RepeatAcceptance => {
+            Step::RepeatHandover => {
                 report(Event::AlreadyReplaced);
-                let outcome = self.repeat_acceptance(report).await?;
+                let key = self.given_key().expect("this step needs a consent");
+                let outcome = self.finish_handover(key, report).await?;
                 self.state = Some(State::Finished(Box::new(outcome)));
             }
             Step::NameOldKey => {
@@ -478,34 +468,31 @@ impl Procedure for ReplaceClient<'_> {
                 });
                 self.defer(removed.map_err(Error::from));
             }
-            Step::ShareSpaces => {
-                let shared = self.share_spaces().await;
-                self.defer(shared);
+            Step::PrepareHandover => {
+                let prepared = self.prepare_handover(report).await;
+                self.defer(prepared);
             }
             Step::GiveUp => self.give_up(report).await?,
             Step::RevokeOldKey => self.revoke(self.name).await?,
-            Step::RevokeTemporaryName => self.revoke(&successor_name(&self.plan().new)).await?,
+            Step::RevokeTemporaryName => {
+                let name = self.handover.temporary_name(&self.plan().new);
+                self.revoke(&name.expect("the new key has this name"))
+                    .await?;
+            }
             Step::NameNewKey => self.name_key(&self.plan().new).await?,
             Step::GrantScopes => {
                 let Plan { new, scopes, .. } = self.plan().clone();
                 let spread = scopes::grant(ledger, &self.member.identity, new, scopes).await?;
                 report(Event::Granted(spread));
             }
-            Step::AnnounceReadingKey => {
-                // The holder can still announce it, and the outcome says whether that is needed.
-                if let Some(given) = &self.given
-                    && let Err(error) = given.announce_reading_key(ledger).await
-                    && !matches!(error, AnnounceError::NotCarried)
-                {
-                    report(Event::NotAnnounced(error));
-                }
-            }
             Step::MoveFiles => report(self.move_files()?),
-            Step::WithdrawProposals => self.withdraw_proposals(report).await?,
-            Step::MoveSpaces => self.outcome = Some(self.move_spaces(report).await?),
+            Step::WithdrawRequests => self.withdraw(report).await?,
+            Step::FinishHandover => {
+                self.outcome = Some(self.finish_handover(self.plan().new, report).await?);
+            }
             Step::RemovePlan => {
                 fs::remove_file(&self.plan_path).map_err(FileError::at(&self.plan_path))?;
-                let outcome = self.outcome.take().expect("the spaces are moved first");
+                let outcome = self.outcome.take().expect("the handover is finished first");
                 self.state = Some(State::Finished(Box::new(outcome)));
             }
         }

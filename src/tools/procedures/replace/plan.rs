@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use consortium_api::Scopes;
-use consortium_client::{ClientError, Keystore};
 use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_datadir::member_dir::FileError;
+use consortium_engine_client::{ClientError, Keystore};
 use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 

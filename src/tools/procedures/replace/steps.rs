@@ -6,13 +6,13 @@ use super::{Error, Outcome};
 use crate::procedure;
 
 pub(super) type History = procedure::History<Step, !>;
-pub(super) type Next = procedure::Next<Step, !, Outcome>;
+pub(super) type Next<T> = procedure::Next<Step, !, Outcome<T>>;
 
 #[derive(Clone, Debug)]
-pub enum State {
+pub enum State<T> {
     Unplanned(Unplanned),
     Planned(Planned),
-    Finished(Box<Outcome>),
+    Finished(Box<Outcome<T>>),
 }
 
 /// The state while nothing has been changed.
@@ -23,7 +23,7 @@ pub struct Unplanned {
     pub(super) is_named: bool,
     /// The name that the key in the consent already has.
     pub(super) other_name: Option<String>,
-    /// A space that only the old key can pass on, if one of the two keys is not on this machine.
+    /// Something that only the old key can pass on, if one of the two keys is not on this machine.
     pub(super) stranded: Option<Bytes>,
     /// Whether there is a consent, or a file of the old key that a new key can replace.
     pub(super) has_successor: bool,
@@ -33,7 +33,7 @@ pub struct Unplanned {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holder {
     Old,
-    /// `needs_old_key` says whether the old key can still read more of a space than the new one.
+    /// `needs_old_key` says whether the old key still has something that only it can pass on.
     Nobody {
         needs_old_key: bool,
     },
@@ -51,7 +51,7 @@ pub struct Planned {
     pub(super) has_consent: bool,
     pub(super) has_scopes: bool,
     pub(super) has_file: bool,
-    /// Whether this run has failed to pass on the spaces.
+    /// Whether this run has failed to prepare the handover.
     pub(super) has_failed: bool,
 }
 
@@ -59,28 +59,30 @@ pub struct Planned {
 pub enum Step {
     /// Create the new key if there is no consent, and save the plan.
     SavePlan,
-    /// The name already has the consent's key, so find out again what the partners must do.
-    RepeatAcceptance,
+    /// The name already has the consent's key, so only find out the outcome of the handover again.
+    RepeatHandover,
     NameOldKey,
     RemoveOldScopes,
-    ShareSpaces,
+    PrepareHandover,
     /// Revoke the old key, and fail with the error of an earlier step.
     GiveUp,
     RevokeOldKey,
     RevokeTemporaryName,
     NameNewKey,
     GrantScopes,
-    AnnounceReadingKey,
     MoveFiles,
-    WithdrawProposals,
-    MoveSpaces,
+    WithdrawRequests,
+    FinishHandover,
     RemovePlan,
 }
 
-pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error> {
+pub(super) fn next_step<T: Clone, E>(
+    state: &State<T>,
+    history: &History,
+) -> Result<Next<T>, Error<E>> {
     let step = match state {
         State::Unplanned(state) if state.other_name.as_ref() == Some(&state.name) => {
-            Step::RepeatAcceptance
+            Step::RepeatHandover
         }
         State::Unplanned(state) => check(state).map(|()| Step::SavePlan)?,
         State::Planned(state) if state.has_failed => Step::GiveUp,
@@ -94,7 +96,7 @@ pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error>
     Ok(Next::Step(step))
 }
 
-fn check(state: &Unplanned) -> Result<(), Error> {
+fn check<E>(state: &Unplanned) -> Result<(), Error<E>> {
     let name = state.name.clone();
     if !state.is_named {
         return Err(Error::NoClient { name });
@@ -111,7 +113,7 @@ fn check(state: &Unplanned) -> Result<(), Error> {
     Ok(())
 }
 
-fn remaining(state: &Planned, history: &History) -> Result<Vec<Step>, Error> {
+fn remaining<E>(state: &Planned, history: &History) -> Result<Vec<Step>, Error<E>> {
     let mut steps = Vec::new();
     if state.holder != Holder::New {
         if !state.has_consent && !state.has_new_secret {
@@ -131,23 +133,22 @@ fn remaining(state: &Planned, history: &History) -> Result<Vec<Step>, Error> {
     }
 
     steps.extend(state.has_scopes.then_some(Step::GrantScopes));
-    steps.extend(state.has_consent.then_some(Step::AnnounceReadingKey));
     steps.extend(state.has_file.then_some(Step::MoveFiles));
-    steps.extend([Step::WithdrawProposals, Step::MoveSpaces]);
+    steps.extend([Step::WithdrawRequests, Step::FinishHandover]);
     Ok(steps)
 }
 
-/// Returns the steps with which the old key passes on the spaces that the client owns.
+/// Returns the steps with which the old key prepares the handover.
 fn sharing(state: &Planned, history: &History) -> &'static [Step] {
     match state.holder {
         Holder::Nobody {
             needs_old_key: true,
-        } => &[Step::NameOldKey, Step::ShareSpaces],
+        } => &[Step::NameOldKey, Step::PrepareHandover],
         Holder::Nobody { .. } | Holder::New => &[],
         // A key that is named again has no scopes.
         Holder::Old if state.has_scopes && !history.has_taken(&Step::NameOldKey) => {
-            &[Step::RemoveOldScopes, Step::ShareSpaces]
+            &[Step::RemoveOldScopes, Step::PrepareHandover]
         }
-        Holder::Old => &[Step::ShareSpaces],
+        Holder::Old => &[Step::PrepareHandover],
     }
 }

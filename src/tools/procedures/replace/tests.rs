@@ -1,27 +1,27 @@
 //! Tests the order of a replacement's steps, and replacements whose runs are interrupted.
 
-use consortium_api::Scopes;
+use consortium_datadir::keys;
 
 use super::Step::*;
 use super::*;
-use crate::testing::spaces::{Company, assert_works};
-use crate::testing::{assert_decides, interrupted, key};
+use crate::handover::NoHandover;
+use crate::testing::{APPLICATION, TestLedger, assert_decides, interrupted};
 
 const ALL: [Step; 11] = [
     SavePlan,
     RemoveOldScopes,
-    ShareSpaces,
+    PrepareHandover,
     RevokeOldKey,
     RevokeTemporaryName,
     NameNewKey,
     GrantScopes,
     MoveFiles,
-    WithdrawProposals,
-    MoveSpaces,
+    WithdrawRequests,
+    FinishHandover,
     RemovePlan,
 ];
 
-fn decide(state: &State, taken: &[Step]) -> Result<Next, Error> {
+fn decide(state: &State<()>, taken: &[Step]) -> Result<Next<()>, Error<!>> {
     next_step(state, &History::of(taken.to_vec(), Vec::new()))
 }
 
@@ -42,7 +42,7 @@ fn a_replacement_that_cannot_work_saves_no_plan() {
 
     assert_decides(decision(|_| {}), Ok(Next::Step(SavePlan)));
     let repeated = decision(|state| state.other_name = Some("bob/shop".into()));
-    assert_decides(repeated, Ok(Next::Step(RepeatAcceptance)));
+    assert_decides(repeated, Ok(Next::Step(RepeatHandover)));
     for (found, want) in [
         (
             decision(|state| state.is_named = false),
@@ -94,10 +94,7 @@ fn a_run_takes_only_the_steps_that_are_left() {
     };
 
     let renamed = [&[NameOldKey], &ALL[2..]].concat();
-    let announced = [
-        &[RevokeOldKey, NameNewKey, GrantScopes, AnnounceReadingKey],
-        &ALL[8..],
-    ];
+    let consented = [&[RevokeOldKey, NameNewKey, GrantScopes], &ALL[8..]].concat();
     for (mut state, want) in [
         (local.clone(), &ALL[1..]),
         (
@@ -113,12 +110,12 @@ fn a_run_takes_only_the_steps_that_are_left() {
             &ALL[4..],
         ),
         (held(Holder::New), &ALL[6..]),
-        (remote.clone(), &announced.concat()),
+        (remote.clone(), &consented),
     ] {
         for (count, step) in want.iter().enumerate() {
             let found = decide(&State::Planned(state.clone()), &want[..count]);
             assert_decides(found, Ok(Next::Step(*step)));
-            if *step == ShareSpaces {
+            if *step == PrepareHandover {
                 state.holder = Holder::Old;
             }
         }
@@ -136,70 +133,32 @@ fn a_run_takes_only_the_steps_that_are_left() {
     assert_decides(decide(&lost, &[]), Err(Error::NoNewKey));
 }
 
-/// Replaces the key of `name`, and returns the steps and the new key.
-async fn replace(
-    company: &Company,
-    name: &str,
-    given: Option<ClientConsent>,
-) -> (Vec<Step>, PublicKey) {
-    let fresh = async |_: &[Step]| {
-        let member = company.member().await;
-        let Company { ledger, home, .. } = company;
-        let procedure =
-            ReplaceClient::new(ledger, home, member, name, given.clone(), &mut drop).await;
-        procedure.unwrap()
-    };
-    // After the last step, nothing is left to resume, and a run would start another replacement.
-    let runs = interrupted(fresh, |step| *step != RemovePlan).await;
-
-    let spaces = runs.result.unwrap().spaces;
-    assert!(!spaces.lacks_reading_key);
-    assert!(spaces.acceptance.repairs.remains.is_empty(), "{spaces:?}");
-    assert!(!runs.repeated.contains(&SavePlan) && !runs.repeated.contains(&NameNewKey));
-    (runs.steps, spaces.acceptance.new.key)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_interrupted_replacement_passes_everything_to_one_new_key() {
-    let company = Company::start().await;
-    let Company {
-        ledger, identity, ..
-    } = &company;
-    let keystore = company.home.keystore().unwrap();
-    let may = Some("read,submit".parse::<Scopes>().unwrap());
+async fn an_interrupted_replacement_passes_the_name_to_one_new_key() {
+    let members = TestLedger::start(APPLICATION, 1).await;
+    let ledger = members.connect();
+    let home = Home::at(&members.path("home"));
+    let keystore = home.keystore().unwrap();
+    let identity = keys::identity(&members.dir(0)).unwrap();
+    let member = async || Member::of(&ledger, &identity).await.unwrap();
 
     let old = keystore.key("shop").unwrap();
-    company.name("shop", &old).await;
-    company.name("till", &key(1)).await;
-    scopes::grant(ledger, identity, old.public(), may.clone())
-        .await
-        .unwrap();
-    let own = company.space("orders", &old, &[]).await;
-    let read = company
-        .space("deals", identity, &[old.public(), key(1).public()])
-        .await;
+    let before = member().await;
+    let consent = Consent::make(&ledger.chain().await.unwrap(), &before.name, "shop", &old);
+    let act = Act::ListClient("shop".into(), consent);
+    before.submit(&ledger, &act, "shop").await.unwrap();
 
-    // A rulebook fixes the names of the readers, but not their keys.
-    company.adopt_export().await;
+    let fresh = async |_: &[Step]| {
+        let member = member().await;
+        let report = &mut drop;
+        let procedure =
+            ReplaceClient::new(&ledger, &home, NoHandover, member, "shop", None, report);
+        procedure.await.unwrap()
+    };
+    let runs = interrupted(fresh, |step| *step != RemovePlan).await;
 
-    let (steps, key_of_shop) = replace(&company, "shop", None).await;
-    let new = keystore.key("shop").unwrap();
-    assert_eq!(steps, ALL);
-    assert!(key_of_shop == new.public() && key_of_shop != old.public());
-    let member = company.member().await;
-    assert_eq!(
-        scopes::of(ledger, &member.full_name("shop")).await.unwrap(),
-        may
-    );
-    for prefix in [&own, &read] {
-        assert_works(&company.keyring(&new).await, prefix).await;
-    }
-
-    // A key on another machine needs no command of its own.
-    let chain = ledger.chain().await.unwrap();
-    let consent = Consent::make(&chain, &member.name, "till", &key(2));
-    let genesis = ledger.genesis.as_ref();
-    let line = ClientConsent::with_reading_key(consent, &key(2), &chain, genesis, Height(0));
-    replace(&company, "till", Some(line)).await;
-    assert_works(&company.keyring(&key(2)).await, &read).await;
+    let new = runs.result.unwrap().key;
+    assert_ne!(new, old.public());
+    assert_eq!(keystore.key("shop").unwrap().public(), new);
+    assert_eq!(member().await.key_of("shop"), Some(new));
 }

@@ -17,11 +17,9 @@ use consortium_membership::register::{Act, Consent};
 
 use super::former_clients::{FormerClients, ListError};
 use crate::client_rights::{LimitError, set_limit};
-use crate::home::Home;
 use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{History, Next, Procedure, Reporter};
 use crate::rights::{SwitchError, as_owner};
-use crate::{field_spaces, repair};
 
 /// The list of former clients of one member's directory.
 pub struct List {
@@ -109,24 +107,6 @@ pub struct RestoreClients<'a> {
     /// The consents of the listed clients, by name.
     consents: BTreeMap<String, Consent>,
     progress: Outcome,
-}
-
-impl Outcome {
-    /// Lets the clients of `member` read its private fields again, because a writer drops a key
-    /// from a field space while it has no name. This waits until all clients are back, since it
-    /// would take the others off the member's list of readers.
-    pub async fn share_private_fields(
-        &self,
-        ledger: &Ledger,
-        home: &Home,
-        identity: &SecretKey,
-        member: &str,
-    ) -> Result<(), repair::Error> {
-        if self.waiting.is_empty() {
-            field_spaces::share(ledger, home, identity, member, &[]).await?;
-        }
-        Ok(())
-    }
 }
 
 impl List {

@@ -11,8 +11,7 @@
 //! - Nothing is written if the source fails verification. Enforced by `next_step`.
 //! - No genesis file or state file is overwritten. Enforced by `check_unused`.
 //! - An earlier list of clients is never lost. Enforced by `write_keeping`.
-//! - The rights and agreements that the founders would lose are reported before anything is
-//!   written. Enforced by `next_step`.
+//! - What the founders would lose is reported before anything is written. Enforced by `next_step`.
 //! - A successor is never dated before its predecessor's last block. Enforced by `founded_us`.
 //! - The genesis file is written last, so it never exists without its state. Tested by
 //!   `an_interrupted_restore_and_the_return_of_its_clients_are_finished`.
@@ -23,11 +22,9 @@ mod former_clients;
 mod losses;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use consortium_application::{Reader, Service, offers};
 use consortium_blocks::{Founder, Genesis};
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
@@ -37,8 +34,7 @@ use consortium_datadir::member_dir::{self, FileError};
 use consortium_datadir::{Config, PredecessorState, PredecessorStateError, keys};
 use consortium_membership::register::Register;
 use consortium_offline::forgettable_successor::{self, Carried, Origin};
-use consortium_offline::{FAULTS_MAX, Legacy, missing_proposed_values};
-use consortium_records::closed;
+use consortium_offline::{FAULTS_MAX, Legacy};
 use consortium_storage::{Access, Objects, ObjectsError};
 use consortium_util::fs::create_file;
 use futures_util::FutureExt;
@@ -46,8 +42,7 @@ use futures_util::FutureExt;
 pub use self::dating::Clock;
 use self::former_clients::FormerClients;
 pub use self::former_clients::ListError;
-pub use self::losses::Loss;
-use self::losses::Succession;
+pub use self::losses::{FindLosses, Loss, Succession};
 use crate::founders::{self, InvalidGenesis};
 use crate::procedure::{History, Next, Observer, Procedure, Reporter, RunError, run};
 use crate::rights::{SwitchError, as_owner, writing};
@@ -79,6 +74,8 @@ pub struct Request<'a> {
     pub allows_missing_values: bool,
     /// Formats a key prefix in the description of a [`Loss`].
     pub show: fn(&[u8]) -> String,
+    /// Finds the losses in the application's state, if it can have any.
+    pub find_losses: Option<FindLosses>,
 }
 
 /// A fault that the verification has found in the source.
@@ -159,8 +156,6 @@ pub struct Restored {
     pub certified: Height,
     /// The old ledger's named clients.
     pub clients: Vec<String>,
-    /// The number of prefixes that are closed or being closed.
-    pub closings: usize,
     pub losses: Vec<Loss>,
 }
 
@@ -280,14 +275,6 @@ fn register(legacy: &Legacy) -> &Register {
     register.expect("a replayed ledger must have a membership list")
 }
 
-/// Returns the state of the old ledger, if its application is `records`.
-fn records(legacy: &Legacy) -> Option<Arc<dyn Reader>> {
-    if !offers(legacy.parameters.application_name(), Service::Queries) {
-        return None;
-    }
-    legacy.carried.reader()
-}
-
 /// Returns the name of the only founder in `dir`, and its identity unless that will be new. A saved
 /// identity without settings gets the name that it had on the old ledger.
 fn sole_founder(
@@ -370,11 +357,9 @@ impl<'a, E> Restore<'a, E> {
         let succession = Succession::new(register(legacy), founders, self.request.show);
         let mut losses = succession.of_members();
 
-        if let Some(state) = records(legacy) {
-            let chain = legacy.predecessor.chain;
-            let missing =
-                self.with_origin(|origin| missing_proposed_values(origin, chain, &*state))?;
-            losses.extend(succession.of_records(&*state, &missing.map_err(Error::Values)?));
+        if let Some(find) = self.request.find_losses {
+            let found = self.with_origin(|origin| find(&succession, legacy, origin))?;
+            losses.extend(found.map_err(Error::Values)?);
         }
 
         losses.extend(
@@ -430,12 +415,10 @@ impl<'a, E> Restore<'a, E> {
         };
         genesis.check().map_err(InvalidGenesis::because)?;
 
-        let closed = records(legacy).and_then(|state| closed::Source::of(&*state));
         Ok(Restored {
             genesis,
             certified: legacy.certified,
             clients: FormerClients::of(register(legacy)).names(),
-            closings: closed.map_or(0, |closed| closed.closings().len()),
             losses: self.losses.clone(),
         })
     }

@@ -1,8 +1,8 @@
 //! Tests of restoring, which interrupt it after every step.
 
 use consortium_blocks::{GENESIS_VERSION, Parameters, WriteLimit};
-use consortium_client::Api;
 use consortium_datadir::config::{CONFIG_FILE, Config};
+use consortium_engine_client::Api;
 use consortium_membership::register::{Act, Consent};
 use consortium_offline::{VerifyDir, VerifyError, verify_legacy};
 use consortium_testing::{LIMIT, until_async};
@@ -11,7 +11,7 @@ use super::clients::{self, List, Listed, RestoreClients};
 use super::*;
 use crate::client_rights::set_limit;
 use crate::ledger::{self, Ledger, QUICK};
-use crate::testing::{TestLedger, interrupted, key};
+use crate::testing::{APPLICATION, TestLedger, interrupted, key};
 
 const STEPS: [Step; 8] = [
     Step::Verify,
@@ -37,7 +37,6 @@ fn drafted() -> State {
         genesis,
         certified: Height(0),
         clients: Vec::new(),
-        closings: 0,
         losses: Vec::new(),
     };
     State {
@@ -167,7 +166,7 @@ fn a_client_gets_its_limit_before_its_name_and_then_leaves_the_list() {
 
 #[tokio::test]
 async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
-    let mut members = TestLedger::start(1).await;
+    let mut members = TestLedger::start(APPLICATION, 1).await;
     let old_dir = &members.dir(0);
     let old = members.connect();
     let chain = old.chain().await.expect("a genesis file");
@@ -211,6 +210,7 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
             out,
             allows_missing_values: false,
             show: |bytes| bytes.escape_ascii().to_string(),
+            find_losses: None,
         };
         Restore::new(request, &verify)
     };

@@ -19,12 +19,12 @@ use consortium_membership::register::{Operation, Refusal};
 
 pub use self::directory::{Event, PrepareError, prepare};
 use self::directory::{PLAN_FILE, Plan};
-use crate::home::Home;
+use crate::handover::Handover;
 use crate::ledger::{Ledger, RequestError};
 use crate::members::{address_of, entry};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::votes::{self, VoteError};
-use crate::{handover, scopes, setup};
+use crate::{scopes, setup};
 
 type History = procedure::History<Step, !>;
 type Next = procedure::Next<Step, !, ()>;
@@ -44,14 +44,15 @@ pub struct State {
 pub enum Step {
     SaveContacts,
     SaveGrants,
-    ShareSpaces,
+    PrepareHandover,
     AnnounceIdentity,
     AnnounceAddress,
     RemovePlan,
 }
 
+/// `E` is the error of the [`Handover`].
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum Error<E = !> {
     #[error("{dir} is not completely prepared")]
     Unprepared { dir: PathBuf },
     /// The ledger has refused the new identity, so the old member keeps its seat.
@@ -59,8 +60,8 @@ pub enum Error {
     Refused { refusal: Refusal },
     #[error(transparent)]
     Scopes(#[from] scopes::Error),
-    #[error(transparent)]
-    Handover(#[from] handover::Error),
+    #[error("{0}")]
+    Handover(E),
     #[error(transparent)]
     Request(#[from] RequestError),
     #[error(transparent)]
@@ -80,10 +81,14 @@ fn next_step(state: &State, history: &History) -> Next {
 
     let mut steps = vec![Step::SaveContacts];
 
-    // The old key can pass on its grants and spaces only while it has the member's name.
+    // The old key needs the member's name to pass on its grants and to prepare the handover.
     let own = entry(&state.list, state.new);
     if own.is_none() {
-        steps.extend([Step::SaveGrants, Step::ShareSpaces, Step::AnnounceIdentity]);
+        steps.extend([
+            Step::SaveGrants,
+            Step::PrepareHandover,
+            Step::AnnounceIdentity,
+        ]);
     }
 
     // The new identity inherits the old one's address.
@@ -124,9 +129,9 @@ impl<'a> Prepared<'a> {
 }
 
 /// The procedure that moves the seat to a prepared directory.
-pub struct Claim<'a> {
+pub struct Claim<'a, H> {
     ledger: &'a Ledger,
-    home: &'a Home,
+    handover: H,
     dir: &'a Path,
     chain: Digest,
     old: SecretKey,
@@ -134,13 +139,13 @@ pub struct Claim<'a> {
     state: State,
 }
 
-impl<'a> Claim<'a> {
+impl<'a, H: Handover> Claim<'a, H> {
     /// Reads the membership list and the new key.
     pub async fn new(
         ledger: &'a Ledger,
-        home: &'a Home,
+        handover: H,
         prepared: Prepared<'a>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, Error<H::Error>> {
         let Prepared { dir, plan, old } = prepared;
         let list = ledger.last_known_membership(false).await?;
         let new = keys::identity(dir)?;
@@ -154,7 +159,7 @@ impl<'a> Claim<'a> {
         };
         Ok(Self {
             ledger,
-            home,
+            handover,
             dir,
             chain: ledger.chain().await?,
             old,
@@ -163,7 +168,7 @@ impl<'a> Claim<'a> {
         })
     }
 
-    async fn announce_identity(&self) -> Result<(), Error> {
+    async fn announce_identity(&self) -> Result<(), Error<H::Error>> {
         let proof = member_dir::admission(self.dir, &self.chain)?;
         let operation = Operation::Identity(self.new.public(), proof);
 
@@ -175,13 +180,13 @@ impl<'a> Claim<'a> {
     }
 }
 
-impl Procedure for Claim<'_> {
+impl<H: Handover> Procedure for Claim<'_, H> {
     type State = State;
     type Step = Step;
     type Wait = !;
     type Event = !;
     type Outcome = ();
-    type Error = Error;
+    type Error = Error<H::Error>;
 
     async fn observe(&mut self, _: &History, _: Reporter<'_, !>) -> Result<State, Self::Error> {
         self.state.has_plan = is_pending(self.dir);
@@ -197,8 +202,12 @@ impl Procedure for Claim<'_> {
         match step {
             Step::SaveContacts => setup::save_contacts(self.dir, self.chain, &self.state.list)?,
             Step::SaveGrants => scopes::hand_over(ledger, &self.old, self.dir).await?,
-            Step::ShareSpaces => {
-                handover::prepare(ledger, self.home, &self.old, &self.old, &self.new).await?;
+            Step::PrepareHandover => {
+                let report = &mut drop;
+                let prepared = self
+                    .handover
+                    .prepare(ledger, &self.old, &self.old, &self.new, report);
+                prepared.await.map_err(Error::Handover)?;
             }
             Step::AnnounceIdentity => self.announce_identity().await?,
             Step::AnnounceAddress => {

@@ -1,15 +1,16 @@
 //! Tests which steps a takeover needs, and a takeover whose runs are interrupted.
 
 use super::Step::{
-    AnnounceAddress, AnnounceIdentity, RemovePlan, SaveContacts, SaveGrants, ShareSpaces,
+    AnnounceAddress, AnnounceIdentity, PrepareHandover, RemovePlan, SaveContacts, SaveGrants,
 };
 use super::*;
-use crate::testing::{TestLedger, id, interrupted, list};
+use crate::handover::NoHandover;
+use crate::testing::{APPLICATION, TestLedger, id, interrupted, list};
 
 const ALL: [Step; 6] = [
     SaveContacts,
     SaveGrants,
-    ShareSpaces,
+    PrepareHandover,
     AnnounceIdentity,
     AnnounceAddress,
     RemovePlan,
@@ -47,7 +48,7 @@ fn only_what_the_ledger_lacks_is_announced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_interrupted_takeover_moves_the_seat_once() {
-    let members = TestLedger::start(1).await;
+    let members = TestLedger::start(APPLICATION, 1).await;
     let ledger = members.connect();
     let dir = members.path("heir");
     prepare(&ledger, &members.dir(0), &dir, "", &mut drop)
@@ -56,7 +57,6 @@ async fn an_interrupted_takeover_moves_the_seat_once() {
     let heir = keys::member(&dir).unwrap();
     let address = member_dir::p2p_address(&dir).unwrap();
 
-    let home = Home::at(&members.path("home"));
     let fresh = async |steps: &[Step]| {
         let shows_steps = |list: &Membership| match entry(list, heir) {
             Some(own) => address_of(own) == address || !steps.contains(&AnnounceAddress),
@@ -65,13 +65,13 @@ async fn an_interrupted_takeover_moves_the_seat_once() {
         members.until_listed(shows_steps).await;
 
         let prepared = Prepared::load(&dir).unwrap();
-        Claim::new(&ledger, &home, prepared).await.unwrap()
+        Claim::new(&ledger, NoHandover, prepared).await.unwrap()
     };
     // After the last step, there is no plan that a run could load.
     let runs = interrupted(fresh, |step| *step != RemovePlan).await;
 
     runs.result.unwrap();
     assert_eq!(runs.steps, ALL);
-    assert_eq!(runs.repeated, [SaveContacts, SaveGrants, ShareSpaces]);
+    assert_eq!(runs.repeated, [SaveContacts, SaveGrants, PrepareHandover]);
     assert!(!is_pending(&dir));
 }

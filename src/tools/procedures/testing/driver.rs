@@ -9,14 +9,14 @@ use crate::procedure::{History, Next, Observer, Procedure, Reporter, RunError, r
 const RUNS_MAX: usize = 100;
 
 /// What all runs of a procedure have done together.
-pub(crate) struct Transcript<P: Procedure> {
+pub struct Transcript<P: Procedure> {
     /// The steps, in the order in which they were first taken.
-    pub(crate) steps: Vec<P::Step>,
+    pub steps: Vec<P::Step>,
     /// The steps that a later run took again.
-    pub(crate) repeated: Vec<P::Step>,
-    pub(crate) events: Vec<P::Event>,
+    pub repeated: Vec<P::Step>,
+    pub events: Vec<P::Event>,
     /// The result of the last run.
-    pub(crate) result: Result<P::Outcome, P::Error>,
+    pub result: Result<P::Outcome, P::Error>,
 }
 
 /// Runs procedures from `fresh` until one ends, and lets each take only one step that no earlier
@@ -24,7 +24,7 @@ pub(crate) struct Transcript<P: Procedure> {
 ///
 /// If `loses_response` is true for the new step, the run fails as soon as the step has had its
 /// effect. Otherwise the run goes on waiting, and is stopped before its next step.
-pub(crate) async fn interrupted<P: Procedure<Step: Clone>>(
+pub async fn interrupted<P: Procedure<Step: Clone>>(
     fresh: impl AsyncFn(&[P::Step]) -> P,
     loses_response: fn(&P::Step) -> bool,
 ) -> Transcript<P> {

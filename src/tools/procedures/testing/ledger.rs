@@ -8,11 +8,10 @@ use std::thread::{self, JoinHandle};
 use consortium_admin::LedgerOptions;
 use consortium_api::{Condition, Membership, Settled, Wait};
 use consortium_blocks::{GENESIS_VERSION, Genesis, LedgerRules, SignedGroup, Transaction, codec};
-use consortium_client::Api;
 use consortium_committee::Height;
 use consortium_datadir::{Config, init, keys};
+use consortium_engine_client::Api;
 use consortium_node::{HttpServer, Launch, Node, Options};
-use consortium_records::{self as records, Operation};
 use consortium_testing::{LIMIT, until_async};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -22,8 +21,8 @@ use tokio::sync::watch;
 use crate::ledger::{Ledger, Origin, QUICK};
 use crate::upgrade::consent::Consent;
 
-/// A ledger with the application `records`. Its members stop when it is dropped.
-pub(crate) struct TestLedger {
+/// A ledger whose members stop when it is dropped.
+pub struct TestLedger {
     // The members must stop before their directories are deleted.
     running: BTreeMap<PathBuf, Running>,
     root: TempDir,
@@ -32,14 +31,14 @@ pub(crate) struct TestLedger {
 
 impl TestLedger {
     /// Founds a ledger of the newest format, and waits until all its members are ready.
-    pub(crate) async fn start(members: u16) -> Self {
-        Self::of_format(members, GENESIS_VERSION).await
+    pub async fn start(application: &str, members: u16) -> Self {
+        Self::of_format(application, members, GENESIS_VERSION).await
     }
 
-    pub(crate) async fn of_format(members: u16, format: u8) -> Self {
+    pub async fn of_format(application: &str, members: u16, format: u8) -> Self {
         let mut options = LedgerOptions::new(members, &Config::default().tables);
         options.founding.version = format;
-        options.parameters.application = records::PLUGIN.name.into();
+        options.parameters.application = application.into();
         options.config.signs_operations = false;
         options.config.resources.log_file_mib = 8;
         options.config.resources.verify_threads = 1;
@@ -68,21 +67,21 @@ impl TestLedger {
     }
 
     /// Returns the directory of the founder `number`.
-    pub(crate) fn dir(&self, number: usize) -> PathBuf {
+    pub fn dir(&self, number: usize) -> PathBuf {
         init::member_dir(&self.path("ledger"), number)
     }
 
     /// Returns a path for a file or directory of the test's own.
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.root.path().join(name)
     }
 
-    pub(crate) fn genesis_file(&self) -> PathBuf {
+    pub fn genesis_file(&self) -> PathBuf {
         self.path("ledger").join(init::GENESIS_FILE)
     }
 
     /// Starts the member in `dir`, without waiting for it.
-    pub(crate) fn start_member(&mut self, dir: &Path) {
+    pub fn start_member(&mut self, dir: &Path) {
         let (stop, stopped) = watch::channel(false);
         let own_dir = dir.to_owned();
         let thread = Some(thread::spawn(move || supervise(&own_dir, stopped)));
@@ -90,12 +89,12 @@ impl TestLedger {
     }
 
     /// Stops the member in `dir`, and waits until it has released its data.
-    pub(crate) fn stop_member(&mut self, dir: &Path) {
+    pub fn stop_member(&mut self, dir: &Path) {
         self.running.remove(dir).expect("the member is running");
     }
 
     /// Returns a new connection to the members that are running.
-    pub(crate) fn connect(&self) -> Ledger {
+    pub fn connect(&self) -> Ledger {
         let api = |dir: &PathBuf| {
             let address = Config::load(dir).expect("its settings").listen_api;
             Api::new(&format!("http://{address}")).expect("an address")
@@ -108,36 +107,40 @@ impl TestLedger {
 
     /// Executes `operation` as member `number` without a client, which would refuse to write on an
     /// old format.
-    pub(crate) async fn execute_unchecked(&self, number: usize, operation: &Operation) {
+    pub async fn execute_unchecked(&self, number: usize, operation: Vec<u8>) {
         let ledger = self.connect();
         let api = &ledger.apis()[number];
-        let tip = api.status(QUICK).await.unwrap().tip;
+        let tip = api.status(QUICK).await.expect("a status").tip;
         let transaction = Transaction {
             sequence: tip.sequence,
             expiry: Height(tip.height.0 + 101),
-            operation: operation.to_bytes().unwrap().into(),
+            operation: operation.into(),
         };
 
-        let secret = keys::identity(&self.dir(number)).unwrap();
+        let secret = keys::identity(&self.dir(number)).expect("its key");
         let group = SignedGroup::sign(&self.genesis.chain(), &secret, &[transaction]);
         let answers = api.submit(codec::encode(&group).into(), Wait::Durable, LIMIT);
-        let Some(Settled::Done(done)) = answers.await.unwrap().transactions.pop() else {
-            panic!("{operation:?} was refused");
+        let Some(Settled::Done(done)) = answers.await.expect("a response").transactions.pop()
+        else {
+            panic!("the operation was refused");
         };
-        assert_eq!(done.result.unwrap().code, 0, "{operation:?}");
+        let result = done.result.expect("a result");
+        assert_eq!(result.code, 0, "{result:?}");
     }
 
     /// Moves the ledger to the newest format.
-    pub(crate) async fn upgrade(&self) {
+    pub async fn upgrade(&self) {
         let ledger = self.connect();
         let dirs = Vec::from_iter(self.running.keys().cloned());
         let rules = LedgerRules::new(GENESIS_VERSION, self.genesis.rules().revision());
-        let consent = Consent::new(&ledger, &dirs, rules).await.unwrap();
-        crate::run(consent, &mut drop).await.unwrap();
+        let consent = Consent::new(&ledger, &dirs, rules)
+            .await
+            .expect("newer rules");
+        crate::run(consent, &mut drop).await.expect("an upgrade");
     }
 
     /// Waits until the membership list of every running member satisfies `is_reached`.
-    pub(crate) async fn until_listed(&self, is_reached: impl Fn(&Membership) -> bool) {
+    pub async fn until_listed(&self, is_reached: impl Fn(&Membership) -> bool) {
         for api in self.connect().apis() {
             until_async("a change of the membership", async || {
                 is_reached(&api.membership(false, QUICK).await.ok()?).then_some(())

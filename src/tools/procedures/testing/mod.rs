@@ -2,9 +2,6 @@
 
 mod driver;
 mod ledger;
-mod owner;
-mod signers;
-pub(crate) mod spaces;
 
 use std::fmt::Debug;
 
@@ -14,24 +11,26 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::Status;
 
-pub(crate) use self::driver::interrupted;
-pub(crate) use self::ledger::TestLedger;
-pub(crate) use self::owner::{FORGETTABLE, Owner, PLAIN, SPACES};
-pub(crate) use self::signers::Local;
+pub use self::driver::interrupted;
+pub use self::ledger::TestLedger;
+
+/// The application of the ledgers on which the engine's procedures are tested.
+#[cfg(test)]
+pub(crate) const APPLICATION: &str = consortium_application::kv::PLUGIN.name;
 
 /// The height of every sample [`list`].
-pub(crate) const HEIGHT: Height = Height(7);
+pub const HEIGHT: Height = Height(7);
 
-pub(crate) fn id(number: u8) -> MemberId {
+pub fn id(number: u8) -> MemberId {
     MemberId(Digest([number; 32]))
 }
 
-pub(crate) fn key(number: u8) -> SecretKey {
+pub fn key(number: u8) -> SecretKey {
     SecretKey::from_seed([number; 32])
 }
 
 /// Returns a list of seated members. Member N has the address `member-N.example:7100`.
-pub(crate) fn list(numbers: &[u8]) -> Membership {
+pub fn list(numbers: &[u8]) -> Membership {
     let member = |number: &u8| MemberEntry {
         id: id(*number),
         name: format!("member-{number}"),
@@ -61,6 +60,6 @@ pub(crate) fn list(numbers: &[u8]) -> Membership {
 
 /// Compares two decisions by their debug output, because errors cannot be compared directly.
 #[track_caller]
-pub(crate) fn assert_decides<T: Debug>(found: T, want: T) {
+pub fn assert_decides<T: Debug>(found: T, want: T) {
     assert_eq!(format!("{found:?}"), format!("{want:?}"));
 }

@@ -9,7 +9,7 @@ pub mod switch;
 
 use consortium_api::UpgradeStatus;
 use consortium_blocks::{Feature, LedgerRules};
-use consortium_client::{Api, AskError};
+use consortium_engine_client::{Api, AskError};
 
 pub use self::report::{Entry, Report};
 use crate::ledger::{Ledger, RequestError};
@@ -80,7 +80,7 @@ pub async fn is_writable(ledger: &Ledger) -> Result<bool, RequestError> {
 }
 
 /// Fails with [`NeedsUpgrade`] unless the ledger [`is_writable`].
-pub(crate) async fn require_writable<E>(ledger: &Ledger) -> Result<(), E>
+pub async fn require_writable<E>(ledger: &Ledger) -> Result<(), E>
 where
     E: From<RequestError> + From<NeedsUpgrade>,
 {

@@ -10,7 +10,7 @@ use super::switch::Switch;
 use super::*;
 use crate::ledger::QUICK;
 use crate::procedure::{History, Next};
-use crate::testing::{TestLedger, assert_decides, id, interrupted};
+use crate::testing::{APPLICATION, TestLedger, assert_decides, id, interrupted};
 
 fn format(format: u8) -> LedgerRules {
     LedgerRules::new(format, 0)
@@ -168,7 +168,7 @@ fn each_distinct_list_of_consents_is_tried_until_one_is_accepted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_interrupted_consent_of_the_last_member_upgrades_the_ledger() {
-    let members = TestLedger::of_format(1, 2).await;
+    let members = TestLedger::of_format(APPLICATION, 1, 2).await;
     let ledger = members.connect();
     let dirs = [members.dir(0)];
 
@@ -185,7 +185,7 @@ async fn an_interrupted_consent_of_the_last_member_upgrades_the_ledger() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn three_of_four_members_switch_once_although_every_step_is_interrupted() {
-    let members = TestLedger::of_format(4, 3).await;
+    let members = TestLedger::of_format(APPLICATION, 4, 3).await;
     let ledger = members.connect();
     let dirs = [0, 1, 2].map(|number| members.dir(number));
 

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use consortium_business_procedures::ledger::Origin as AddressOrigin;
+use consortium_business_procedures::rulebook::{Depth, Plan, Records};
 use consortium_client::api::Wait;
 use consortium_client::application::records::{
     Mode, Operation, Query, Range, Rules, Space, SpaceChange, Transaction, Who, code_name,
 };
 use consortium_client::{ClientError, TrustRoot};
-use consortium_procedures::ledger::Origin as AddressOrigin;
-use consortium_procedures::rulebook::{Depth, Plan, Records};
 
 use super::ledger::REQUEST_TIME_MAX;
 use super::{Outcome, World};
@@ -95,7 +95,7 @@ impl World {
 
     /// Proposes `text`, whatever obstacles its plan has.
     async fn submit_rulebook(&self, company: Company, text: &str) -> Result<Outcome> {
-        let ledger = consortium_procedures::Ledger::new(
+        let ledger = consortium_business_procedures::Ledger::new(
             self.ledger.apis()?,
             AddressOrigin::Discovered,
             Some(self.ledger.genesis.clone()),

@@ -1,6 +1,6 @@
 //! Advice for the errors of closing a prefix.
 
-use consortium_procedures::closing::{
+use consortium_business_procedures::closing::{
     AccessError, Error, MissingValues, describe_former, describe_keepers,
 };
 

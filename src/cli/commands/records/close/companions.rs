@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use consortium_business_procedures::closing::{Companion, Contents, Turn};
 use consortium_datadir::shell_quoting::word;
-use consortium_procedures::closing::{Companion, Contents, Turn};
 
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;

@@ -1,6 +1,6 @@
 //! The command `space close`. See `docs/use/closing.md`.
 //!
-//! The work is done by `consortium_procedures::closing`.
+//! The work is done by `consortium_business_procedures::closing`.
 
 mod advice;
 mod companions;
@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use consortium_admin::Cluster;
-use consortium_procedures::closing::{
+use consortium_business_procedures::closing::{
     Close, Companions, Contents, Event, Member, Options, Outcome, Signers, Step, Task, Turn,
 };
-use consortium_procedures::effects::Effect;
+use consortium_business_procedures::effects::Effect;
 use consortium_procedures::{Observer, RunError};
 use serde_json::{Value, json};
 

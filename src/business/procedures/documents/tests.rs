@@ -1,0 +1,179 @@
+//! Tests which steps a document needs, and runs that are interrupted after each of them.
+
+use std::fs;
+
+use consortium_committee::Height;
+use consortium_documents::Document;
+use consortium_records::{Code, Mode};
+use consortium_rulebook::Rulebook;
+
+use super::get::Step::{Download, SaveProof, SkipUnchecked, SkipUnstored};
+use super::get::{self, Get, Lookup, Transfer};
+use super::put::Step::{Check, ReadFile, RemovePieces, Submit};
+use super::put::{self, Put, Request};
+use super::{Destination, fields};
+use crate::procedure::{History, Next};
+use crate::testing::{APPLICATION, Owner, PLAIN, SPACES, TestLedger, interrupted};
+
+const TEXT: &str = "Bob buys 40 chairs";
+
+fn document(is_stored: bool) -> Document {
+    let digits = "00".repeat(32);
+    let mut value = serde_json::json!({"name": "a", "size": 1, "sha256": digits});
+    if is_stored {
+        value["id"] = digits[..32].into();
+        value["secret"] = digits.into();
+    }
+    Document::from_json(value.to_string().as_bytes()).unwrap()
+}
+
+#[test]
+fn a_document_is_submitted_only_after_the_check_and_the_upload() {
+    for (taken, has_document, want) in [
+        (&[][..], false, Check),
+        (&[Check], false, ReadFile),
+        (&[Check, ReadFile], false, ReadFile),
+        (&[Check, ReadFile], true, Submit),
+    ] {
+        let state = put::State {
+            document: has_document.then(|| document(true)),
+            outcome: None,
+        };
+        let next = put::next_step(&state, &History::of(taken.to_vec(), Vec::new()));
+        assert!(
+            matches!(next, Next::Step(step) if step == want),
+            "{taken:?}"
+        );
+    }
+}
+
+#[test]
+fn bytes_are_fetched_if_they_were_stored_or_a_file_is_wanted() {
+    for (is_stored, has_store, wants_file, wants_proof, want) in [
+        (true, true, false, false, &[Download][..]),
+        (true, true, true, true, &[Download, SaveProof]),
+        (true, false, false, false, &[SkipUnchecked]),
+        (true, false, false, true, &[SaveProof]),
+        (false, true, true, false, &[Download]),
+        (false, true, false, true, &[SkipUnstored, SaveProof]),
+        (false, false, false, false, &[]),
+    ] {
+        let state = get::State {
+            found: get::Outcome {
+                document: document(is_stored),
+                height: Some(Height(1)),
+                reveals_secret: false,
+            },
+            has_store,
+            wants_file,
+            wants_proof,
+        };
+
+        let mut steps = Vec::new();
+        while let Next::Step(step) = get::next_step(&state, &History::of(steps.clone(), vec![])) {
+            steps.push(step);
+        }
+        assert_eq!(steps, want);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn interrupted_runs_record_and_fetch_a_document_in_every_kind_of_space() {
+    let members = TestLedger::start(APPLICATION, 1).await;
+    let owner = Owner::with_spaces(&members, Mode::Once).await;
+    let [path, store, out, proof] = ["in", "store", "out", "proof"].map(|name| members.path(name));
+    fs::write(&path, TEXT).unwrap();
+
+    for prefix in SPACES {
+        let key = format!("{prefix}17");
+        let request = Request {
+            key: &key,
+            path: &path,
+            store: store.to_str(),
+            parties: &[],
+            lifetime_seconds: 0,
+        };
+        let fresh = async |_: &[put::Step]| Put::new(&owner.entries, request);
+
+        // The write of the third run executes, so the space rejects those of the later runs.
+        let runs = interrupted(fresh, |step| *step != RemovePieces).await;
+        assert_eq!(runs.steps, [Check, ReadFile, Submit, RemovePieces]);
+        let rejected = runs.result.unwrap();
+        assert_eq!(rejected.submitted.result.unwrap().code, Code::Fixed as u16);
+        let removed = store.join(rejected.document.id().unwrap());
+        assert!(!removed.join("00000000").exists(), "{prefix}");
+
+        let fresh = async |_: &[get::Step]| {
+            let lookup = Lookup {
+                entries: &owner.entries,
+                key: key.clone().into(),
+                field: None,
+                at: None,
+                proof: Some(&proof),
+            };
+            let transfer = Transfer {
+                store: store.to_str(),
+                out: Some(&out),
+            };
+            let get = Get::of_entry(lookup, transfer, |_| {}).await;
+            get.unwrap()
+        };
+        let runs = interrupted(fresh, |_| true).await;
+
+        assert_eq!(runs.steps, [Download, SaveProof]);
+        assert_eq!(runs.result.unwrap().reveals_secret, prefix != PLAIN);
+        assert_eq!(fs::read_to_string(&out).unwrap(), TEXT);
+        fs::remove_file(&out).unwrap();
+        fs::remove_file(&proof).expect("the proof was saved");
+    }
+}
+
+#[test]
+fn a_document_goes_into_a_field_or_a_line_and_leaves_the_other_text_as_it_is() {
+    let record = br#"{"total":1.50,"big":1e999,"items":[{"n":1.0}, {"n":2}]}"#;
+    let document = document(true);
+    let filled = fields::with_document(record, "items.1.photo", &document).unwrap();
+    assert_eq!(fields::choose(&filled, None).unwrap().path, "items.1.photo");
+
+    let filled = fields::with_document(&filled, "scan", &document).unwrap();
+    assert!(filled.starts_with(br#"{"total":1.50,"big":1e999,"items":[{"n":1.0},{"n":2,"photo":"#));
+    assert!(fields::choose(&filled, Some("scan")).unwrap().document == document);
+    let several = fields::choose(&filled, None).err().unwrap().to_string();
+    assert_eq!(several, "the record has documents in items.1.photo, scan");
+
+    for path in ["items.2.photo", "total.0.photo", "items.photo"] {
+        assert_eq!(fields::with_document(record, path, &document), None);
+    }
+}
+
+#[test]
+fn pieces_lie_under_what_the_keys_of_their_records_have_in_common() {
+    let text = "[spaces.packs]\nowner = ['bob', 'alice']\nfields = { log = 'document' }\n\
+                [spaces.deals]\nowner = 'bob'\nreaders = []\nhide_keys = true\n\
+                fields = { items = { lines = { log = 'document' } } }\n";
+    let book = Rulebook::parse(text).unwrap();
+
+    for (keys, prefix) in [
+        (&["packs/B1/7"][..], "alice/_documents/packs/B1/7/"),
+        (&["packs/B17", "packs/B18"], "alice/_documents/packs/B1+/"),
+        (
+            &["packs/\u{e4}", "packs/\u{f6}"],
+            "alice/_documents/packs//",
+        ),
+        (&["packs/a\0b"], "alice/_documents/packs/a/"),
+        (&["_private/bob/deals/merger"], "bob/_documents/deals/"),
+    ] {
+        let space = book.space_of(keys[0].as_bytes()).unwrap();
+        let destination = Destination::of(space, keys).unwrap();
+        let placeholder = destination.placeholder(&document(false));
+        let expected = format!("{prefix}{}/", "0".repeat(32));
+        assert_eq!(placeholder.at(), Some(expected.as_str()));
+    }
+
+    let overlapping = format!("{text}[spaces.bob]\nowner = 'bob'\n");
+    let error = Rulebook::parse(&overlapping).unwrap_err().to_string();
+    assert!(
+        error.contains("'bob/_documents/deals/', which overlaps"),
+        "{error}"
+    );
+}

@@ -1,0 +1,13 @@
+//! What the tests of all procedures share: the engine's test ledger, and spaces on it.
+
+mod owner;
+mod signers;
+pub(crate) mod spaces;
+
+pub(crate) use consortium_procedures::testing::*;
+
+pub(crate) use self::owner::{FORGETTABLE, Owner, PLAIN, SPACES};
+pub(crate) use self::signers::Local;
+
+/// The application of the test ledgers.
+pub(crate) const APPLICATION: &str = consortium_records::PLUGIN.name;
