@@ -9,11 +9,11 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 
 import { fieldsOf } from "../../clients/javascript/field-patch.js";
-import { checkRules } from "../../src/api/page/verifier/rules/private-rules.js";
-import { find, groupOf, isPrivate } from "../../src/api/page/verifier/rules/rulebook.js";
-import { readRulebook } from "../../src/api/page/verifier/rules/rulebook.js";
-import { localDate } from "../../src/api/page/verifier/rules/time.js";
-import { PartialRecord } from "../../src/api/page/verifier/rules/values.js";
+import { checkRules } from "../../src/business/verifier/rules/private-rules.js";
+import { find, groupOf, isPrivate } from "../../src/business/verifier/rules/rulebook.js";
+import { readRulebook } from "../../src/business/verifier/rules/rulebook.js";
+import { localDate } from "../../src/business/verifier/rules/time.js";
+import { PartialRecord } from "../../src/business/verifier/rules/values.js";
 
 const ROOT = new URL("../..", import.meta.url);
 const read = (path) => readFileSync(new URL(path, ROOT), "utf8");

@@ -17,7 +17,7 @@ import {
   Ledger,
   until,
 } from "../../clients/javascript/test/support.js";
-import { verifyRecordFile } from "../../src/api/page/verifier/record-file.js";
+import { verifyRecordFile } from "../../src/business/verifier/record-file.js";
 import { assertAccessible } from "./accessibility.mjs";
 import { Browser } from "./driver.mjs";
 
@@ -132,7 +132,7 @@ async function assertDocument(proof, name, pattern) {
 
 before(async () => {
   ledger = await Ledger.start("--names", "alice,bob");
-  await exec("node", [join(ROOT, "src/api/page/verifier/build.mjs"), path("verifier.html")]);
+  await exec("node", [join(ROOT, "src/business/verifier/build.mjs"), path("verifier.html")]);
   for (const name of ["record-genesis.json", "record-2.proof.json"]) {
     copyFileSync(join(ROOT, "tests/golden", name), path(name));
   }

@@ -1,9 +1,8 @@
-//! The files of the two web pages: a member's read-only console, and the desk.
+//! The files of a member's read-only console, which are compiled into the program.
 //!
-//! Both pages are built from the same style sheet and modules, and all files are compiled into the
-//! program. The pages display data that any client can write, so each has a Content Security Policy
-//! with Trusted Types. It allows only the built-in scripts, forbids turning text into markup, and
-//! blocks requests to other hosts.
+//! The page displays data that any client can write, so it has a Content Security Policy with
+//! Trusted Types. It allows only the built-in scripts, forbids turning text into markup, and blocks
+//! requests to other hosts. Another page can be built from the same style sheet and modules.
 
 /// Embeds files, grouped by directory, as pairs of name and content.
 macro_rules! files {
@@ -12,19 +11,10 @@ macro_rules! files {
     };
 }
 
-/// The document of the desk's page. It loads its other files from `page/NAME`.
-pub const DESK_ENTRY: &str = include_str!("desk.html");
-
-/// The Content Security Policy of the desk's page, which has no inline script or style.
-pub const DESK_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
-    img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
-    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
-
 /// The document of the console.
 pub(crate) const CONSOLE_ENTRY: &str = include_str!("index.html");
 
-/// The files of the console, and the JavaScript client modules that it imports. The desk's page
-/// uses some of them too.
+/// The files of the console, and the JavaScript client modules that it imports.
 const CONSOLE_FILES: &[(&str, &str)] = files! {
     "./":
         "console.css" "page.css" "activity.js" "agreements.js" "app.js" "ballots.js" "blocks.js"
@@ -42,21 +32,6 @@ const CONSOLE_FILES: &[(&str, &str)] = files! {
         "attestations.js" "read-round.js" "nearest.js" "pages-file.js" "updates.js";
 };
 
-/// The files that only the desk serves.
-const DESK_FILES: &[(&str, &str)] = files! {
-    "./":
-        "desk/account.js" "desk/actions.js" "desk/columns.js" "desk/email.js" "desk/evidence.js"
-        "desk/file-inputs.js" "desk/fitted.js" "desk/lines.js" "desk/locale.js"
-        "desk/saved-views.js" "desk/thumbnails.js"
-        "desk/about.js" "desk/agreement.js" "desk/api.js" "desk/cells.js" "desk/controls.js"
-        "desk/desk.css" "desk/draft.js" "desk/filters.js" "desk/form.js" "desk/frame.js"
-        "desk/import.js" "desk/inbox.js" "desk/inputs.js" "desk/layout.js" "desk/main.js"
-        "desk/import-layout.js" "desk/import.css"
-        "desk/query.js" "desk/record.js" "desk/review.js" "desk/session.js" "desk/sign-in.js"
-        "desk/signing.js" "desk/space.js" "desk/table.js" "desk/terms.js" "desk/types.js"
-        "desk/uploads.js" "desk/waiting.js" "desk/closing.js";
-};
-
 /// A script or a style sheet.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -67,17 +42,13 @@ pub struct PageFile {
     pub text: &'static str,
 }
 
-/// Returns the file that the desk serves at `page/NAME`, for example `desk/main.js`.
-pub fn file(name: &str) -> Option<PageFile> {
-    find(DESK_FILES, name).or_else(|| console_file(name))
-}
-
 /// Returns the file that a member serves at `page/NAME`.
-pub(crate) fn console_file(name: &str) -> Option<PageFile> {
+pub fn console_file(name: &str) -> Option<PageFile> {
     find(CONSOLE_FILES, name)
 }
 
-fn find(files: &[(&str, &'static str)], name: &str) -> Option<PageFile> {
+/// Returns the file called `name` among `files`, which are pairs of name and content.
+pub fn find(files: &[(&str, &'static str)], name: &str) -> Option<PageFile> {
     let (_, text) = files.iter().find(|(known, _)| *known == name)?;
     let media_type = if name.ends_with(".css") {
         "text/css; charset=utf-8"

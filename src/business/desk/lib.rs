@@ -37,6 +37,7 @@ mod listing;
 mod mail;
 mod migrate;
 mod mirror;
+mod page;
 mod private_totals;
 mod problem;
 mod records;

@@ -10,7 +10,6 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use consortium_api::page;
 use consortium_business_procedures::import::Existing;
 use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
@@ -27,6 +26,7 @@ use crate::actions::Call;
 use crate::api::{self, Decision, Write};
 use crate::documents::DOCUMENT_BYTES_MAX;
 use crate::import::{FILE_BYTES_MAX, Import};
+use crate::page;
 use crate::problem::{Code, Problem};
 use crate::writes::journal::Ticket;
 
@@ -61,9 +61,9 @@ pub(super) fn no_route() -> Problem {
 pub(super) async fn entry_page() -> Response {
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
-        (CONTENT_SECURITY_POLICY, page::DESK_POLICY),
+        (CONTENT_SECURITY_POLICY, page::POLICY),
     ];
-    (headers, page::DESK_ENTRY).into_response()
+    (headers, page::ENTRY).into_response()
 }
 
 pub(super) async fn page_file(Path(name): Path<String>) -> Result<Response, Problem> {

@@ -20,11 +20,10 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use consortium_application::Reader;
+use consortium_application::forgettable::{Forgettable, StandIns};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::Journal;
 use consortium_datadir::forgettable::files::{self, Files, Name, Place, Salted};
-use consortium_records::envelopes::is_unsealed;
-use consortium_records::wanted::{StandIns, is_released};
 
 use super::fetcher::SOUGHT_MAX;
 use super::inbox::Inbox;
@@ -42,11 +41,11 @@ const SHORT_HISTORY_MAX: u64 = 64;
 const LONG_HISTORIES_MAX: usize = 16_384;
 
 /// A function that returns the newest state.
-pub(crate) type State = Box<dyn Fn() -> Arc<dyn Reader> + Send + Sync>;
+pub type State = Box<dyn Fn() -> Arc<dyn Reader> + Send + Sync>;
 
 /// The status of a forgettable value, of which the ledger stores only a salted digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Found<T> {
+pub enum Found<T> {
     /// The value is stored on this member.
     Held(T),
     /// The state has the value's digest, but the value has not arrived yet.
@@ -67,7 +66,9 @@ struct Settled {
 }
 
 /// A member's forgettable values.
-pub(crate) struct Holdings {
+pub struct Holdings {
+    /// Reads from a state which values are wanted.
+    pub(super) wanted: &'static dyn Forgettable,
     files: Files,
     state: State,
     locks: [Mutex<()>; LOCKS],
@@ -80,8 +81,9 @@ pub(crate) struct Holdings {
 
 impl Holdings {
     /// Creates the store for the values in `files`.
-    pub(crate) fn new(files: Files, state: State) -> Self {
+    pub fn new(wanted: &'static dyn Forgettable, files: Files, state: State) -> Self {
         Self {
+            wanted,
             proposed: Proposed::beside(&files.0),
             files,
             state,
@@ -93,27 +95,27 @@ impl Holdings {
     }
 
     /// Records all changes to the files in `journal`.
-    pub(crate) fn with_journal(self, journal: Journal) -> Self {
+    pub fn with_journal(self, journal: Journal) -> Self {
         let journal = Some(journal);
         Self { journal, ..self }
     }
 
     /// Returns the newest state.
-    pub(crate) fn state(&self) -> Arc<dyn Reader> {
+    pub fn state(&self) -> Arc<dyn Reader> {
         (self.state)()
     }
 
     /// Stores a value if the application's state contains the value's salted digest. If the result
     /// is [`Found::Held`], the value is durable.
-    pub(crate) fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
-        if is_unsealed(&*self.state(), &salted.key, &salted.salt, &salted.value) {
+    pub fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
+        if self.is_unsealed(&*self.state(), salted) {
             return Ok(Found::Absent);
         }
 
         let place = Place::of(&salted.key);
         let digest = salted.digest();
         let admits =
-            |stand_ins: &StandIns<'_>, number| stand_ins.admits(number, salted.value.len() as u64);
+            |stand_ins: &dyn StandIns, number| stand_ins.admits(number, salted.value.len() as u64);
         let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest, admits) {
             Ok(Some(locked)) => locked,
             Ok(None) => return Ok(Found::TooLong),
@@ -128,9 +130,9 @@ impl Holdings {
     }
 
     /// Returns the value of `key` that has the salted digest `digest`.
-    pub(crate) fn read(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
+    pub fn read(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
         let place = Place::of(key);
-        let has_file = |_: &StandIns<'_>, number| self.has(key, number, *digest);
+        let has_file = |_: &dyn StandIns, number| self.has(key, number, *digest);
         let (number, _lock) = match self.lock_wanted(&place, key, digest, has_file) {
             Ok(Some(locked)) => locked,
             Ok(None) => return Ok(Found::Lacking),
@@ -146,7 +148,7 @@ impl Holdings {
     }
 
     /// Returns whether a file exists for this version of `key`.
-    pub(crate) fn has(&self, key: &[u8], number: u64, digest: Digest) -> bool {
+    pub fn has(&self, key: &[u8], number: u64, digest: Digest) -> bool {
         let name = Name::Value(number, digest);
         self.files.path(&Place::of(key), name).exists()
     }
@@ -154,12 +156,12 @@ impl Holdings {
     /// Erases the values of `key` that the key's owner has asked to forget. Unlike
     /// [`Holdings::settle`], this method does not read the key's earlier versions. It writes
     /// nothing to disk unless there is a value to erase.
-    pub(crate) fn erase_forgotten(&self, key: &[u8]) -> io::Result<()> {
+    pub fn erase_forgotten(&self, key: &[u8]) -> io::Result<()> {
         let place = Place::of(key);
         let _lock = self.lock(&place);
 
         let state = self.state();
-        let forgotten = StandIns::of(&*state, key).map_or(0, |stand_ins| stand_ins.forgotten());
+        let forgotten = self.wanted.stand_ins(&*state, key).map_or(0, |stand_ins| stand_ins.forgotten());
         let settled = self.long_histories().get(&place).copied();
         if forgotten < settled.map_or(1, |settled| settled.floor) {
             return Ok(());
@@ -177,14 +179,14 @@ impl Holdings {
 
     /// Like [`Holdings::settle`], but if a long history has only grown since the key was last
     /// settled, this looks only at the new versions.
-    pub(crate) fn settle_changes(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
+    pub fn settle_changes(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
         let place = Place::of(key);
         let state = self.state();
         let settled = self.long_histories().get(&place).copied();
         let Some(settled) = settled else {
             return self.settle(key);
         };
-        let Some(stand_ins) = StandIns::of(&*state, key) else {
+        let Some(stand_ins) = self.wanted.stand_ins(&*state, key) else {
             return self.settle(key);
         };
         let has_only_grown =
@@ -209,16 +211,16 @@ impl Holdings {
     ///
     /// A file whose version is newer than the state is kept. After a power failure the state can
     /// lag behind the files, and the transaction that wrote that version will be executed again.
-    pub(crate) fn settle(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
+    pub fn settle(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
         let place = Place::of(key);
         let _lock = self.lock(&place);
         self.long_histories().remove(&place);
 
         let state = self.state();
-        if is_released(&*state, key) && !files::release(&self.files, &place)? {
+        if self.wanted.is_released(&*state, key) && !files::release(&self.files, &place)? {
             self.inbox.touch([Bytes::copy_from_slice(key)]);
         }
-        let Some(stand_ins) = StandIns::of(&*state, key) else {
+        let Some(stand_ins) = self.wanted.stand_ins(&*state, key) else {
             return Ok(Vec::new());
         };
 
@@ -302,7 +304,7 @@ impl Holdings {
                     continue;
                 };
                 drop(lock);
-                if is_released(&*self.state(), &salted.key) {
+                if self.wanted.is_released(&*self.state(), &salted.key) {
                     self.settle(&salted.key)?;
                 }
                 return Ok(());
@@ -311,6 +313,19 @@ impl Holdings {
 
         // An interrupted release can leave a temporary file or an empty directory.
         files::release(&self.files, place).map(drop)
+    }
+
+    /// Returns whether `salted` must not be stored, because it would have to be encrypted.
+    pub(crate) fn is_unsealed(&self, state: &dyn Reader, salted: &Salted) -> bool {
+        let Salted { key, salt, value } = salted;
+        self.wanted.is_unsealed(state, key, salt, value)
+    }
+
+    /// Takes the keys that wait to be settled, as the thread `forgettable` would.
+    #[cfg(feature = "testing")]
+    pub fn take_changed_keys(&self) -> Vec<Bytes> {
+        let mut keys = self.inbox.next(std::time::Duration::ZERO).keys;
+        std::iter::from_fn(|| keys.pop()).collect()
     }
 
     pub(super) fn files(&self) -> &Files {
@@ -358,11 +373,11 @@ impl Holdings {
         place: &Place,
         key: &[u8],
         digest: &Digest,
-        is_suitable: impl Fn(&StandIns<'_>, u64) -> bool,
+        is_suitable: impl Fn(&dyn StandIns, u64) -> bool,
     ) -> Result<Option<(u64, MutexGuard<'_, ()>)>, Found<T>> {
         loop {
             let searched = self.state();
-            let searched = StandIns::of(&*searched, key).ok_or(Found::Absent)?;
+            let searched = self.wanted.stand_ins(&*searched, key).ok_or(Found::Absent)?;
             let all = searched.digests(1..=searched.newest());
             let same = all.filter(|(_, other)| other == digest);
             let mut numbers = same.map(|(number, _)| number).peekable();
@@ -371,13 +386,13 @@ impl Holdings {
             if newest < searched.floor() || searched.was_forgotten(digest) {
                 return Err(Found::Forgotten);
             }
-            let Some(number) = numbers.find(|number| is_suitable(&searched, *number)) else {
+            let Some(number) = numbers.find(|number| is_suitable(&*searched, *number)) else {
                 return Ok(None);
             };
 
             let lock = self.lock(place);
             let state = self.state();
-            let now = StandIns::of(&*state, key).ok_or(Found::Absent)?;
+            let now = self.wanted.stand_ins(&*state, key).ok_or(Found::Absent)?;
             // A `forget` operation erases all earlier versions. So if this version is still
             // retained, no `forget` has executed since the search.
             if number >= now.floor() {

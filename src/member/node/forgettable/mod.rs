@@ -5,6 +5,10 @@
 //! itself, and members keep it under `data/forgettable` and fetch it from each other. The value
 //! never enters the replica, the log, the local database or a snapshot, so it can be erased without
 //! invalidating a proof. See `docs/use/forgetting.md`.
+//!
+//! The application says which values are wanted, through
+//! [`Forgettable`](consortium_application::forgettable::Forgettable). The store is public so that an
+//! implementation of that trait can be tested with it.
 
 mod census;
 mod fetcher;
@@ -18,8 +22,9 @@ mod successor;
 mod worker;
 
 pub(crate) use self::frame::MARK;
-pub(super) use self::holdings::{Found, Holdings};
-pub(super) use self::inbox::Watch;
+pub use self::holdings::{Found, Holdings, State};
+pub use self::inbox::Watch;
+pub use self::released::ReleaseScan;
 pub(super) use self::strays::Strays;
 pub(super) use self::worker::Worker;
 

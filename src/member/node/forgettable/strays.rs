@@ -20,8 +20,6 @@ use std::{fs, io};
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
 use consortium_net::{Lane, Net};
-use consortium_records::envelopes::is_proposed;
-use consortium_records::wanted::StandIns;
 
 use super::census::Census;
 use super::holdings::{Found, Holdings};
@@ -98,7 +96,7 @@ impl Strays {
         self.ask(holdings, net)?;
 
         // A full disk prevents writing the list, and must not prevent erasures.
-        let counted = self.census.step(holdings.state());
+        let counted = self.census.step(holdings.wanted, holdings.state());
 
         self.sweeps.rotate_left(1);
         let now = Instant::now();
@@ -118,7 +116,7 @@ impl Strays {
 
         let requests = holdings
             .proposed
-            .requests(&*holdings.state(), &mut self.sought)?;
+            .requests(holdings.wanted, &*holdings.state(), &mut self.sought)?;
         if requests.is_empty() {
             return Ok(());
         }
@@ -209,7 +207,7 @@ impl Sweep {
     fn is_obsolete(&self, holdings: &Holdings, number: u64, salted: &Salted) -> io::Result<bool> {
         // This state is read first. If it lacks the proposal, `take` sees the agreement's version.
         let state = holdings.state();
-        if self.kind == Kind::Proposed && is_proposed(&*state, &salted.key, &salted.digest()) {
+        if self.kind == Kind::Proposed && holdings.wanted.is_proposed(&*state, &salted.key, &salted.digest()) {
             return Ok(false);
         }
 
@@ -219,7 +217,7 @@ impl Sweep {
 
         Ok(match self.kind {
             Kind::Proposed => state.height() >= number,
-            Kind::Versions => StandIns::of(&*state, &salted.key)
+            Kind::Versions => holdings.wanted.stand_ins(&*state, &salted.key)
                 .is_some_and(|stand_ins| number < stand_ins.floor()),
             Kind::Foreign => false,
         })
@@ -256,10 +254,10 @@ fn set_aside(data: &Path) -> Vec<PathBuf> {
 mod tests {
     use std::sync::Arc;
 
-    use consortium_application::Application;
-    use consortium_records::Records;
+    use consortium_application::kv;
 
     use super::*;
+    use crate::forgettable::tests::NothingWanted;
 
     /// Stores a value under `number` in the directory `values`, and returns the path of its file.
     fn store(values: &Path, number: u64) -> PathBuf {
@@ -278,9 +276,9 @@ mod tests {
     /// Sweeps the directory `values` for a member whose state is empty.
     fn sweep(values: &Path, kind: Kind) {
         let data = tempfile::tempdir().expect("a directory");
-        let state = Records::new().reader();
+        let state = (kv::PLUGIN.make)().reader();
         let files = Files(data.path().join(FOLDER));
-        let holdings = Holdings::new(files, Box::new(move || Arc::clone(&state)));
+        let holdings = Holdings::new(&NothingWanted, files, Box::new(move || Arc::clone(&state)));
 
         let mut sweep = Sweep {
             files: Files(values.into()),

@@ -19,10 +19,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_application::forgettable::Prefixes;
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::Files;
 use consortium_net::{Lane, Net, PeerId};
-use consortium_records::wanted::{Prefixes, StandIns};
 
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
 use super::frame::Frame;
@@ -65,7 +65,7 @@ pub(crate) struct Worker {
 
 /// A scan of all forgettable keys that is in progress.
 struct Sweep {
-    prefixes: Prefixes,
+    prefixes: Box<dyn Prefixes>,
     from: Bytes,
     /// Whether this scan may find values that must be erased. If so, it continues even while there
     /// is no room to schedule more missing values for fetching.
@@ -207,7 +207,7 @@ impl Running {
             self.has_failed = false;
             self.fetcher.has_left_out = false;
             self.sweep = Some(Sweep {
-                prefixes: Prefixes::of(&*holdings.state()),
+                prefixes: holdings.wanted.prefixes(&*holdings.state()),
                 from: Bytes::new(),
                 is_urgent,
             });
@@ -290,8 +290,7 @@ impl Running {
                     self.unless_failed(taken);
                     self.fetcher.found(now, &digest);
                 } else {
-                    let holdings = &self.worker.holdings;
-                    let taken = holdings.proposed.take(&*holdings.state(), &salted);
+                    let taken = self.worker.holdings.take_proposed(&salted);
                     self.unless_failed(taken);
                 }
             }
@@ -327,9 +326,12 @@ impl Running {
         }
 
         let is_lacking = |lacking: &Lacking| {
-            let is_kept = |stand_ins: StandIns<'_>| lacking.number >= stand_ins.floor();
-            !holdings.has(&lacking.key, lacking.number, lacking.digest)
-                && StandIns::of(&*holdings.state(), &lacking.key).is_some_and(is_kept)
+            if holdings.has(&lacking.key, lacking.number, lacking.digest) {
+                return false;
+            }
+            let state = holdings.state();
+            let stand_ins = holdings.wanted.stand_ins(&*state, &lacking.key);
+            stand_ins.is_some_and(|stand_ins| lacking.number >= stand_ins.floor())
         };
 
         let now = Instant::now();

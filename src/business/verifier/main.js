@@ -7,17 +7,17 @@
 // - Choosing a file clears its step and all later ones at once, so a result is never shown beside
 //   other files than its own.
 
-import { onlyTheFirst, picker } from "../documents.js";
-import { el, facts, nodes, note, remark } from "../dom.js";
-import { ProofError } from "../errors.js";
-import { clipped } from "../grid.js";
-import { Verifier } from "../proofs.js";
-import * as show from "../shown.js";
-import { trust } from "../trust.js";
+import { onlyTheFirst, picker } from "../../api/page/documents.js";
+import { el, facts, nodes, note, remark } from "../../api/page/dom.js";
+import { ProofError } from "../../../clients/javascript/errors.js";
+import { clipped } from "../../api/page/grid.js";
+import { Verifier } from "../../../clients/javascript/proofs.js";
+import * as show from "../../api/page/shown.js";
+import { trust } from "../../api/page/trust.js";
 import { checkDocument } from "./document.js";
 import { checkProof } from "./proof.js";
 
-/** @import { Content } from "../dom.js" */
+/** @import { Content } from "../../api/page/dom.js" */
 /**
  * What a step shows. Without `result`, the file has failed and the later steps stay hidden.
  * @template T @typedef {{content: Content[], result?: T}} Outcome

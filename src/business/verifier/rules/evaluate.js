@@ -8,7 +8,7 @@
 // - A verdict equals that of a reader who sees everything. Anything hidden or unsupported throws
 //   `Unknown`, which no operator ignores.
 
-import { bytes } from "../../../../../clients/javascript/bytes.js";
+import { bytes } from "../../../../clients/javascript/bytes.js";
 import { apply, fieldOf, hasField } from "./functions.js";
 import { LOOPS, named } from "./syntax.js";
 import { timestamp } from "./time.js";

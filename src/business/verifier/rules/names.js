@@ -1,7 +1,7 @@
 // @ts-check
 // Gives the short names of edition 2, such as `order.sum`, the meaning that the program gives them.
 
-import { text } from "../../../../../clients/javascript/bytes.js";
+import { text } from "../../../../clients/javascript/bytes.js";
 import { call, named, parse, plainPath, select } from "./syntax.js";
 
 /** @import { Field, Space, Total } from "./rulebook.js" */

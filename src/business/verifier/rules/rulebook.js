@@ -4,7 +4,7 @@
 // It takes the text for valid, because each approver has compiled it. A setting that it does not
 // know could add or change a rule, so such a rulebook is marked as not understood.
 
-import { bytes, unhex } from "../../../../../clients/javascript/bytes.js";
+import { bytes, unhex } from "../../../../clients/javascript/bytes.js";
 import { expand } from "./names.js";
 import { inferReaders } from "./readers.js";
 import { byBytes } from "./values.js";

@@ -6,7 +6,7 @@
 // Invariants:
 // - No private rule is missing. If in doubt, a rule that the ledger enforces is listed too.
 
-import { bytes, startsWith } from "../../../../../clients/javascript/bytes.js";
+import { bytes, startsWith } from "../../../../clients/javascript/bytes.js";
 import { decide } from "./evaluate.js";
 import { expand } from "./names.js";
 import { find, isPrivate } from "./rulebook.js";

@@ -9,7 +9,7 @@
 // - A field is in the result only if no part that the file lacks could have replaced it.
 // - Every disclosed part is in the result, or the file is rejected.
 
-import { signersIn } from "../../../../clients/javascript/answers.js";
+import { signersIn } from "../../../clients/javascript/answers.js";
 import {
   bytes,
   join,
@@ -17,20 +17,21 @@ import {
   same,
   startsWith,
   text,
-} from "../../../../clients/javascript/bytes.js";
-import { isPrivate as isEncrypted, standInOf } from "../../../../clients/javascript/disclosure.js";
-import { need, ProofError } from "../../../../clients/javascript/errors.js";
-import { fieldsOf } from "../../../../clients/javascript/field-patch.js";
-import { digestIn } from "../../../../clients/javascript/operations.js";
-import { refusing } from "../../../../clients/javascript/proofs.js";
-import { momentOf } from "../../../../clients/javascript/queries.js";
+} from "../../../clients/javascript/bytes.js";
+import { isPrivate as isEncrypted, standInOf } from "../../../clients/javascript/disclosure.js";
+import { need, ProofError } from "../../../clients/javascript/errors.js";
+import { fieldsOf } from "../../../clients/javascript/field-patch.js";
+import { digestIn } from "../../../clients/javascript/operations.js";
+import { refusing } from "../../../clients/javascript/proofs.js";
+import { momentOf } from "../../../clients/javascript/queries.js";
 import { checkRules } from "./rules/private-rules.js";
 import { groupOf, isPrivate, readRulebook } from "./rules/rulebook.js";
 import { byBytes, PartialRecord, unknown } from "./rules/values.js";
 import { totalAt } from "./totals.js";
 
-/** @import { Proved, ProvedDisclosure, ProvedPage, Verifier } from "../proofs.js" */
-/** @import { Version } from "../records.js" */
+/** @import { Proved, ProvedDisclosure } from "../../../clients/javascript/proofs.js" */
+/** @import { ProvedPage, Verifier } from "../../../clients/javascript/proofs.js" */
+/** @import { Version } from "../../../clients/javascript/records.js" */
 /** @import { Write } from "./rules/evaluate.js" */
 /** @import { CheckedRule } from "./rules/private-rules.js" */
 /** @import { Rulebook, Space } from "./rules/rulebook.js" */

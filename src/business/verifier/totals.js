@@ -5,12 +5,12 @@
 // Invariants:
 // - A total is known only if the file proves that no record is left out.
 
-import { bytes, hex, join, part, same } from "../../../../clients/javascript/bytes.js";
-import { sha256 } from "../../../../clients/javascript/hashes.js";
+import { bytes, hex, join, part, same } from "../../../clients/javascript/bytes.js";
+import { sha256 } from "../../../clients/javascript/hashes.js";
 import { isPrivate } from "./rules/rulebook.js";
 import { Decimal, unknown } from "./rules/values.js";
 
-/** @import { Version } from "../records.js" */
+/** @import { Version } from "../../../clients/javascript/records.js" */
 /** @import { Evidence } from "./record-file.js" */
 /** @import { Total } from "./rules/rulebook.js" */
 /** @import { PartialRecord } from "./rules/values.js" */

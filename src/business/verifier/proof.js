@@ -4,25 +4,25 @@
 import { parse } from "smol-toml";
 
 // @ts-expect-error The bundler reads this file as text.
-import zones from "../../../apps/rulebook/read/time_zones.txt";
-import { ATTACHMENT_BYTES_MAX } from "../attachment.js";
-import { same, savedText } from "../bytes.js";
-import { el, note, remark, table } from "../dom.js";
-import { ProofError } from "../errors.js";
-import { clipped } from "../grid.js";
-import { PAGES } from "../pages-file.js";
-import * as show from "../shown.js";
-import { statementOf } from "../statements.js";
-import { verdictOfFile } from "../trust.js";
-import { size } from "../units.js";
-import { folded } from "../values.js";
+import zones from "../rulebook/read/time_zones.txt";
+import { ATTACHMENT_BYTES_MAX } from "../../../clients/javascript/attachment.js";
+import { same, savedText } from "../../../clients/javascript/bytes.js";
+import { el, note, remark, table } from "../../api/page/dom.js";
+import { ProofError } from "../../../clients/javascript/errors.js";
+import { clipped } from "../../api/page/grid.js";
+import { PAGES } from "../../../clients/javascript/pages-file.js";
+import * as show from "../../api/page/shown.js";
+import { statementOf } from "../../api/page/statements.js";
+import { verdictOfFile } from "../../api/page/trust.js";
+import { size } from "../../api/page/units.js";
+import { folded } from "../../api/page/values.js";
 import { RECORD, RULEBOOK, UndecidedError, verifyRecordFile } from "./record-file.js";
 import { statementOfRecord } from "./record.js";
 
-/** @import { Content } from "../dom.js" */
-/** @import { Member } from "../member.js" */
-/** @import { ProvedPages } from "../pages-file.js" */
-/** @import { Verifier } from "../proofs.js" */
+/** @import { Content } from "../../api/page/dom.js" */
+/** @import { Member } from "../../api/page/member.js" */
+/** @import { ProvedPages } from "../../../clients/javascript/pages-file.js" */
+/** @import { Verifier } from "../../../clients/javascript/proofs.js" */
 /** @import { ProvedRecord } from "./record-file.js" */
 /** @import { Outcome } from "./main.js" */
 /** @typedef {ReturnType<Verifier["check"]> | ProvedPages | ProvedRecord} AnyProved */

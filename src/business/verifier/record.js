@@ -1,17 +1,17 @@
 // @ts-check
 // Says what the proof of a record with private fields shows, and what it leaves open.
 
-import { text } from "../bytes.js";
-import { el, note, remark, table, tag } from "../dom.js";
-import { fieldsOf } from "../fields.js";
-import { itemOf } from "../reading.js";
-import * as show from "../shown.js";
-import { wrote } from "../statements.js";
-import { folded, wholeValue } from "../values.js";
+import { text } from "../../../clients/javascript/bytes.js";
+import { el, note, remark, table, tag } from "../../api/page/dom.js";
+import { fieldsOf } from "../../api/page/fields.js";
+import { itemOf } from "../../api/page/reading.js";
+import * as show from "../../api/page/shown.js";
+import { wrote } from "../../api/page/statements.js";
+import { folded, wholeValue } from "../../api/page/values.js";
 
-/** @import { Content } from "../dom.js" */
+/** @import { Content } from "../../api/page/dom.js" */
 /** @import { ProvedRecord, ShownRecord } from "./record-file.js" */
-/** @import { Statement } from "../statements.js" */
+/** @import { Statement } from "../../api/page/statements.js" */
 
 /** @param {ProvedRecord} proved @returns {Statement} */
 export function statementOfRecord({ record, previous, others, rulebook, rules }) {

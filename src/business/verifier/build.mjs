@@ -12,7 +12,7 @@ import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
 const HERE = fileURLToPath(new URL(".", import.meta.url));
-const ROOT = join(HERE, "../../../..");
+const ROOT = join(HERE, "../../..");
 const CLIENT = join(ROOT, "clients/javascript");
 const TOOLS = join(ROOT, "target/servers/lint/node_modules");
 

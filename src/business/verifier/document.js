@@ -4,15 +4,15 @@
 // A file matches if its size and SHA-256 are the recorded ones. Only values that were written
 // count, so the terms of an open agreement and a rejected transaction record no document.
 
-import { bytes, same, text } from "../bytes.js";
-import { el, note, remark } from "../dom.js";
-import { documentIn, fieldsOf } from "../fields.js";
-import { sha256Of } from "../sha256.js";
-import * as show from "../shown.js";
-import { operationOf } from "../transaction.js";
+import { bytes, same, text } from "../../../clients/javascript/bytes.js";
+import { el, note, remark } from "../../api/page/dom.js";
+import { documentIn, fieldsOf } from "../../api/page/fields.js";
+import { sha256Of } from "../../api/page/sha256.js";
+import * as show from "../../api/page/shown.js";
+import { operationOf } from "../../api/page/transaction.js";
 
-/** @import { RecordedDocument } from "../fields.js" */
-/** @import { Answer } from "../records.js" */
+/** @import { RecordedDocument } from "../../api/page/fields.js" */
+/** @import { Answer } from "../../../clients/javascript/records.js" */
 /** @import { OnProgress, Outcome } from "./main.js" */
 /** @import { AnyProved, CheckedProof } from "./proof.js" */
 /** @typedef {{key: Uint8Array, value: Uint8Array | null, version?: number | null}} Written */

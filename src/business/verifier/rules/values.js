@@ -1,8 +1,8 @@
 // @ts-check
 // The values that rules work on, and the two ways in which an evaluation can end without one.
 
-import { bytes, compare } from "../../../../../clients/javascript/bytes.js";
-import { JsonNumber, parseWithJsonNumbers } from "../../../../../clients/javascript/json.js";
+import { bytes, compare } from "../../../../clients/javascript/bytes.js";
+import { JsonNumber, parseWithJsonNumbers } from "../../../../clients/javascript/json.js";
 
 /** The program's evaluation fails here too, which breaks a rule unless `||` or `&&` ignores it. */
 export class Failure extends Error {}
