@@ -63,6 +63,8 @@
 pub mod cli;
 pub mod documents;
 
+// Nothing names this crate, which registers the services of a member that runs `records`.
+use consortium_business_member as _;
 #[cfg(feature = "postgres")]
 use consortium_postgres as postgres;
 #[doc(inline)]

@@ -5,10 +5,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::queries::language;
 use consortium_blocks::time;
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
-use consortium_records::{Operation, Who};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -84,7 +84,7 @@ pub struct EventFilter {
     pub signer: Option<Whose>,
     /// Selects the steps of agreements that can concern this member or client. See
     /// [`EventFilter::takes_agreement`].
-    pub party: Option<Who>,
+    pub party: Option<String>,
     /// The scopes of a caller that may not read everything. The host must skip the operations for
     /// which [`Scopes::sees`] is false, and rejected ones unless [`Scopes::sees_rejection`].
     pub scopes: Option<Arc<Scopes>>,
@@ -107,32 +107,19 @@ impl EventFilter {
 
     /// Restricts the filter to the agreements of `party`.
     #[must_use]
-    pub fn for_party(self, party: Who) -> Self {
+    pub fn for_party(self, party: String) -> Self {
         let party = Some(party);
         Self { party, ..self }
     }
 
     /// Returns whether an encoded `operation` passes the filter's `party`, if it has one. `name` is
     /// the registered name of the operation's signer.
-    ///
-    /// A proposal passes if the party, or for a member also one of its clients, has signed it or
-    /// can answer it. Acceptances and rejections do not name the parties, so they all pass.
+    /// The application decides, and in a program without agreements no operation passes.
     pub fn takes_agreement(&self, operation: &[u8], name: Option<&str>) -> bool {
         let Some(party) = &self.party else {
             return true;
         };
-        if !Operation::has_agreement_tag(operation) {
-            return false;
-        }
-
-        match Operation::from_bytes(operation) {
-            Ok(Operation::Propose(proposal)) => {
-                let proposer = name.and_then(|name| name.parse().ok());
-                let mut all = proposal.parties.iter().chain(&proposer);
-                all.any(|other| party.overlaps(other))
-            }
-            other => other.is_ok(),
-        }
+        language().is_some_and(|language| language.concerns(party, operation, name))
     }
 
     /// Returns whether the filter selects every event.

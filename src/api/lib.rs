@@ -42,7 +42,6 @@ pub use self::checkpoints::{
     CheckpointEntry, Checkpoints, NextSnapshot, PAGE_SEGMENTS_MAX, Retained, SectionName,
     SegmentEntry, Snapshot, SnapshotProof,
 };
-pub use self::closed::first_key;
 pub use self::cloud_event::CloudEvent;
 pub use self::data::{
     About, Answers, Block, BlockKind, BlockTransaction, Clocks, Condition, Encoding,

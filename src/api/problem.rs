@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use consortium_records::Undeclared;
+use consortium_application::QueryError;
 use serde::{Deserialize, Serialize};
 
 use crate::ProblemCode;
@@ -90,6 +90,17 @@ pub enum Refusal {
     },
 }
 
+impl From<QueryError> for Refusal {
+    fn from(error: QueryError) -> Self {
+        match error {
+            QueryError::Malformed { reason } => Self::Malformed { reason },
+            QueryError::Root { .. } | QueryError::Uncertified => Self::NotFound {
+                what: error.to_string(),
+            },
+        }
+    }
+}
+
 /// The JSON body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
@@ -127,32 +138,6 @@ impl Problem {
     pub(super) fn malformed(message: impl Into<String>) -> Self {
         let help = "Correct the request. GET /v1/openapi.json describes every route.";
         Self::new(400, ProblemCode::Malformed, message, help)
-    }
-
-    /// Returns the error for a write with a value that no space of the ledger declares.
-    pub fn undeclared(reason: &Undeclared) -> Self {
-        let message = format!("a key of this write was refused, because {reason}");
-        let help = match reason {
-            Undeclared::NoSpace => {
-                "Nothing was submitted, but this member has seen the request. Compare the key with \
-                 `consortium space show`, or create its space with `consortium rulebook propose` \
-                 or `consortium space create`."
-            }
-            Undeclared::NoFields => {
-                "Nothing was submitted, but this member has seen the request. Declare the fields \
-                 of the space in a new rulebook, with `consortium rulebook propose`."
-            }
-            Undeclared::Space
-            | Undeclared::Field
-            | Undeclared::PrivateField
-            | Undeclared::Proposed { .. }
-            | _ => {
-                "Nothing was submitted, but this member has seen the request. Compare the key and \
-                 its fields with `consortium rulebook show`, and write private fields with the \
-                 command line, the Rust client or a desk."
-            }
-        };
-        Self::new(422, ProblemCode::Undeclared, message, help)
     }
 
     pub(super) fn slow_reader() -> Self {

@@ -1,4 +1,4 @@
-//! The read routes of the `records` application, such as `/v1/list` and `/v1/history`.
+//! The routes for an application's queries, such as `/v1/list` and `/v1/history`.
 //!
 //! The server interprets only the parameters that select the state and its proof, and passes all
 //! others to the application. Each response is one page of a query on a certified state.
@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use super::scopes::Scopes;
 
-/// A query of the `records` application, as it appears in a request.
+/// A query of the application, as it appears in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordsQuery {
@@ -28,8 +28,8 @@ pub struct RecordsQuery {
     pub is_certified: bool,
     /// Whether the proof must contain the view chain.
     pub with_views: bool,
-    /// The scopes of a caller that may not read everything. The host must leave out the spaces for
-    /// which [`Scopes::sees_space`] is false, and the agreements that it may not see.
+    /// The scopes of a caller that may not read everything. The host must leave out the spaces and
+    /// agreements that it may not see.
     pub scopes: Option<Arc<Scopes>>,
 }
 

@@ -11,7 +11,6 @@ use std::str::FromStr;
 use bytes::Bytes;
 use consortium_application::{Application, KeyAccess, Reader};
 use consortium_membership::register::{Act, is_own};
-use consortium_records::{Agreement, Space};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of `read:PREFIX` scopes of one credential, which bounds the work per key.
@@ -76,7 +75,7 @@ impl Scopes {
     }
 
     /// Returns whether the credential may write in some way.
-    pub(crate) fn writes(&self) -> bool {
+    pub fn writes(&self) -> bool {
         self.submit || self.sign_as.is_some()
     }
 
@@ -85,25 +84,9 @@ impl Scopes {
         self.read || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    /// Returns whether the credential may see `space`. A writer sees every space that is
-    /// forgettable or has private fields, because it would otherwise put secrets into blocks.
-    pub fn sees_space(&self, space: &Space) -> bool {
-        self.reads(&space.prefix)
-            || self
-                .prefixes
-                .iter()
-                .any(|prefix| prefix.starts_with(&space.prefix))
-            || (self.writes() && (space.rules.is_forgettable || space.rules.has_private_fields()))
-    }
-
-    /// Returns whether the credential may read every key that `agreement` names. If the agreement
-    /// has an update, that must have been read.
-    pub fn sees_agreement(&self, agreement: &Agreement) -> bool {
-        let transaction = agreement.outline().into_owned().without_title();
-        let transaction = transaction.without_people();
-        let conditions = transaction.conditions.iter().map(|(key, _)| key);
-        let mut keys = conditions.chain(transaction.changes.iter().map(|(key, _)| key));
-        keys.all(|key| self.reads(key))
+    /// Returns whether the credential may read any key that starts with `prefix`.
+    pub fn reads_some_of(&self, prefix: &[u8]) -> bool {
+        self.reads(prefix) || self.prefixes.iter().any(|own| own.starts_with(prefix))
     }
 
     /// Returns whether the credential may read every key that `operation` names. An operation
@@ -127,11 +110,13 @@ impl Scopes {
         self.read || key_access(application, operation).is_some_and(is_visible)
     }
 
-    /// Checks that submitting `operations` reveals only what the credential may read. The error
-    /// completes the sentence "this request needs …". It names no key, because the keys in a
-    /// space's rules may be hidden from the caller too.
-    #[cfg(any(test, feature = "server"))]
-    pub(crate) fn check_submission<'a>(
+    /// Checks that submitting `operations` reveals only what the credential may read.
+    ///
+    /// # Errors
+    ///
+    /// Returns the end of the sentence "this request needs …". It names no key, because the keys in
+    /// a space's rules may be hidden from the caller too.
+    pub fn check_submission<'a>(
         &self,
         application: &dyn Application,
         state: &dyn Reader,
@@ -283,8 +268,6 @@ fn is_key_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use consortium_application::kv;
-    use consortium_records::{self as records, Condition, Records, Transaction};
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -305,53 +288,6 @@ mod tests {
         ] {
             let error = text.parse::<Scopes>().expect_err(text).to_string();
             assert!(error.contains(cause), "{text}: {error}");
-        }
-    }
-
-    #[test]
-    fn operations_that_reveal_a_key_need_the_right_to_read_it() {
-        let scopes: Scopes = "read:a%2C,submit".parse().expect("scopes");
-        let of_kv = |operation: kv::Operation<'_>| operation.to_bytes().expect("bytes");
-        let of_records = |operation: records::Operation| operation.to_bytes().expect("bytes");
-        let put = |key| of_kv(kv::Operation::Put { key, value: b"1" });
-        let get = |key| of_kv(kv::Operation::Get { key });
-        let (old, new) = (None, &b"1"[..]);
-        let cas = |key| of_kv(kv::Operation::CompareAndSet { key, old, new });
-        let transact = |condition: &'static str, change: &'static str| {
-            let all = Transaction::default().only_if(condition, Condition::Absent);
-            of_records(records::Operation::Transact(all.put(change, "1")))
-        };
-        let remove = of_records(records::Operation::RemoveSpace("a".into()));
-        let claim = |prefix: &'static str| {
-            of_records(records::Operation::ClaimSpace(
-                prefix.into(),
-                records::Rules::default(),
-            ))
-        };
-        let clear = of_records(records::Operation::ClearSpace("a".into()));
-        let account = of_records(records::Operation::RemoveAccount("bob".into()));
-        let vote = Act::MoveApplication(get(b"b").into()).to_bytes();
-        for (name, operation, may_submit, is_visible) in [
-            ("put inside", put(b"a,1"), true, true),
-            ("put outside", put(b"a"), true, false),
-            ("get inside", get(b"a,1"), true, true),
-            ("get outside", get(b"b"), false, false),
-            ("cas outside", cas(b"b"), false, false),
-            ("all inside", transact("a,1", "a,2"), true, true),
-            ("change outside", transact("a,1", "b"), true, false),
-            ("condition outside", transact("b", "a,1"), false, false),
-            ("wider space", remove, false, false),
-            ("claim inside", claim("a,1"), true, true),
-            ("claim outside", claim("b"), false, false),
-            ("clearing a wider space", clear, false, false),
-            ("removing an account", account, true, false),
-            ("vote on a get", vote, false, false),
-            ("unknown", vec![0x7e, 1, 2], false, false),
-        ] {
-            let records = Records::new();
-            let checked = scopes.check_submission(&records, &*records.reader(), [&operation[..]]);
-            assert_eq!(checked.is_ok(), may_submit, "{name}");
-            assert_eq!(scopes.sees(&records, &operation), is_visible, "{name}");
         }
     }
 

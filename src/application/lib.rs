@@ -19,6 +19,7 @@
 pub mod forgettable;
 pub mod kv;
 pub mod map;
+pub mod queries;
 pub mod read;
 mod registry;
 mod services;

@@ -24,9 +24,9 @@ use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use consortium_application::queries::language;
 use consortium_blocks::{Chance, WithChance};
 use consortium_crypto::Digest;
-use consortium_records::Who;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use serde::Deserialize;
@@ -65,7 +65,7 @@ pub(super) struct EventsQuery {
     #[serde(default)]
     encoding: Encoding,
     signer: Option<Whose>,
-    party: Option<Who>,
+    party: Option<String>,
     #[serde(default)]
     format: Format,
 }
@@ -106,10 +106,10 @@ async fn open(
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
     let mut filter = EventFilter::new(prefix, query.signer.clone());
-    if let Some(party) = &query.party
-        && party.member().is_none()
-    {
-        return Err(Problem::malformed("party must be MEMBER or MEMBER/CLIENT"));
+    if let Some(party) = &query.party {
+        let unknown = || Problem::malformed("party needs an application that has agreements");
+        let checked = language().ok_or_else(unknown)?.check_party(party);
+        checked.map_err(Refusal::from)?;
     }
     filter.party.clone_from(&query.party);
     filter.has_hex_operations = matches!(query.format, Format::Hex);

@@ -45,6 +45,18 @@ pub enum Holding<T> {
     Absent,
 }
 
+impl<T> Holding<T> {
+    /// Converts the value, if the member has it.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Holding<U> {
+        match self {
+            Self::Held(held) => Holding::Held(convert(held)),
+            Self::Lacking => Holding::Lacking,
+            Self::Forgotten => Holding::Forgotten,
+            Self::Absent => Holding::Absent,
+        }
+    }
+}
+
 #[derive(Serialize)]
 pub(super) struct Stored {
     digest: Digest,

@@ -11,7 +11,6 @@ use consortium_application::{Application, Reader};
 use consortium_blocks::{Chance, Genesis, SignedGroup};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
-use consortium_records::Query;
 use futures_util::Stream;
 
 use super::current::CurrentRead;
@@ -234,7 +233,7 @@ pub trait Host: Send + Sync + 'static {
     /// - [`Refusal::Busy`] if the member cannot accept the event now.
     fn send_user_event(&self, order: &UserEventOrder) -> Result<(), Refusal>;
 
-    /// Runs a query of the `records` application and returns one page of its result.
+    /// Runs a query of the application and returns one page of its result.
     ///
     /// # Errors
     ///
@@ -242,8 +241,8 @@ pub trait Host: Send + Sync + 'static {
     /// - [`Refusal::Pruned`] if the requested state is no longer retained.
     fn records(&self, query: RecordsQuery) -> Answer<'_, Records>;
 
-    /// Proves the first page of each of `queries`, all in the newest certified state.
-    fn queries(&self, queries: Vec<Query>, with_views: bool) -> Answer<'_, StateProofs>;
+    /// Proves the first page of each of the encoded `queries`, all in the newest certified state.
+    fn queries(&self, queries: Vec<Bytes>, with_views: bool) -> Answer<'_, StateProofs>;
 
     /// Returns the error for a read of `key` that has failed, if the key's prefix is closed.
     fn closed(&self, key: Bytes) -> Answer<'_, Option<Problem>>;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use axum::{Extension, Json};
 use bytes::Bytes;
 use consortium_application::map::MapProof;
+use consortium_application::queries::{Outline, Reveals, language};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{SignedGroup, WithChance};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, Signature};
-use consortium_records::Query;
 use serde::Deserialize;
 
 use super::access::{Need, Pass};
@@ -19,7 +19,7 @@ use super::slots::Caller;
 use super::state::Member;
 use crate::{
     BATCH_MAX, EventProof, PROOFS_KEYS_MAX, Problem, RECEIPTS_MAX, Records, RecordsQuery,
-    StateProofs, first_key,
+    StateProofs,
 };
 
 /// A proof of absence opens the entry at which the search for the key ends. It shows the unsalted
@@ -130,8 +130,10 @@ pub(super) async fn queries(
     Ask(asked): Ask<QueriesQuery>,
 ) -> Result<Json<WithAttestations<WithChance<StateProofs>>>, Problem> {
     let read = CurrentRead::of(asked.current, asked.nonce, asked.relay)?;
-    let decode = |digits: &str| Query::from_bytes(&hex::decode(digits).ok()?).ok();
-    let queries: Option<Vec<Query>> = asked.queries.split(',').map(decode).collect();
+    // Without a language, the host refuses every query.
+    let is_query = |bytes: &Bytes| language().is_none_or(|language| language.is_query(bytes));
+    let decode = |digits: &str| hex::decode(digits).ok().map(Bytes::from).filter(is_query);
+    let queries: Option<Vec<Bytes>> = asked.queries.split(',').map(decode).collect();
     let Some(queries) = queries.filter(|queries| queries.len() <= BATCH_MAX) else {
         let message = format!("queries must be 1 to {BATCH_MAX} comma-separated queries in hex");
         return Err(Problem::malformed(message));
@@ -189,31 +191,25 @@ pub(super) async fn receipts(
     Ok(Json(member.with_chance(proof)))
 }
 
-/// Checks that a caller that may not read everything may run the `records` query `name`.
-fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), Problem> {
-    // The host uses the same parser, so both agree on the key whatever its encoding is.
-    match Query::from_parameters(name, parameters.others.clone()) {
-        Ok(
-            Query::Get(key, _)
-            | Query::History { key, .. }
-            | Query::Rules(key, _)
-            | Query::Confidential { key, .. }
-            | Query::Provenance { key, .. },
-        ) => pass.require_key(&key)?,
-        Ok(Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) => {
-            pass.require_key(&range.prefix)?
-        }
-        // The host leaves out the spaces and agreements that the caller may not see.
-        Ok(
-            Query::Spaces(_)
-            | Query::Agreement(_)
-            | Query::AgreementTerms(_)
-            | Query::Agreements { .. },
-        ) => {}
-        // These say nothing about any key or value.
-        Ok(Query::ReadingKeys(_) | Query::Signatures(_)) => {}
-        Ok(_) => pass.require(Need::Read)?,
-        Err(why) => return Err(Problem::malformed(why.to_string())),
+/// Parses the query called `name`. A program without a language assumes that it reveals anything.
+fn outline(name: &str, parameters: &BTreeMap<String, String>) -> Result<Outline, Problem> {
+    let Some(language) = language() else {
+        return Ok(Outline {
+            reveals: Reveals::Anything,
+            first_key: Bytes::new(),
+        });
+    };
+
+    let outline = language.outline(name, parameters);
+    outline.map_err(|why| Problem::malformed(why.to_string()))
+}
+
+/// Checks that a caller that may not read everything may run the query with `outline`.
+fn check_query(pass: &Pass, outline: &Outline, parameters: &Parameters) -> Result<(), Problem> {
+    match &outline.reveals {
+        Reveals::Nothing => {}
+        Reveals::Prefix(prefix) => pass.require_key(prefix)?,
+        Reveals::Anything => pass.require(Need::Read)?,
     }
 
     // The proof consists of whole pages of the B+ tree, with the neighbouring entries.
@@ -223,7 +219,7 @@ fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), P
     Ok(())
 }
 
-/// Returns one page of the `records` query called `name`.
+/// Returns one page of the application's query called `name`.
 pub(super) async fn records(
     name: &'static str,
     member: Member,
@@ -237,12 +233,13 @@ pub(super) async fn records(
         return Err(Problem::malformed(message));
     }
 
+    let outline = outline(name, &parameters.others);
     if pass.limited().is_some() {
-        check_query(&pass, name, &parameters)?;
+        check_query(&pass, &outline.clone()?, &parameters)?;
     }
 
     let attestations = current::wait(&member, caller, &pass, read).await?;
-    let key = key_of(name, &parameters.others);
+    let key = outline.map(|outline| outline.first_key).unwrap_or_default();
     let page = member.host.records(RecordsQuery {
         name,
         parameters: parameters.others,
@@ -282,21 +279,6 @@ pub(super) async fn record_map(member: &Member, key: &[u8], height: Height) -> O
     match member.state.read(page).await.ok()?.proof? {
         Proof::State(proof) => Some(hex::encode(&proof.map)),
         Proof::Transaction(_) => None,
-    }
-}
-
-/// Returns the key at which the query `name` starts to read entries, or an empty one.
-fn key_of(name: &str, parameters: &BTreeMap<String, String>) -> Bytes {
-    if name == "book" {
-        let prefix = parameters
-            .get("prefix")
-            .and_then(|text| hex::decode(text).ok());
-        return prefix.unwrap_or_default().into();
-    }
-
-    match Query::from_parameters(name, parameters.clone()) {
-        Ok(query) => first_key(&query).cloned().unwrap_or_default(),
-        Err(_) => Bytes::new(),
     }
 }
 

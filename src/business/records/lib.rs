@@ -117,6 +117,7 @@ use self::merkle::map::MapCache;
 use self::merkle::tree::Cache;
 pub use self::merkle::workers::with_workers;
 pub use self::queries::admission::Intake;
+pub use self::queries::language::first_key;
 pub use self::queries::open_rulebooks::RulebookDeadlines;
 pub use self::queries::owner_requests::OwnerRequest;
 use self::queries::proof;

@@ -353,8 +353,8 @@ impl Api {
         if let Some(signer) = filter.signer.as_ref().map(ToString::to_string) {
             path += &format!("&signer={}", utf8_percent_encode(&signer, NON_ALPHANUMERIC));
         }
-        if let Some(party) = filter.party.as_ref().map(ToString::to_string) {
-            path += &format!("&party={}", utf8_percent_encode(&party, NON_ALPHANUMERIC));
+        if let Some(party) = &filter.party {
+            path += &format!("&party={}", utf8_percent_encode(party, NON_ALPHANUMERIC));
         }
         if filter.has_hex_operations {
             path += "&format=hex";

@@ -5,7 +5,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use consortium_application::RegistryError;
+use consortium_application::{RegistryError, Unprovided};
 use consortium_blocks::{GenesisError, Link};
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::Digest;
@@ -60,6 +60,9 @@ pub enum NodeError {
     /// The application that the genesis file names is not available.
     #[error(transparent)]
     Application(#[from] RegistryError),
+    /// The application offers a service that this program lacks.
+    #[error(transparent)]
+    Service(#[from] Unprovided),
     /// The network did not start.
     #[error(transparent)]
     Net(#[from] NetError),

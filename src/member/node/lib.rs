@@ -22,6 +22,7 @@
 //! | `replica` | The driver of the replica, and the threads that execute its outputs |
 //! | `recovery` | Rebuilding the state from the data directory at startup |
 //! | `handle` | The in-process interface to a running member |
+//! | `services` | The traits for the services that depend on an application's state |
 //! | `access` | The certificate and the tokens that protect the HTTP API |
 //! | `http` | The responses of the HTTP API, including health checks and metrics |
 //! | `start` | Checking the member's files, starting its threads, and shutting down |
@@ -36,7 +37,7 @@ pub mod access;
 pub mod clock;
 mod current;
 mod directory;
-mod forgettable;
+pub mod forgettable;
 mod handle;
 mod http;
 mod intake;
@@ -45,9 +46,12 @@ pub mod overlay;
 mod peers;
 mod recovery;
 mod replica;
+pub mod services;
 mod start;
 mod status;
 mod sync;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 mod threads;
 
 pub use self::current::frame::fuzz_attestation_frame;

@@ -509,11 +509,7 @@ impl Host for Fake {
         })
     }
 
-    fn queries(
-        &self,
-        _: Vec<consortium_records::Query>,
-        _: bool,
-    ) -> Answer<'_, crate::StateProofs> {
+    fn queries(&self, _: Vec<Bytes>, _: bool) -> Answer<'_, crate::StateProofs> {
         self.proofs(vec!["k".into()], true)
     }
 

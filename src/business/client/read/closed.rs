@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{ForgettableValue, ProblemCode, Records, Value, first_key};
+use consortium_api::{ForgettableValue, ProblemCode, Records, Value};
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_blocks::Feature;
 use consortium_blocks::proof::{Proof, StateProof};
@@ -24,6 +24,7 @@ use consortium_engine_client::unstable::{
     Attested, Hedge, Patience, Plan, ProofReader, Request, Response, gather, malformed, since,
     take_query_proof, value_of_query,
 };
+use consortium_records::first_key;
 use consortium_records::{Closing, Next, Phase, Query, Range, digest_in, stand_in};
 
 use super::records::PageRequest;

@@ -9,9 +9,9 @@
 //!   which the file proves and the answer names. Enforced by `join`.
 
 use bytes::Bytes;
-use consortium_api::first_key;
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
 use consortium_engine_client::unstable::unproved;
+use consortium_records::first_key;
 use consortium_records::{Answer, Closing, LIMIT_MAX, Next, Phase, Query, check_answer};
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use consortium_datadir::shell_quoting::word;
 use consortium_rules::RuleSet;
 
-use crate::api::first_key;
 use crate::application::kv::KEY_BYTES_MAX;
 use crate::cli::commands::records::{Reading, read};
 use crate::cli::shared::closing::listing::{closings, closings_table, requests, requests_table};
@@ -129,7 +128,9 @@ pub(crate) async fn print_past(
     query: Query,
     how: &Reading,
 ) -> Result<(), Failure> {
-    let key = first_key(&query).cloned().unwrap_or_default();
+    let key = consortium_records::first_key(&query)
+        .cloned()
+        .unwrap_or_default();
     let source = how.source(common, &key).await?;
     let page = source.first(query).await?;
 

@@ -169,7 +169,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
 
     // The members must not see a hidden name, so the rest of the prefix is compared here.
     let mut filter = EventFilter::new(prefix.clone(), args.signer.clone());
-    filter.party.clone_from(&args.party);
+    filter.party = args.party.as_ref().map(ToString::to_string);
     if let Some(reader) = &reader {
         filter.prefix = reader.public_prefix(&prefix).await?;
     }

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use consortium_application::Reader;
+use consortium_application::forgettable::Forgettable;
 use consortium_datadir::forgettable::OpenValues;
-use consortium_records::catalog;
-use consortium_records::envelopes::{self, is_proposed};
 
 /// How long one step may read the state.
 const SLICE: Duration = Duration::from_millis(20);
@@ -51,29 +50,33 @@ impl Census {
     }
 
     /// Continues the count, or begins one with the `newest` state if that is due.
-    pub(super) fn step(&mut self, newest: Arc<dyn Reader>) -> io::Result<()> {
+    pub(super) fn step(
+        &mut self,
+        wanted: &dyn Forgettable,
+        newest: Arc<dyn Reader>,
+    ) -> io::Result<()> {
         if Instant::now() < self.next {
             return Ok(());
         }
 
         let mut count = self.count.take().unwrap_or_else(|| Count::of(newest));
-        if !count.advance() {
+        if !count.advance(wanted) {
             self.count = Some(count);
             return Ok(());
         }
 
         self.next = Instant::now() + PAUSE;
-        if self.must_write(&count)? {
+        if self.must_write(wanted, &count)? {
             count.found.write(&self.folder)?;
             self.next_refresh = Instant::now() + REFRESH_EVERY;
         }
         Ok(())
     }
 
-    fn must_write(&self, count: &Count) -> io::Result<bool> {
+    fn must_write(&self, wanted: &dyn Forgettable, count: &Count) -> io::Result<bool> {
         let Some(written) = OpenValues::read(&self.folder)? else {
-            // Only confidential spaces have proposed values, so other ledgers need no list.
-            return Ok(catalog::confidential_spaces(&*count.state).next().is_some());
+            // A ledger on which no value can be proposed needs no list.
+            return Ok(wanted.admits_proposals(&*count.state));
         };
 
         let is_outdated =
@@ -96,16 +99,16 @@ impl Count {
     }
 
     /// Reads further values, and returns whether the list is complete.
-    fn advance(&mut self) -> bool {
+    fn advance(&mut self, wanted: &dyn Forgettable) -> bool {
         let began = Instant::now();
         loop {
-            let page = envelopes::proposed(&*self.state, &self.from);
+            let page = wanted.proposed(&*self.state, &self.from);
             if page.is_empty() {
                 return true;
             }
 
             for value in page {
-                if is_proposed(&*self.state, &value.key, &value.digest) {
+                if wanted.is_proposed(&*self.state, &value.key, &value.digest) {
                     self.found.digests.insert(value.digest);
                 }
                 self.from = value.next;

@@ -161,7 +161,10 @@ impl Holdings {
         let _lock = self.lock(&place);
 
         let state = self.state();
-        let forgotten = self.wanted.stand_ins(&*state, key).map_or(0, |stand_ins| stand_ins.forgotten());
+        let forgotten = self
+            .wanted
+            .stand_ins(&*state, key)
+            .map_or(0, |stand_ins| stand_ins.forgotten());
         let settled = self.long_histories().get(&place).copied();
         if forgotten < settled.map_or(1, |settled| settled.floor) {
             return Ok(());
@@ -377,7 +380,10 @@ impl Holdings {
     ) -> Result<Option<(u64, MutexGuard<'_, ()>)>, Found<T>> {
         loop {
             let searched = self.state();
-            let searched = self.wanted.stand_ins(&*searched, key).ok_or(Found::Absent)?;
+            let searched = self
+                .wanted
+                .stand_ins(&*searched, key)
+                .ok_or(Found::Absent)?;
             let all = searched.digests(1..=searched.newest());
             let same = all.filter(|(_, other)| other == digest);
             let mut numbers = same.map(|(number, _)| number).peekable();

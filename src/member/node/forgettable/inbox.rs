@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::Change;
+use consortium_application::forgettable::Prefixes;
 use consortium_net::PeerId;
-use consortium_records::wanted::Prefixes;
 
 use super::frame::{Frame, MARK};
 use super::holdings::Holdings;
@@ -110,21 +110,21 @@ impl Inbox {
 }
 
 /// Watches the executor's state changes for keys whose values are forgettable (erasable).
-pub(crate) struct Watch {
-    prefixes: Prefixes,
+pub struct Watch {
+    prefixes: Box<dyn Prefixes>,
     holdings: Arc<Holdings>,
 }
 
 impl Watch {
     /// Starts watching from the application's current state.
-    pub(crate) fn new(holdings: Arc<Holdings>) -> Self {
-        let prefixes = Prefixes::of(&*holdings.state());
+    pub fn new(holdings: Arc<Holdings>) -> Self {
+        let prefixes = holdings.wanted.prefixes(&*holdings.state());
         Self { prefixes, holdings }
     }
 
     /// Queues the changed keys whose values are forgettable (erasable). Call this only after
     /// `changes` have become visible to readers of the state.
-    pub(crate) fn changed(&mut self, changes: &[Change]) {
+    pub fn changed(&mut self, changes: &[Change]) {
         let keys = self.prefixes.touched(changes);
         if !keys.is_empty() {
             self.holdings.inbox.touch(keys);

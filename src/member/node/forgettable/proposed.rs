@@ -11,10 +11,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use consortium_application::Reader;
+use consortium_application::forgettable::Forgettable;
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{Files, Name, Place, Salted};
-use consortium_records::envelopes::{self, is_proposed, is_unsealed};
 
 use super::frame::Frame;
 use super::holdings::{Found, Holdings};
@@ -30,17 +30,33 @@ pub(crate) struct Proposed {
 impl Holdings {
     /// Like [`Holdings::take`], but also stores the value of an open agreement.
     pub(crate) fn take_any(&self, salted: &Salted) -> io::Result<Found<()>> {
-        if self.proposed.take(&*self.state(), salted)? {
+        if self.take_proposed(salted)? {
             return Ok(Found::Held(()));
         }
         self.take(salted)
+    }
+
+    /// Durably stores `salted` if an open agreement has it, and returns whether one has.
+    pub(super) fn take_proposed(&self, salted: &Salted) -> io::Result<bool> {
+        let state = self.state();
+        let digest = salted.digest();
+        let is_proposed = self.wanted.is_proposed(&*state, &salted.key, &digest);
+        if !is_proposed || self.is_unsealed(&*state, salted) {
+            return Ok(false);
+        }
+
+        let _lock = self.proposed.lock();
+        if self.proposed.number_of(&salted.key, &digest)?.is_none() {
+            self.proposed.files.write(state.height(), salted)?;
+        }
+        Ok(true)
     }
 
     /// Like [`Holdings::read`], but also finds the value of an agreement that is open, or that has
     /// only just executed.
     pub(crate) fn read_any(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
         // In this order, a value cannot be missed while it is moved to its key.
-        let is_open = is_proposed(&*self.state(), key, digest);
+        let is_open = self.wanted.is_proposed(&*self.state(), key, digest);
         let proposed = self.proposed.read(key, digest)?;
         let found = self.read(key, digest)?;
 
@@ -60,21 +76,6 @@ impl Proposed {
         }
     }
 
-    /// Durably stores `salted` if an open agreement has it, and returns whether one has.
-    pub(super) fn take(&self, state: &dyn Reader, salted: &Salted) -> io::Result<bool> {
-        let Salted { key, salt, value } = salted;
-        let digest = salted.digest();
-        if !is_proposed(state, key, &digest) || is_unsealed(state, key, salt, value) {
-            return Ok(false);
-        }
-
-        let _lock = self.lock();
-        if self.number_of(key, &digest)?.is_none() {
-            self.files.write(state.height(), salted)?;
-        }
-        Ok(true)
-    }
-
     /// Returns the value of `key` with this salted digest, if it is here.
     fn read(&self, key: &[u8], digest: &Digest) -> io::Result<Option<Salted>> {
         let Some(number) = self.number_of(key, digest)? else {
@@ -91,12 +92,13 @@ impl Proposed {
     /// Returns the requests for some missing values after the position `from`, and advances that.
     pub(super) fn requests(
         &self,
+        wanted: &dyn Forgettable,
         state: &dyn Reader,
         from: &mut Vec<u8>,
     ) -> io::Result<Vec<Frame>> {
-        let mut page = envelopes::proposed(state, from);
+        let mut page = wanted.proposed(state, from);
         if page.is_empty() && !from.is_empty() {
-            page = envelopes::proposed(state, &[]);
+            page = wanted.proposed(state, &[]);
         }
 
         let mut requests = Vec::new();
@@ -104,7 +106,8 @@ impl Proposed {
             let key = value.key;
             let digest = value.digest;
             *from = value.next;
-            if self.number_of(&key, &digest)?.is_none() && is_proposed(state, &key, &digest) {
+            if self.number_of(&key, &digest)?.is_none() && wanted.is_proposed(state, &key, &digest)
+            {
                 requests.push(Frame::Want(digest, key));
             }
             if requests.len() == REQUESTS_MAX {

@@ -8,7 +8,6 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use consortium_datadir::forgettable::files::Place;
-use consortium_records::wanted::has_released;
 
 use super::holdings::Holdings;
 
@@ -16,7 +15,7 @@ use super::holdings::Holdings;
 const PLACES_AT_ONCE: usize = 16;
 
 /// A scan of all files that is in progress.
-pub(super) struct ReleaseScan {
+pub struct ReleaseScan {
     /// The first bytes of the directories that have not been listed yet.
     shards: RangeInclusive<u8>,
     places: Vec<Place>,
@@ -24,15 +23,18 @@ pub(super) struct ReleaseScan {
 
 impl ReleaseScan {
     /// Starts a scan, unless no value can have been released.
-    pub(super) fn start(holdings: &Holdings) -> Option<Self> {
-        has_released(&*holdings.state()).then(|| Self {
-            shards: 0..=u8::MAX,
-            places: Vec::new(),
-        })
+    pub fn start(holdings: &Holdings) -> Option<Self> {
+        holdings
+            .wanted
+            .has_released(&*holdings.state())
+            .then(|| Self {
+                shards: 0..=u8::MAX,
+                places: Vec::new(),
+            })
     }
 
     /// Looks at a few more directories, and returns whether any are left.
-    pub(super) fn advance(&mut self, holdings: &Holdings) -> io::Result<bool> {
+    pub fn advance(&mut self, holdings: &Holdings) -> io::Result<bool> {
         if self.places.is_empty() {
             let Some(shard) = self.shards.next() else {
                 return Ok(false);

@@ -114,9 +114,10 @@ impl Strays {
         }
         self.asked = Instant::now();
 
-        let requests = holdings
-            .proposed
-            .requests(holdings.wanted, &*holdings.state(), &mut self.sought)?;
+        let requests =
+            holdings
+                .proposed
+                .requests(holdings.wanted, &*holdings.state(), &mut self.sought)?;
         if requests.is_empty() {
             return Ok(());
         }
@@ -207,7 +208,11 @@ impl Sweep {
     fn is_obsolete(&self, holdings: &Holdings, number: u64, salted: &Salted) -> io::Result<bool> {
         // This state is read first. If it lacks the proposal, `take` sees the agreement's version.
         let state = holdings.state();
-        if self.kind == Kind::Proposed && holdings.wanted.is_proposed(&*state, &salted.key, &salted.digest()) {
+        if self.kind == Kind::Proposed
+            && holdings
+                .wanted
+                .is_proposed(&*state, &salted.key, &salted.digest())
+        {
             return Ok(false);
         }
 
@@ -217,7 +222,9 @@ impl Sweep {
 
         Ok(match self.kind {
             Kind::Proposed => state.height() >= number,
-            Kind::Versions => holdings.wanted.stand_ins(&*state, &salted.key)
+            Kind::Versions => holdings
+                .wanted
+                .stand_ins(&*state, &salted.key)
                 .is_some_and(|stand_ins| number < stand_ins.floor()),
             Kind::Foreign => false,
         })

@@ -34,9 +34,11 @@ struct Held {
 
 /// A certified state of the application.
 #[derive(Clone)]
-pub(crate) struct State {
-    pub(crate) certified: Certified,
-    pub(crate) reader: Arc<dyn Reader>,
+pub struct State {
+    /// The block whose header has the state's root, with its certificate.
+    pub certified: Certified,
+    /// The state itself.
+    pub reader: Arc<dyn Reader>,
 }
 
 impl HeldStates {

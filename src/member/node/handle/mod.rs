@@ -4,9 +4,7 @@
 //! replica's thread. Everything else reads shared state or the disk. `http` builds the HTTP API on
 //! top of it.
 
-pub(crate) mod book_copies;
 pub(crate) mod held_states;
-pub(crate) mod served_books;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,15 +24,14 @@ use consortium_replica::{Block, Executed, Overview};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
-use self::book_copies::BookCopies;
 use self::held_states::HeldStates;
-use self::served_books::ServedBooks;
 use super::current::CurrentReads;
 use super::directory::Directory;
 use super::forgettable::Holdings;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response, Settlement};
 use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
 use super::overlay::board::Board;
+use super::services::Services;
 use super::status::SharedStatus;
 use super::status::commit_latency::CommitLatency;
 use super::status::latest::Latest;
@@ -97,8 +94,8 @@ pub(crate) struct Parts {
     pub(crate) usage_history: Arc<UsageHistory>,
     /// `None` if the application has no forgettable values.
     pub(crate) forgettable: Option<Arc<Holdings>>,
-    pub(crate) books: ServedBooks,
-    pub(crate) book_copies: BookCopies,
+    /// `None` if the program has none.
+    pub(crate) services: Option<Box<dyn Services>>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) current_reads: Arc<CurrentReads>,
     pub(crate) counts: Counts,

@@ -12,7 +12,6 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 use consortium_datadir::store::audit_notes::{Notes, Proposal, sets_address};
 use consortium_membership::register::{Act, BALLOT_BLOCKS_MAX, Deed, Register, words};
-use consortium_records::RecordsReader;
 
 use super::responses::membership_at;
 use crate::handle::Parts;
@@ -42,12 +41,8 @@ pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
         time_us,
     );
 
-    for stored in parts.latest.get().owner_requests(OWNER_REQUESTS_MAX) {
-        let mut request = consortium_api::OwnerRequest::default();
-        request.prefix = hex::encode(&stored.prefix);
-        request.asked_by = stored.asked_by;
-        request.waiting_for = stored.waiting_for;
-        ballots.owner_requests.push(request);
+    if let Some((services, member)) = parts.services() {
+        ballots.owner_requests = services.owner_requests(member, OWNER_REQUESTS_MAX);
     }
     ballots
 }

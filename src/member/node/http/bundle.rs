@@ -6,9 +6,9 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use futures_util::{StreamExt, stream};
 
+use super::admission;
 use super::group_proof::Origin;
 use super::host::{promise, refusal};
-use super::private_fields;
 use super::readiness::refuse_if_removed;
 use crate::handle::Handle;
 use crate::intake::pending_replies::{Refused, Response, Settled, Settlement};
@@ -80,7 +80,7 @@ async fn submit_one(handle: &Handle, group: SignedGroup, wait: Wait) -> Result<R
         refusal.into()
     };
 
-    let slip = private_fields::problem(handle, &group).await;
+    let slip = admission::problem(handle, &group).await;
     if let Some(problem) = slip.map_err(to_problem)? {
         return Err(problem);
     }

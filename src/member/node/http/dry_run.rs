@@ -101,7 +101,7 @@ pub(super) fn signer(register: &Register, height: Height, text: &str) -> Result<
         .ok_or_else(|| invalid(unknown.into()))
 }
 
-pub(super) fn clock_us() -> u64 {
+fn clock_us() -> u64 {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH);
     clock.map_or(0, |since| since.as_micros() as u64)
 }

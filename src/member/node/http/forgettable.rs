@@ -9,9 +9,7 @@ use bytes::Bytes;
 use consortium_api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::Salted;
-use consortium_records::envelopes::is_unsealed;
 
-use super::closed::Dropped;
 use super::readiness::refuse_if_removed;
 use crate::forgettable::{Found, Holdings};
 use crate::handle::{Handle, Parts};
@@ -25,7 +23,7 @@ impl ForgettableHost for Handle {
             if let Some(reason) = parts.shared_status.halted() {
                 return Err(Refusal::NotCurrent { reason });
             }
-            if is_unsealed(&*holdings.state(), &salted.key, &salted.salt, &salted.value) {
+            if holdings.is_unsealed(&*holdings.state(), &salted) {
                 let reason = "a confidential space accepts only envelopes, with a salt of zeros";
                 return Err(Refusal::Invalid {
                     reason: reason.into(),
@@ -39,10 +37,13 @@ impl ForgettableHost for Handle {
     fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>> {
         self.read(move |parts| {
             let found = holdings(parts)?.read_any(&key, &digest);
-            let Some(dropped) = Dropped::at(&*parts.latest.get(), &key) else {
-                return to_response(found, shown);
-            };
-            to_response(Ok(dropped.forgettable(parts, &key, &digest)?), shown)
+            let services = parts.services();
+            let closed =
+                services.and_then(|(services, member)| services.forgettable(member, &key, &digest));
+            match closed {
+                Some(holding) => Ok(holding?.map(shown)),
+                None => to_response(found, shown),
+            }
         })
     }
 }

@@ -17,7 +17,7 @@ use consortium_replica::{Completed, Verdict};
 use super::block_readers::TRANSACTIONS;
 use super::host::{promise, refusal};
 use super::readiness::refuse_if_removed;
-use super::{answers, late_retries, private_fields, retention, signed_operations};
+use super::{admission, answers, late_retries, retention, signed_operations};
 use crate::handle::{Handle, Parts};
 use crate::threads::messages::ToReplica;
 
@@ -127,7 +127,7 @@ async fn submit_without_proof(
     group: SignedGroup,
     wait: Wait,
 ) -> Result<Answers, Refusal> {
-    let refused = private_fields::refuse(handle, &group).await;
+    let refused = admission::refuse(handle, &group).await;
     if let Some(answers) = refused.map_err(refusal)? {
         return Ok(answers);
     }

@@ -15,7 +15,6 @@ use consortium_blocks::{Chance, Genesis, Header, SignedGroup, Step};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::store::proofs::{self, LookupError};
-use consortium_records::Query;
 use consortium_replica::{Denied, Executed};
 use tokio::task::JoinError;
 
@@ -24,9 +23,9 @@ use super::block_readers::{BlockReaders, DRY_RUNS, EVENTS, PAGES, TRANSACTIONS};
 use super::group_proof::Origin;
 use super::readiness::{refuse_if_removed, status};
 use super::signed_operations::{sign, sign_as};
-use super::values::{certified_value, present_value, state_proofs};
+use super::values::{certified_value, closed_problem, present_value, state_proofs};
 use super::{
-    former_keys, metrics, overlay, peer_warnings, private_fields, records, responses, retention,
+    admission, former_keys, metrics, overlay, peer_warnings, queries, responses, retention,
 };
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
@@ -49,7 +48,7 @@ impl api::Host for Handle {
     fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, api::DeferredAnswers> {
         Box::pin(async move {
             refuse_if_removed(&self.parts)?;
-            let refused = private_fields::refuse(self, &group).await;
+            let refused = admission::refuse(self, &group).await;
             if let Some(answers) = refused.map_err(refusal)? {
                 return Ok(answers.into());
             }
@@ -200,7 +199,7 @@ impl api::Host for Handle {
     fn records(&self, query: api::RecordsQuery) -> Answer<'_, api::Records> {
         Box::pin(async move {
             let with_views = query.with_views;
-            let mut page = records::page(self, query).await?;
+            let mut page = queries::page(self, query).await?;
             if with_views {
                 self.add_views(&mut page.proof).await?;
             }
@@ -208,9 +207,9 @@ impl api::Host for Handle {
         })
     }
 
-    fn queries(&self, queries: Vec<Query>, with_views: bool) -> Answer<'_, api::StateProofs> {
+    fn queries(&self, queries: Vec<Bytes>, with_views: bool) -> Answer<'_, api::StateProofs> {
         Box::pin(async move {
-            let mut proofs = records::proofs_of(self, queries).await?;
+            let mut proofs = queries::proofs_of(self, queries).await?;
             if with_views {
                 proofs.views = self.steps_to(&proofs.header).await?;
             }
@@ -219,7 +218,7 @@ impl api::Host for Handle {
     }
 
     fn closed(&self, key: Bytes) -> Answer<'_, Option<api::Problem>> {
-        self.read(move |parts| Ok(super::closed::problem(parts, &key)))
+        self.read(move |parts| Ok(closed_problem(parts, &key)))
     }
 
     fn application_and_state(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
@@ -227,7 +226,7 @@ impl api::Host for Handle {
     }
 
     fn plain_text_problem(&self, request: &api::DryRunRequest) -> Option<api::Problem> {
-        private_fields::dry_run_problem(&self.parts, request)
+        admission::dry_run_problem(&self.parts, request)
     }
 
     fn dry_runs(

@@ -3,14 +3,13 @@
 //! Routing, request limits and sockets are in `api`, which reaches these modules through the trait
 //! implemented in `host`. Submissions are passed on to `intake`.
 
+mod admission;
 pub(super) mod answers;
 mod audit;
 pub(crate) mod audit_log;
 mod ballots;
 mod block_readers;
-mod blocked_spaces;
 mod bundle;
-mod closed;
 mod current_read_metrics;
 mod dry_run;
 mod event_proof;
@@ -26,21 +25,18 @@ mod late_retries;
 pub(super) mod metrics;
 mod overlay;
 pub(super) mod peer_warnings;
-mod private_fields;
 pub(crate) mod problems;
 pub(crate) mod process_metrics;
+pub(crate) mod queries;
 pub(super) mod readiness;
-pub(super) mod records;
 pub(super) mod responses;
 pub(super) mod retention;
-pub(super) mod rulebook_warnings;
 pub(crate) mod server;
 pub(super) mod signed_operations;
 pub(super) mod signed_reply;
 pub(super) mod signers;
 pub(super) mod startup;
 mod upgrade;
-mod upgrade_warnings;
 mod usage;
 mod values;
 mod view_status;

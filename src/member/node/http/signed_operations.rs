@@ -6,19 +6,14 @@
 //!   operation twice. Tested by `the_same_key_and_id_give_the_same_sequence_number`.
 //! - The expiry marks the transaction as having an id exactly if the caller gave one. Tested by
 //!   `only_an_id_gets_a_rounded_expiry`.
-//! - A value that must stay erasable (a forgettable value) never gets into a block, because an
-//!   operation that contains such a value is not signed. Enforced by `check_forgettable`.
-//! - Nothing that only a reader of a confidential space may sign is signed for a caller. Enforced
-//!   by `sign_with`.
+//! - Nothing is signed that the [`Admission`](crate::services::Admission) of the application
+//!   refuses. Enforced by `sign_with`.
 
 use consortium_api::{self as api, Refusal};
-use consortium_application::Service;
 use consortium_blocks::{Parameters, SignedGroup, Signer, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
 use consortium_datadir::keys;
-use consortium_records::needs_reader;
-use consortium_records::wanted::{forgettable_space, plain_keys};
 use consortium_replica::ledger::id_step_blocks;
 
 use crate::handle::Parts;
@@ -70,14 +65,8 @@ fn sign_with(
         reason: error.reason,
     })?;
 
-    check_forgettable(parts, &bytes)?;
-    let rules = parts.shared_status.register().1.rules_in_effect();
-    if application.offers(Service::ConfidentialSpaces) && needs_reader(rules, &bytes) {
-        let reason = "a member does not sign values under _private/, reading keys or changes of \
-                      readers for a caller. Use consortium submit or a client library, which \
-                      encrypt and sign with the caller's own key";
-        let reason = reason.into();
-        return Err(Refusal::Invalid { reason });
+    if let Some((services, member)) = parts.services() {
+        services.check_signing(member, &bytes)?;
     }
 
     let sequence = sequence(&secret.public(), operation.id.as_deref())?;
@@ -93,29 +82,6 @@ fn sign_with(
     };
     let chain = parts.who.genesis.chain();
     Ok(SignedGroup::sign(&chain, secret, &[transaction]))
-}
-
-/// Rejects an operation that would write an erasable (forgettable) value into a block. Such an
-/// operation must contain only the value's salted digest. The ledger would reject the operation
-/// too, but by then the value would be in a block permanently.
-fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
-    if parts.forgettable.is_none() {
-        return Ok(());
-    }
-
-    let state = parts.latest.get();
-    let keys = plain_keys(operation);
-    let Some(prefix) = keys.iter().find_map(|key| forgettable_space(&*state, key)) else {
-        return Ok(());
-    };
-
-    let (prefix, _) = api::Encoding::write(prefix);
-    let reason = format!(
-        "space {prefix} is forgettable, so its values must not appear in a transaction. Use \
-         consortium submit, or put a stand-in (the value's salted digest) in the transaction and \
-         upload the value with PUT /v1/forgettable"
-    );
-    Err(Refusal::Invalid { reason })
 }
 
 /// Returns the expiry height for an operation that is signed at `height`.

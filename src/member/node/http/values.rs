@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{self as api, Refusal};
-use consortium_application::QueryError;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
@@ -18,7 +17,6 @@ use consortium_datadir::store::proofs::{self, Certified};
 use consortium_membership::register::Operation;
 use tokio::time::timeout;
 
-use super::closed::Dropped;
 use super::responses;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Promise;
@@ -35,8 +33,12 @@ const PATHS_BYTES: usize = 1 << 20;
 /// Returns the value of `key` in the newest executed state, without a proof.
 pub(crate) fn present_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let reader = parts.latest.get();
-    let value = responses::lookup(&*reader, key)
-        .or_else(|refusal| Dropped::at(&*reader, key).ok_or(refusal)?.value(parts, key))?;
+    let closed = || {
+        let (services, member) = parts.services()?;
+        services.value(member, key)
+    };
+    let value =
+        responses::lookup(&*reader, key).or_else(|refusal| closed().unwrap_or(Err(refusal)))?;
     Ok(responses::value(
         key,
         value.as_deref(),
@@ -132,13 +134,10 @@ pub(super) fn provable(parts: &Parts) -> Result<(Certified, Digest), Refusal> {
     })
 }
 
-pub(super) fn unanswered(error: QueryError) -> Refusal {
-    match error {
-        QueryError::Malformed { reason } => Refusal::Malformed { reason },
-        QueryError::Root { .. } | QueryError::Uncertified => Refusal::NotFound {
-            what: error.to_string(),
-        },
-    }
+/// Returns the error for a read of `key`, if that key has left the state for an archive.
+pub(super) fn closed_problem(parts: &Parts, key: &[u8]) -> Option<api::Problem> {
+    let (services, member) = parts.services()?;
+    services.problem(member, key)
 }
 
 fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusal> {
@@ -148,7 +147,7 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
         reason: "no key was given".into(),
     })?;
 
-    let path = reader.prove(first, &root).map_err(unanswered)?;
+    let path = reader.prove(first, &root)?;
     let mut bytes = path.len();
     let mut paths = Vec::new();
     for key in later {
@@ -156,8 +155,8 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
             break;
         }
         let path = match reader.prove(key, &root) {
-            Err(_) if Dropped::at(&*reader, key).is_some() => break,
-            path => path.map_err(unanswered)?,
+            Err(_) if closed_problem(parts, key).is_some() => break,
+            path => path?,
         };
         bytes += path.len();
         paths.push(path.into());
@@ -169,7 +168,7 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
 
 fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let (newest, root) = provable(parts)?;
-    let path = parts.latest.get().prove(key, &root).map_err(unanswered)?;
+    let path = parts.latest.get().prove(key, &root)?;
     let value = parts.application.verify(&root, key, &path);
     let value = value.map_err(|error| Refusal::Failed {
         reason: error.to_string(),

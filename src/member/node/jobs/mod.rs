@@ -118,6 +118,11 @@ pub(crate) fn archives(dir: &Path) -> impl Iterator<Item = Job> + use<> {
         .filter(|job| job.report.command == "archive")
 }
 
+/// Returns the addresses of the archives for which the member in `dir` has a job.
+pub fn archive_names(dir: &Path) -> Vec<String> {
+    archives(dir).map(|job| job.report.name).collect()
+}
+
 /// Returns the last report about the archive `name`.
 pub fn of_archive(dir: &Path, name: &str) -> Option<JobReport> {
     archives(dir)

@@ -29,6 +29,7 @@ use consortium_storage::{Follower, Store, StoreError, StoreId, check_engine};
 use super::open_files::make_room;
 use crate::overlay;
 use crate::recovery::{self, Opening, Recovered};
+use crate::services::Providers;
 use crate::status::progress::Progress;
 use crate::threads::identity::{MemberIdentity, client_key};
 
@@ -66,6 +67,7 @@ pub(crate) struct Validated {
     carried: Option<PredecessorState>,
     view: View,
     plugin: &'static Plugin,
+    providers: Providers,
     identity: SecretKey,
     client: Option<SecretKey>,
     me: MemberId,
@@ -79,6 +81,7 @@ impl Validated {
         let dir = &options.dir;
         let genesis = read_genesis(dir, &options.config)?;
         let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;
+        let providers = Providers::of(&*(plugin.make)())?;
         let document = dir.join(&options.config.genesis);
         let carried = PredecessorState::load(&genesis, &document, plugin.make)?;
 
@@ -126,6 +129,7 @@ impl Validated {
             carried,
             view,
             plugin,
+            providers,
             identity,
             client,
             me,
@@ -231,6 +235,7 @@ pub(crate) struct MemberFiles {
     pub(super) carried: Option<PredecessorState>,
     view: View,
     pub(super) plugin: &'static Plugin,
+    pub(super) providers: Providers,
     pub(crate) identity: SecretKey,
     /// The key that signs callers' operations, if `signs_operations` is set.
     client: Option<SecretKey>,
@@ -265,6 +270,7 @@ impl MemberFiles {
             carried: valid.carried,
             view: valid.view,
             plugin: valid.plugin,
+            providers: valid.providers,
             identity: valid.identity,
             client: valid.client,
             me: valid.me,

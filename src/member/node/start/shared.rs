@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use consortium_application::{Application, Service};
+use consortium_application::Application;
 use consortium_committee::MemberId;
 use consortium_datadir::config::{Config, Observer};
 use consortium_datadir::forgettable::Journal;
@@ -17,12 +17,12 @@ use crate::clock::Clock;
 use crate::current::CurrentReads;
 use crate::directory::Directory;
 use crate::forgettable::Holdings;
-use crate::handle::served_books::ServedBooks;
 use crate::handle::{Counts, Handle, Parts};
 use crate::intake::pending_replies::PendingReplies;
 use crate::intake::verifier::{Checks, DroppedFrames, SubmissionQueue};
 use crate::overlay::board::{Board, OverlayState};
 use crate::peers::removal::frames::Mailbox;
+use crate::services::Services;
 use crate::status::SharedStatus;
 use crate::status::latest::Latest;
 use crate::status::usage_history::UsageHistory;
@@ -55,6 +55,7 @@ pub(super) struct Shared {
     pub(super) usage_history: Arc<UsageHistory>,
     /// `None` if the application has no forgettable values.
     pub(super) holdings: Option<Arc<Holdings>>,
+    services: Option<Box<dyn Services>>,
     dropped: Arc<DroppedFrames>,
     make_application: fn() -> Box<dyn Application>,
 }
@@ -80,10 +81,10 @@ impl Shared {
         let data = files.store.dir().to_path_buf();
 
         let validator = (files.plugin.make)();
-        let holdings = validator.offers(Service::ForgettableValues).then(|| {
+        let holdings = files.providers.forgettable.map(|wanted| {
             let files = Files(data.join(FOLDER));
             let latest = Arc::clone(&latest);
-            let holdings = Holdings::new(files, Box::new(move || latest.get()));
+            let holdings = Holdings::new(wanted, files, Box::new(move || latest.get()));
             Arc::new(holdings.with_journal(Journal::of(&options.dir)))
         });
 
@@ -92,6 +93,9 @@ impl Shared {
         let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
         let checks = Arc::new(checks.with_state(Arc::clone(&latest)));
         checks.use_rules(replica.ledger().rules_in_effect());
+
+        let start = files.providers.start;
+        let services = start.map(|start| start(&options.dir, &options.config, &who.genesis));
 
         let published = OverlayState::at(replica.hosted_overlay(), [].iter());
         Self {
@@ -114,6 +118,7 @@ impl Shared {
             latest,
             checks,
             holdings,
+            services,
             dropped,
         }
     }
@@ -123,13 +128,10 @@ impl Shared {
         self,
         senders: &Senders,
         counts: Counts,
-        closed_books: &str,
         disk_free_min_mib: u32,
     ) -> Handle {
         let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
         Handle::new(Parts {
-            books: ServedBooks::new(closed_books, &self.dir, self.who.genesis.chain()),
-            book_copies: Default::default(),
             who: self.who,
             data: self.data,
             dir: self.dir,
@@ -146,6 +148,7 @@ impl Shared {
             held_states: Default::default(),
             usage_history: self.usage_history,
             forgettable: self.holdings,
+            services: self.services,
             directory: self.directory,
             current_reads: self.current_reads,
             counts,

@@ -166,12 +166,7 @@ pub(super) fn start(
 
     Ok(Node {
         shared_status: Arc::clone(&shared.status),
-        handle: shared.into_handle(
-            &senders,
-            counts,
-            &config.closed_books,
-            config.disk_free_min_mib,
-        ),
+        handle: shared.into_handle(&senders, counts, config.disk_free_min_mib),
         net: senders.net,
         to_replica: senders.to_replica,
         farewell,

@@ -27,7 +27,7 @@ use consortium_replica::serve::Archive;
 use consortium_storage::{Direction, Range, write_sealed};
 use futures_util::StreamExt;
 
-use super::cluster::{
+use crate::testing::{
     PATIENCE, admitted, client, executed, prepare_as, put_bytes, start, start_all, start_alone,
     start_in, verified_in,
 };
@@ -282,7 +282,7 @@ async fn four_members_take_the_same_checkpoints_and_a_flipped_bit_in_one_is_name
         altered[place] ^= 4;
         flipped += 1;
         fs::write(&file, altered).expect("written");
-        let found = super::cluster::verdict_in(dirs[2].clone());
+        let found = crate::testing::verdict_in(dirs[2].clone());
         assert!(!found.ok, "{} is altered", file.display());
         let found = snapshots_in(&dirs[2]);
         assert!(!found.ok, "{} is altered", file.display());

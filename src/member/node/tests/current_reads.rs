@@ -21,9 +21,9 @@ use consortium_net::{self as net, Lane, Net};
 use consortium_replica::Message;
 use consortium_testing::until_async;
 
-use super::cluster::{executed, prepare_as, put, start, start_all, start_alone, start_in};
 use super::removal::until;
 use crate::current::frame::MARK;
+use crate::testing::{executed, prepare_as, put, start, start_all, start_alone, start_in};
 use crate::{Node, Promise};
 
 const NONCE: Digest = Digest([9; 32]);

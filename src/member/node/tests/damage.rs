@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use redb::{Database, ReadableTable, TableDefinition};
 
 use super::checkpoints::{fill, parameters};
-use super::cluster::{
+use crate::testing::{
     PATIENCE, copy_all, free_socket, prepare_as, put, start, start_alone, start_in, verified_in,
 };
 use crate::{Node, Options, Promise, run};

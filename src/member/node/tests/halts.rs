@@ -10,7 +10,7 @@ use consortium_datadir::store::snapshot_store::{SNAPSHOTS, SnapshotStore, parse_
 use consortium_host::snapshots::StoredSnapshot;
 use consortium_replica::Change;
 
-use super::cluster::{put, start, start_alone};
+use crate::testing::{put, start, start_alone};
 use crate::tests::checkpoints::parameters;
 use crate::{Node, Promise};
 

@@ -9,7 +9,7 @@ use consortium_committee::Height;
 use consortium_datadir::init::member_dir;
 
 use super::checkpoints::{fill, parameters};
-use super::cluster::{admitted, client, put, start, start_alone, verified_in};
+use crate::testing::{admitted, client, put, start, start_alone, verified_in};
 use crate::{Node, Promise};
 
 /// Two writes with ids, of which the second fails. They stay remembered until `expiry`.

@@ -8,9 +8,9 @@ use consortium_committee::Risk;
 use consortium_datadir::init::member_dir;
 use futures_util::FutureExt;
 
-use super::cluster::{PATIENCE, admitted, group, prepare_as};
 use super::current_reads::relayed_height;
 use super::removal::until;
+use crate::testing::{PATIENCE, admitted, group, prepare_as};
 use crate::{Node, Options, Promise};
 
 const MEMBERS: usize = 12;

@@ -20,8 +20,8 @@ use consortium_replica::{Executed, Outcome};
 use consortium_storage::{Batch, Direction, Range, Row, Tables};
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::cluster::{client, prepare_as, start, verdict_in, verified_in};
 use crate::Handle;
+use crate::testing::{client, prepare_as, start, verdict_in, verified_in};
 
 const VALUE_BYTES: usize = 100_000;
 /// Enough reads to exceed one page of a block.

@@ -11,7 +11,6 @@ mod ids;
 #[cfg(feature = "threshold")]
 mod links;
 mod long_results;
-mod pages;
 mod pruned;
 mod recent_blocks;
 pub(super) mod register;

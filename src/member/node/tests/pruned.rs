@@ -13,7 +13,7 @@ use consortium_datadir::testing::edit_tables;
 use consortium_storage::{Direction, Range, Row};
 
 use super::checkpoints::{fill, parameters};
-use super::cluster::{admitted, client, put_bytes, start, start_alone, verdict_in, verified_in};
+use crate::testing::{admitted, client, put_bytes, start, start_alone, verdict_in, verified_in};
 use crate::{Node, Promise};
 
 fn rows(dir: &Path, table: &str) -> Vec<Row> {

@@ -5,8 +5,8 @@ use consortium_blocks::Parameters;
 use consortium_committee::Height;
 use consortium_datadir::config::Config;
 
-use super::cluster::{put_bytes, start_alone};
 use crate::replica::recent_blocks::RecentBlocks;
+use crate::testing::{put_bytes, start_alone};
 use crate::{Promise, jobs};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,9 +15,9 @@ use consortium_replica::{Message, Wanted};
 use tempfile::TempDir;
 
 use super::checkpoints::parameters;
-use super::cluster::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes};
 use crate::peers::removal::serve::Truncated;
 use crate::peers::removal::{Cause, Removal};
+use crate::testing::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes};
 use crate::{Node, Options, Promise};
 
 /// Founders, of which the last one is removed.
@@ -271,7 +271,7 @@ async fn a_view_ends_although_its_last_certificate_needs_the_member_that_leaves(
 async fn a_newcomer_that_is_removed_before_it_has_a_seat_gets_only_earlier_batches() {
     let (mut ledger, last) = Ledger::start(Parameters::default(), "full-gossip").await;
     let (dir, genesis) = (ledger.dir(4), last.handle().genesis().clone());
-    let (address, socket) = super::cluster::free();
+    let (address, socket) = crate::testing::free();
     let address = address.to_string();
     keys::generate(&dir, "newcomer", &address).expect("new keys");
     fs::write(dir.join("genesis.json"), genesis.to_json()).expect("written");

@@ -4,7 +4,7 @@ use consortium_api::Host;
 use consortium_blocks::Parameters;
 use consortium_replica::Verdict;
 
-use super::cluster::{executed, put, start, start_alone};
+use crate::testing::{executed, put, start, start_alone};
 use crate::{Node, Promise, Settled, Settlement};
 
 /// Asks for transaction 1 at every promise, and for another one of its name.

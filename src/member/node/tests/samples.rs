@@ -5,7 +5,7 @@ use consortium_committee::{Height, MemberId, Risk};
 use consortium_datadir::init::member_dir;
 use consortium_testing::tiered;
 
-use super::cluster::{PATIENCE, prepare_as, put, start_all, verified_in};
+use crate::testing::{PATIENCE, prepare_as, put, start_all, verified_in};
 use crate::{Node, Promise};
 
 /// Who was drawn for each view by a beacon, as the member's disk has it.

@@ -10,7 +10,7 @@ use consortium_datadir::member_dir::selftest::{
     Measured, Samples, Verdict, measure, time_connects_to,
 };
 
-use super::cluster::{free, reserved};
+use crate::testing::{free, reserved};
 
 fn samples(fastest_us: u64, p99_us: u64) -> Samples {
     Samples {

@@ -13,7 +13,7 @@ use consortium_datadir::store::table_writer::{STANDING, Standing};
 use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_storage::Tables;
 
-use super::cluster::{executed, prepare_as, put, start, verdict_in, verified_in};
+use crate::testing::{executed, prepare_as, put, start, verdict_in, verified_in};
 use crate::{Options, Promise, order_alone};
 
 /// Blocks that fill more than three log files.

@@ -6,8 +6,8 @@ use consortium_api::{Host, Wait};
 use consortium_blocks::Parameters;
 use futures_util::future::join_all;
 
-use super::cluster::{PATIENCE, group, prepare_as, put, start_all, wait_until_executed};
 use crate::Promise;
+use crate::testing::{PATIENCE, group, prepare_as, put, start_all, wait_until_executed};
 use crate::threads::messages::ToReplica;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -11,9 +11,9 @@ use consortium_fsm::{self as fsm, Recall};
 use consortium_net::{self as net, Lane, Net};
 use consortium_replica::Message;
 
-use super::cluster::{PATIENCE, client, prepare_as, put, start_all};
 use super::removal::until;
 use crate::Promise;
+use crate::testing::{PATIENCE, client, prepare_as, put, start_all};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {

@@ -6,7 +6,7 @@ use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Verifier;
 
-use super::cluster::{PATIENCE, start, start_alone};
+use crate::testing::{PATIENCE, start, start_alone};
 use crate::{Handle, Node};
 
 /// A certified answer, checked against the genesis document alone.

@@ -14,8 +14,8 @@ use consortium_datadir::error::RootError;
 use consortium_datadir::init::member_dir;
 use consortium_datadir::{NodeError, keys};
 
-use super::cluster::{PATIENCE, executed, prepare_as, put, start, start_all};
 use crate::status::progress::Progress;
+use crate::testing::{PATIENCE, executed, prepare_as, put, start, start_all};
 use crate::{Node, Options, Promise};
 
 fn rotating() -> Parameters {

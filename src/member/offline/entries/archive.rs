@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use consortium_application::{QueryError, Service, offers};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Feature, Genesis};
-use consortium_client::api::first_key;
 use consortium_client::entries::{self, SaltedValue, Source};
 use consortium_client::{Page, Shown, TrustRoot};
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BookError, Books};
 use consortium_records::closed::Source as ClosedSource;
+use consortium_records::first_key;
 use consortium_records::{Phase, Query};
 use consortium_storage::{Access, Objects};
 

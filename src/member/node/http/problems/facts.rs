@@ -9,7 +9,7 @@ use consortium_membership::register::Register;
 use consortium_replica::Overview;
 
 use super::judge::Source;
-use super::kinds::{self, KINDS};
+use super::kinds;
 use super::resources::Resources;
 use crate::handle::Parts;
 use crate::status::of_removal;
@@ -158,18 +158,32 @@ pub(super) struct Upkeep {
     pub(super) lacks_blocks: bool,
     /// What other modules and threads have found, each with the name of its kind.
     pub(super) reports: Vec<(&'static str, String)>,
+    /// The kinds of warning that the application's services have.
+    pub(super) duty_kinds: &'static [&'static str],
+}
+
+/// Returns the kinds of warning that the application's services have.
+pub(super) fn duty_kinds(parts: &Parts) -> &'static [&'static str] {
+    parts
+        .services()
+        .map_or(&[], |(services, _)| services.kinds())
 }
 
 impl Upkeep {
     pub(super) fn of(parts: &Parts) -> Self {
         let mut reports = parts.shared_status.findings.read();
-        for kind in KINDS {
+        for kind in kinds::all(&[]) {
             if let Source::Polled(poll) | Source::LedgerState(poll) = kind.source {
                 reports.extend(poll(parts).into_iter().map(|text| (kind.name, text)));
             }
         }
 
+        if let Some((services, member)) = parts.services() {
+            reports.extend(services.warnings(member));
+        }
+
         Self {
+            duty_kinds: duty_kinds(parts),
             resources: Resources::of(parts),
             lacks_blocks: parts.shared_status.lacks_blocks(),
             reports,
@@ -182,6 +196,7 @@ impl Upkeep {
         Self {
             resources: Resources::of_directory(dir),
             lacks_blocks: false,
+            duty_kinds: &[],
             reports: identity.map(|text| (kinds::IDENTITY, text)).collect(),
         }
     }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use consortium_api::{Finding, Health, HealthLevel};
 
 use super::facts::{Facts, Service, Upkeep};
-use super::kinds::KINDS;
+use super::kinds;
 use super::resources::Resources;
 use crate::handle::Parts;
 
@@ -67,6 +67,8 @@ pub(super) enum Source {
     /// Like `Polled`, for a module that reads the ledger's state. A member that lacks blocks says
     /// nothing about it, because the problem may have been solved in one of those blocks.
     LedgerState(fn(&Parts) -> Vec<String>),
+    /// Like `LedgerState`, by the [`Duties`](crate::services::Duties) of the application.
+    Duties,
     /// By a background thread, which calls `Findings::set` with the name of the kind.
     Recorded,
 }
@@ -144,15 +146,16 @@ impl Problem {
 
 /// Returns the problems that `facts` show, the most serious first.
 pub(super) fn judge(facts: &Facts<'_>) -> Vec<Problem> {
+    let kinds = kinds::all(facts.upkeep.map_or(&[], |upkeep| upkeep.duty_kinds));
     let mut problems = Vec::new();
-    for kind in KINDS {
+    for kind in &kinds {
         let texts = find(kind, facts).into_iter();
         problems.extend(texts.map(|text| Problem { kind: *kind, text }));
     }
 
     // A problem must not be lost because a thread has recorded it under a name without a row.
     for (name, text) in facts.upkeep.iter().flat_map(|upkeep| &upkeep.reports) {
-        if KINDS.iter().all(|kind| kind.name != *name) {
+        if kinds.iter().all(|kind| kind.name != *name) {
             let kind = Kind::warning(name, Source::Recorded);
             let text = text.clone();
             problems.push(Problem { kind, text });
@@ -179,10 +182,12 @@ fn find(kind: &Kind, facts: &Facts<'_>) -> Vec<String> {
         Source::Resources(find) => {
             Vec::from_iter(facts.upkeep.and_then(|upkeep| find(&upkeep.resources)))
         }
-        Source::LedgerState(_) if facts.upkeep.is_some_and(|upkeep| upkeep.lacks_blocks) => {
+        Source::LedgerState(_) | Source::Duties
+            if facts.upkeep.is_some_and(|upkeep| upkeep.lacks_blocks) =>
+        {
             Vec::new()
         }
-        Source::Polled(_) | Source::LedgerState(_) | Source::Recorded => {
+        Source::Polled(_) | Source::LedgerState(_) | Source::Duties | Source::Recorded => {
             facts.upkeep.map_or_else(Vec::new, reported)
         }
     }

@@ -18,10 +18,7 @@ use super::judge::Source::{Ledger, LedgerState, Polled, Recorded};
 use super::judge::{Check, Kind, Source};
 use super::resources::{Resources, Use};
 use crate::handle::Parts;
-use crate::http::{
-    blocked_spaces, closed, jobs, peer_warnings, retention, rulebook_warnings, upgrade_warnings,
-    usage,
-};
+use crate::http::{jobs, peer_warnings, retention, usage};
 use crate::status::commit_latency::{SLOW, SLOW_PERCENT_MAX};
 use crate::status::members;
 
@@ -39,8 +36,8 @@ const FAULT_AGE_MAX: Duration = Duration::from_hours(1);
 
 pub(super) const IDENTITY: &str = "identity";
 
-/// All kinds of problem, each in one row. Problems of the same level are listed in this order.
-pub(super) const KINDS: &[Kind] = &[
+/// The member's own kinds of problem, each in one row.
+const KINDS: &[Kind] = &[
     // The ledger and the other members.
     Kind::critical("no_quorum", Ledger(no_quorum))
         .step("Start the members that are down, or repair this member's network"),
@@ -118,15 +115,27 @@ pub(super) const KINDS: &[Kind] = &[
     ),
     Kind::warning("key_rotation", Recorded),
     Kind::warning("closed_books", Recorded),
-    Kind::warning("blocked_space", LedgerState(blocked_spaces::warnings)),
-    Kind::warning("needs_upgrade", LedgerState(upgrade_warnings::warnings)),
-    Kind::warning("rulebook", LedgerState(rulebook_warnings::warnings)),
-    Kind::warning("totals", LedgerState(rulebook_warnings::incomplete_totals)),
-    Kind::warning("closing", LedgerState(waiting_closings)),
-    Kind::warning("book_copies", LedgerState(closed::short_books)),
-    Kind::warning("quota", LedgerState(|parts| usage::usage(parts).warnings))
-        .step("See who uses the room with `consortium quota`"),
 ];
+
+/// The kinds that are listed after those of the application's services.
+const LAST_KINDS: &[Kind] =
+    &[
+        Kind::warning("quota", LedgerState(|parts| usage::usage(parts).warnings))
+            .step("See who uses the room with `consortium quota`"),
+    ];
+
+/// Returns all kinds of problem, with the kinds `of_services`. Problems of the same level are listed
+/// in this order.
+pub(super) fn all(of_services: &[&'static str]) -> Vec<Kind> {
+    let mut all = KINDS.to_vec();
+    all.extend(
+        of_services
+            .iter()
+            .map(|name| Kind::warning(name, Source::Duties)),
+    );
+    all.extend(LAST_KINDS);
+    all
+}
 
 fn no_quorum(own: &Service, ledger: &Health) -> Vec<String> {
     let is_lacking = match own.condition {
@@ -267,13 +276,6 @@ fn remarks_of_peers(parts: &Parts) -> Vec<String> {
     let net = parts.net.upgrade();
     let remarks = net.map_or_else(Vec::new, |net| peer_warnings::remarks(&net));
     remarks.iter().map(ToString::to_string).collect()
-}
-
-fn waiting_closings(parts: &Parts) -> Vec<String> {
-    let mut problems = closed::warnings(parts);
-    problems.extend(closed::awaited_agreements(parts));
-    problems.extend(closed::needed_copies(parts));
-    problems
 }
 
 fn disk(resources: &Resources) -> Option<String> {

@@ -34,7 +34,6 @@ use prometheus_client::registry::Registry;
 
 use self::facts::{Facts, Service, Upkeep};
 use self::judge::{Check, Problem, judge};
-use self::kinds::KINDS;
 pub(super) use self::kinds::clock_difference_seconds;
 pub(super) use self::resources::Disk;
 use super::metrics::Labels;
@@ -83,7 +82,8 @@ pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) -> Health
     registry.register("ready_check", "1 if the readiness check passes", passed);
 
     // Every kind has a series even while it has no problem, so that a dashboard can list them.
-    let absent = KINDS.iter().map(|kind| (kind, 0));
+    let kinds = kinds::all(facts::duty_kinds(parts));
+    let absent = kinds.iter().map(|kind| (kind, 0));
     let present = assessment.problems.iter().map(|problem| (&problem.kind, 1));
     let problems = Family::<Labels, Gauge>::default();
     let warnings = Family::<Labels, Gauge>::default();

@@ -13,6 +13,15 @@ use super::*;
 use crate::status::members;
 
 const GIB: u64 = 1 << 30;
+/// The kinds in the runbook that belong to the services of the business ledger.
+const DUTY_KINDS: &[&str] = &[
+    "blocked_space",
+    "needs_upgrade",
+    "rulebook",
+    "totals",
+    "closing",
+    "book_copies",
+];
 
 /// The facts of a member of four.
 struct Member {
@@ -43,7 +52,10 @@ impl Member {
         Self {
             service,
             ledger,
-            upkeep: Upkeep::default(),
+            upkeep: Upkeep {
+                duty_kinds: DUTY_KINDS,
+                ..Upkeep::default()
+            },
         }
     }
 
@@ -220,6 +232,7 @@ fn every_kind_fires_an_alert_and_is_in_the_runbook() {
 
     let (_, table) = runbook.split_once("| Kind |").expect("a table of kinds");
     let rows = table.lines().skip(2).take_while(|line| !line.is_empty());
+    let kinds = kinds::all(DUTY_KINDS);
     let mut described = Vec::new();
     for row in rows {
         let cells = Vec::from_iter(row.split('|').map(str::trim));
@@ -227,7 +240,7 @@ fn every_kind_fires_an_alert_and_is_in_the_runbook() {
         assert!(rules.contains(&format!("- alert: {alert}\n")), "{row}");
 
         for name in cells[1].split(", ").map(|name| name.trim_matches('`')) {
-            let kind = KINDS.iter().find(|kind| kind.name == name).expect(name);
+            let kind = kinds.iter().find(|kind| kind.name == name).expect(name);
             assert_eq!(cells[2], kind.level.name(), "{name}");
             let is_caught = kind.is_upkeep() && excepted.split('|').all(|it| it != name);
             assert_eq!(alert == "ConsortiumNeedsAttention", is_caught, "{name}");
@@ -239,7 +252,7 @@ fn every_kind_fires_an_alert_and_is_in_the_runbook() {
         }
     }
 
-    let mut all = Vec::from_iter(KINDS.iter().map(|kind| kind.name));
+    let mut all = Vec::from_iter(kinds.iter().map(|kind| kind.name));
     all.sort_unstable();
     described.sort_unstable();
     assert_eq!(
@@ -268,6 +281,7 @@ fn every_kind_that_a_thread_records_has_a_row() {
     }
 
     assert!(recorded.iter().any(|name| name == "time"), "{recorded:?}");
-    recorded.retain(|name| KINDS.iter().all(|kind| kind.name != name));
+    let kinds = kinds::all(&[]);
+    recorded.retain(|name| kinds.iter().all(|kind| kind.name != name));
     assert_eq!(recorded, [""; 0]);
 }

@@ -1,26 +1,27 @@
 //! Warns if the ledger is so old that clients refuse its writes with `needs_upgrade`.
 
 use consortium_blocks::Feature;
+use consortium_node::services::Member;
 use consortium_records::unstable::DECLARATIONS;
 use consortium_records::{Query, RULEBOOK_PARTIES, Range};
 
-use super::records::newest_answer;
-use crate::handle::Parts;
+use crate::queries::newest_answer;
+use crate::served_books::ServedBooks;
 
 const MOVE: &str = "Have every member run: consortium upgrade consent --dir MEMBER_DIR";
 
-pub(super) fn warnings(parts: &Parts) -> Vec<String> {
-    Vec::from_iter(warning(parts))
+pub(super) fn warnings(member: Member<'_>, books: &ServedBooks) -> Vec<String> {
+    Vec::from_iter(warning(member, books))
 }
 
 /// Also returns `None` if the application is not `records`, because it answers no queries then.
-fn warning(parts: &Parts) -> Option<String> {
+fn warning(member: Member<'_>, books: &ServedBooks) -> Option<String> {
     let exists = |key: &'static str| {
-        let answer = newest_answer(parts, &Query::Get(key.into(), None))?;
+        let answer = newest_answer(member, books, &Query::Get(key.into(), None))?;
         Some(!answer.entries.is_empty())
     };
     let has_rulebook = exists(RULEBOOK_PARTIES)?;
-    let rules = parts.shared_status.register().1.rules_in_effect();
+    let rules = member.register().1.rules_in_effect();
 
     if !rules.has(Feature::Editions) {
         return Some(format!(
@@ -38,7 +39,7 @@ fn warning(parts: &Parts) -> Option<String> {
 
     let mut next = Some(Query::Spaces(Range::of("")));
     while let Some(query) = next {
-        let answer = newest_answer(parts, &query)?;
+        let answer = newest_answer(member, books, &query)?;
         if answer.spaces.iter().any(|space| space.rules.is_forgettable) {
             return Some(format!(
                 "clients refuse forgettable values, because an erasure is not final on format 6 \

@@ -17,11 +17,11 @@ use consortium_records::Records;
 use consortium_replica::Denied;
 use consortium_storage::{PAGE_FILE, Range, remade_tables};
 
-use super::cluster::{
+use consortium_node::testing::{
     PATIENCE, admitted, client, copy_all, free_socket, start_alone, start_in, verdict_in,
     verified_in,
 };
-use crate::{Node, Promise, Refused};
+use consortium_node::{Node, Promise, Refused};
 
 const KEYS: u64 = 40;
 const VALUE_BYTES: usize = 1500;

@@ -1,27 +1,26 @@
 //! Warns a member of confidential spaces that reject writes because a reader has lost its name.
 
-use consortium_membership::register::Member;
+use consortium_membership::register;
+use consortium_node::services::Member;
 use consortium_records::RecordsReader;
-
-use crate::handle::Parts;
 
 /// Returns the warnings about such spaces of this member. They have no prefixes, because a caller
 /// may read the status without being allowed to list the spaces.
-pub(super) fn warnings(parts: &Parts) -> Vec<String> {
-    let (height, register) = parts.shared_status.register();
-    let state = parts.latest.get();
+pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
+    let (height, register) = member.register();
+    let state = member.state();
     let name_of = register.name_lookup();
-    let signer_of = |member: &Member| register.signer(&member.identity, height.next());
-    let own = register.get(&parts.who.me).map(signer_of);
-    let Some(member) = own.as_ref().and_then(|signer| signer.member()) else {
+    let signer_of = |entry: &register::Member| register.signer(&entry.identity, height.next());
+    let own = register.get(&member.id()).map(signer_of);
+    let Some(name) = own.as_ref().and_then(|signer| signer.member()) else {
         return Vec::new();
     };
 
-    let mut warnings = Vec::from_iter(blocked(state.count_blocked_spaces(member, &name_of)));
+    let mut warnings = Vec::from_iter(blocked(state.count_blocked_spaces(name, &name_of)));
 
     // A company that has left has no new key to accept.
-    for company in state.former_field_readers(member, &name_of) {
-        let mut signers = register.members().map(|(_, member)| signer_of(member));
+    for company in state.former_field_readers(name, &name_of) {
+        let mut signers = register.members().map(|(_, entry)| signer_of(entry));
         if signers.any(|signer| signer.member() == Some(&company)) {
             warnings.push(replaced_identity(&company));
         }

@@ -2,29 +2,27 @@
 //!
 //! A member that has dropped a key reads its pages from the archive in the setting `closed_books`.
 //! For a caller that copies a book, it also looks in its own archives. If it has no usable copy, it
-//! reports the request as malformed, as the application does. The server then asks [`problem`] for
-//! the response, because [`Refusal`] has no variant for it.
+//! reports the request as malformed, as the application does. The server then asks for the
+//! `problem`, because [`Refusal`] has no variant for it.
 //!
 //! The warnings at the end name no prefixes, because a caller may read the status without being
 //! allowed to list the spaces.
 
 use bytes::Bytes;
-use consortium_api::{self as api, Problem, ProblemCode, RecordsQuery, Refusal, first_key};
+use consortium_api::{Holding, Problem, ProblemCode, RecordsQuery, Refusal};
 use consortium_application::Reader;
-use consortium_blocks::proof::Proof;
-use consortium_blocks::time;
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Lineage};
 use consortium_datadir::forgettable::Salted;
-use consortium_datadir::store::proofs;
+use consortium_node::jobs;
+use consortium_node::services::{ClosedKeys, Member, Page};
 use consortium_records::closed::{ClosedError, Fetch, Source};
 use consortium_records::{CLOSING_WAIT_SECONDS, Closing, FieldSpace, Phase, Query, Range};
 use serde_json::Map;
 
-use crate::forgettable::Found;
-use crate::handle::Parts;
-use crate::handle::held_states::State;
-use crate::jobs;
+use crate::RecordsServices;
+use crate::book_copies::BookCopies;
+use crate::served_books::ServedBooks;
 
 /// The number of copies that a response names.
 const LOCATIONS_MAX: usize = 8;
@@ -38,36 +36,62 @@ enum Archives {
     All,
 }
 
+impl ClosedKeys for RecordsServices {
+    fn problem(&self, member: Member<'_>, key: &[u8]) -> Option<Problem> {
+        Some(Dropped::at(member, &self.books, &*member.state(), key)?.problem())
+    }
+
+    fn value(&self, member: Member<'_>, key: &[u8]) -> Option<Result<Option<Vec<u8>>, Refusal>> {
+        Some(Dropped::at(member, &self.books, &*member.state(), key)?.value(key))
+    }
+
+    fn forgettable(
+        &self,
+        member: Member<'_>,
+        key: &Bytes,
+        digest: &Digest,
+    ) -> Option<Result<Holding<Salted>, Refusal>> {
+        Some(Dropped::at(member, &self.books, &*member.state(), key)?.forgettable(key, digest))
+    }
+}
+
 /// A closing whose rows are leaving or have left a state.
-pub(super) struct Dropped {
+pub(super) struct Dropped<'a> {
+    member: Member<'a>,
+    books: &'a ServedBooks,
     source: Source,
     closing: Closing,
 }
 
-impl Dropped {
+impl<'a> Dropped<'a> {
     /// Returns the closing that covers `key`, if the members have begun to drop it.
-    pub(super) fn at(reader: &dyn Reader, key: &[u8]) -> Option<Self> {
+    pub(super) fn at(
+        member: Member<'a>,
+        books: &'a ServedBooks,
+        reader: &dyn Reader,
+        key: &[u8],
+    ) -> Option<Self> {
         let source = Source::of(reader)?;
         let closing = source.closing_of(key)?;
-        (closing.phase >= Phase::Dropping).then_some(Self { source, closing })
-    }
-
-    /// Returns the closing in which `query` starts.
-    pub(super) fn of_query(reader: &dyn Reader, query: &Query) -> Option<Self> {
-        Self::at(reader, first_key(query)?)
+        (closing.phase >= Phase::Dropping).then_some(Self {
+            member,
+            books,
+            source,
+            closing,
+        })
     }
 
     /// Returns the proof of `query`.
-    pub(super) fn prove(&self, parts: &Parts, query: &Query) -> Result<Vec<u8>, Refusal> {
-        self.read(parts, Archives::Configured, |fetch| {
+    pub(super) fn prove(&self, query: &Query) -> Result<Vec<u8>, Refusal> {
+        self.read(Archives::Configured, |fetch| {
             self.source.prove(query, fetch)
         })
     }
 
     /// Returns the value of `key`.
-    pub(super) fn value(&self, parts: &Parts, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    fn value(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         let query = Query::Get(Bytes::copy_from_slice(key), None);
-        let mut answer = self.read(parts, Archives::Configured, |fetch| {
+        let mut answer = self.read(Archives::Configured, |fetch| {
             self.source.answer(&query, fetch)
         })?;
         let value = answer.entries.pop().and_then(|entry| entry.version?.value);
@@ -76,77 +100,95 @@ impl Dropped {
 
     /// Returns a forgettable value. The state decides what is forgotten, because the archive may
     /// not have been told yet. The caller knows the digest, so it already has the key's page.
-    pub(super) fn forgettable(
-        &self,
-        parts: &Parts,
-        key: &Bytes,
-        digest: &Digest,
-    ) -> Result<Found<Salted>, Refusal> {
+    fn forgettable(&self, key: &Bytes, digest: &Digest) -> Result<Holding<Salted>, Refusal> {
         if !self.closing.is_forgettable {
-            return Ok(Found::Absent);
+            return Ok(Holding::Absent);
         }
 
         let answer = |query: Query| self.source.answer(&query.limited(1), &|_| None);
         let erasures = answer(Query::Erasures(Range::of(key.clone()))).map_err(malformed)?;
         let spaces = answer(Query::Spaces(Range::of(key.clone()))).map_err(malformed)?;
         if spaces.spaces.is_empty() || erasures.erasures.iter().any(|erasure| erasure.key == key) {
-            return Ok(Found::Forgotten);
+            return Ok(Holding::Forgotten);
         }
 
         let value = |books: &Books, content: &Digest| {
-            let lineage = Lineage::of(&parts.who.genesis);
+            let lineage = Lineage::of(self.member.genesis());
             let folder = books.folder(content, &self.closing.prefix, lineage)?;
             let value = books.readable_value(&folder, key, digest)?;
             value.ok_or(BookError::Absent)
         };
-        let value = self.in_archive(parts, Archives::All, value)?;
+        let value = self.in_archive(Archives::All, value)?;
         value
-            .map(Found::Held)
+            .map(Holding::Held)
             .ok_or_else(|| malformed("this key is closed"))
+    }
+
+    /// Returns the response for a read that this member cannot serve.
+    fn problem(&self) -> Problem {
+        let closing = &self.closing;
+        let copies = closing.confirmations.iter();
+        let copies = copies.filter_map(|confirmation| confirmation.location.as_deref());
+        let copies = Vec::from_iter(copies.take(LOCATIONS_MAX));
+
+        let (subject, prefix) = match FieldSpace::of(&closing.prefix) {
+            Some((_, records)) => ("private fields of the records", records),
+            None => ("keys", &closing.prefix[..]),
+        };
+        let message = format!(
+            "the {subject} under {:?} are closed, and have moved to archives: {}",
+            String::from_utf8_lossy(prefix),
+            copies.join(", ")
+        );
+        if !self.books.is_configured() {
+            return Problem::closed(message);
+        }
+
+        let help = "This member has the setting closed_books, but found no usable copy of the book \
+                    in that archive. Its operator makes one with `consortium archive URL --dir \
+                    MEMBER_DIR`. Until then, ask another member with --api, or read one of the \
+                    archives above with --archive URL.";
+        Problem::new(410, ProblemCode::Closed, message, help)
     }
 
     /// Calls `read` with the archive's pages if there are any, and otherwise with none.
     fn read<T>(
         &self,
-        parts: &Parts,
         archives: Archives,
         read: impl Fn(Fetch<'_>) -> Result<T, ClosedError>,
     ) -> Result<T, Refusal> {
-        let found =
-            self.in_archive(parts, archives, |books, content| books.read(content, &read))?;
+        let found = self.in_archive(archives, |books, content| books.read(content, &read))?;
         found.map_or_else(|| read(&|_| None).map_err(malformed), Ok)
     }
 
     /// Returns `None` if this member has no usable copy, so that the client asks another member.
     fn in_archive<T>(
         &self,
-        parts: &Parts,
         archives: Archives,
         read: impl Fn(&Books, &Digest) -> Result<T, BookError>,
     ) -> Result<Option<T>, Refusal> {
         let Some(content) = &self.closing.content else {
             return Ok(None);
         };
-        if archives == Archives::Configured && !parts.books.is_configured() {
+        if archives == Archives::Configured && !self.books.is_configured() {
             return Ok(None);
         }
 
         let busy = || Refusal::NotReady {
             state: "waiting for its archive of closed books".into(),
         };
-        let turn = parts.books.turn().ok_or_else(busy)?;
+        let turn = self.books.turn().ok_or_else(busy)?;
         let found = turn.read_configured(|books| read(books, content));
 
-        let findings = &parts.shared_status.findings;
         match &found {
-            Ok(_) => findings.set("closed_books", None),
+            Ok(_) => self.member.set_warning("closed_books", None),
             Err(BookError::Absent | BookError::Unanswered(_)) => {}
             Err(error @ (BookError::Objects(_) | BookError::Invalid { .. })) => {
                 let warning = format!(
                     "cannot read the archive in the setting closed_books: {error}. Check it with: \
                      consortium verify --genesis FILE --archive URL"
                 );
-                findings.set("closed_books", Some(warning));
+                self.member.set_warning("closed_books", Some(warning));
             }
         }
 
@@ -157,44 +199,18 @@ impl Dropped {
     }
 }
 
-fn malformed(reason: impl ToString) -> Refusal {
+pub(super) fn malformed(reason: impl ToString) -> Refusal {
     let reason = reason.to_string();
     Refusal::Malformed { reason }
 }
 
-/// Returns the response for a read of `key` that this member cannot serve, if `key` is closed.
-pub(super) fn problem(parts: &Parts, key: &[u8]) -> Option<Problem> {
-    let Dropped { closing, .. } = Dropped::at(&*parts.latest.get(), key)?;
-    let copies = closing.confirmations.iter();
-    let copies = copies.filter_map(|confirmation| confirmation.location.as_deref());
-    let copies = Vec::from_iter(copies.take(LOCATIONS_MAX));
-
-    let (subject, prefix) = match FieldSpace::of(&closing.prefix) {
-        Some((_, records)) => ("private fields of the records", records),
-        None => ("keys", &closing.prefix[..]),
-    };
-    let message = format!(
-        "the {subject} under {:?} are closed, and have moved to archives: {}",
-        String::from_utf8_lossy(prefix),
-        copies.join(", ")
-    );
-    if !parts.books.is_configured() {
-        return Some(Problem::closed(message));
-    }
-
-    let help = "This member has the setting closed_books, but found no usable copy of the book in \
-                that archive. Its operator makes one with `consortium archive URL --dir \
-                MEMBER_DIR`. Until then, ask another member with --api, or read one of the \
-                archives above with --archive URL.";
-    Some(Problem::new(410, ProblemCode::Closed, message, help))
-}
-
 /// Responds to `GET /v1/book` with a batch of a closing's pages, or with its anchor.
 pub(super) fn book(
-    parts: &Parts,
-    state: &State,
+    member: Member<'_>,
+    books: &ServedBooks,
     asked: &RecordsQuery,
-) -> Result<api::Records, Refusal> {
+) -> Result<Page, Refusal> {
+    let state = member.certified_state(asked.state)?;
     let mut parameters = asked.parameters.clone();
     let mut take = |name: &str| {
         let bytes = parameters.remove(name).map(hex::decode).transpose();
@@ -217,8 +233,8 @@ pub(super) fn book(
     let mut page = Map::new();
     if let Some(from) = from {
         let pages = |fetch: Fetch<'_>| source.pages(&prefix, &from, BATCH_BYTES, fetch);
-        let batch = match Dropped::at(&*state.reader, &prefix) {
-            Some(dropped) => dropped.read(parts, Archives::All, pages)?,
+        let batch = match Dropped::at(member, books, &*state.reader, &prefix) {
+            Some(dropped) => dropped.read(Archives::All, pages)?,
             None => pages(&|_| None).map_err(malformed)?,
         };
         let pages = batch
@@ -230,32 +246,30 @@ pub(super) fn book(
 
     let anchor = asked.is_certified.then(|| source.anchor(&closing.prefix));
     let anchor = anchor.transpose().map_err(malformed)?;
-    let header = &state.certified.header;
-    Ok(api::Records {
-        height: header.height,
-        time: time::write(header.timestamp_us),
-        sequence: header.receipts.size,
-        page,
-        proof: anchor.map(|anchor| Proof::State(proofs::state(&state.certified, &[], anchor))),
+    Ok(Page {
+        state,
+        items: page,
+        proof: anchor,
+        has_next: false,
     })
 }
 
 /// Returns the name under which this member confirms closings, unless it is only an observer.
-pub(super) fn own_name(parts: &Parts) -> Option<String> {
-    let (height, register) = parts.shared_status.register();
-    let own = register.get(&parts.who.me)?;
+pub(super) fn own_name(member: Member<'_>) -> Option<String> {
+    let (height, register) = member.register();
+    let own = register.get(&member.id())?;
     let signer = register.signer(&own.identity, height.next());
     signer.member().map(str::to_owned)
 }
 
 /// Returns a warning if closings wait for this member.
-pub(super) fn warnings(parts: &Parts) -> Vec<String> {
-    let unfinished = Source::of(&*parts.latest.get()).map(|source| source.unfinished());
-    let Some(member) = own_name(parts) else {
+pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
+    let unfinished = Source::of(&*member.state()).map(|source| source.unfinished());
+    let Some(name) = own_name(member) else {
         return Vec::new();
     };
 
-    let now_us = parts.shared_status.tip().header.timestamp_us;
+    let now_us = member.tip().timestamp_us;
     let is_waiting = |closing: &&Closing| {
         let mut confirmations = closing.confirmations.iter();
         // The warning expires, because a member may object on purpose. It stays once `ready_us` is
@@ -263,7 +277,7 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
         let age_seconds = now_us.saturating_sub(closing.closed_by.time_us) / 1_000_000;
         closing.phase <= Phase::Copying
             && (age_seconds < CLOSING_WAIT_SECONDS || closing.ready_us.is_some())
-            && confirmations.all(|confirmation| confirmation.member != member)
+            && confirmations.all(|confirmation| confirmation.member != name)
     };
 
     let prefixes = match unfinished.iter().flatten().filter(is_waiting).count() {
@@ -279,13 +293,13 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
 }
 
 /// Returns a warning if requests for closings wait for this member's agreement.
-pub(super) fn awaited_agreements(parts: &Parts) -> Vec<String> {
-    let Some((source, member)) = Source::of(&*parts.latest.get()).zip(own_name(parts)) else {
+pub(super) fn awaited_agreements(member: Member<'_>) -> Vec<String> {
+    let Some((source, name)) = Source::of(&*member.state()).zip(own_name(member)) else {
         return Vec::new();
     };
 
     let mut requests = source.requests();
-    requests.retain(|request| request.awaited.contains(&member));
+    requests.retain(|request| request.awaited.contains(&name));
     let requests = match requests.len() {
         0 => return Vec::new(),
         1 => "1 request to close a prefix waits".to_owned(),
@@ -298,8 +312,8 @@ pub(super) fn awaited_agreements(parts: &Parts) -> Vec<String> {
 }
 
 /// Returns a warning if closings lack copies, and this member has agreed but will never make one.
-pub(super) fn needed_copies(parts: &Parts) -> Vec<String> {
-    let Some((source, member)) = Source::of(&*parts.latest.get()).zip(own_name(parts)) else {
+pub(super) fn needed_copies(member: Member<'_>) -> Vec<String> {
+    let Some((source, name)) = Source::of(&*member.state()).zip(own_name(member)) else {
         return Vec::new();
     };
 
@@ -307,15 +321,15 @@ pub(super) fn needed_copies(parts: &Parts) -> Vec<String> {
     closings.retain(|closing| {
         let mut confirmations = closing.confirmations.iter();
         closing.phase == Phase::Copying
-            && confirmations.any(|copy| copy.member == member && copy.location.is_none())
+            && confirmations.any(|copy| copy.member == name && copy.location.is_none())
     });
 
     // A job that has stopped or cannot make its copy has a warning of its own.
-    if closings.is_empty() || jobs::archives(&parts.dir).next().is_some() {
+    if closings.is_empty() || !jobs::archive_names(member.dir()).is_empty() {
         return Vec::new();
     }
 
-    let voters = parts.shared_status.register().1.voters_names();
+    let voters = member.register().1.voters_names();
     let consents = closings.iter().map(|closing| closing.consent(&voters));
     let lacking = consents.filter(|consent| consent.copies < consent.copies_needed);
     let closings = match lacking.count() {
@@ -331,16 +345,20 @@ pub(super) fn needed_copies(parts: &Parts) -> Vec<String> {
 
 /// Returns a warning if fewer than f + 1 current members hold a book that the members have begun
 /// to drop, or else if this member is meant to serve a book that it does not hold.
-pub(super) fn short_books(parts: &Parts) -> Vec<String> {
-    let voters = parts.shared_status.register().1.voters_names();
-    let Some(member) = own_name(parts).filter(|name| voters.contains(name.as_str())) else {
+pub(super) fn short_books(
+    member: Member<'_>,
+    served: &ServedBooks,
+    copies: &BookCopies,
+) -> Vec<String> {
+    let voters = member.register().1.voters_names();
+    let Some(name) = own_name(member).filter(|name| voters.contains(name.as_str())) else {
         return Vec::new();
     };
 
-    let state = parts.latest.get();
-    let shortage = parts.book_copies.shortage(&*state, voters, &member);
+    let state = member.state();
+    let shortage = copies.shortage(&*state, voters, &name);
     let books = match shortage.books {
-        0 => return unserved_books(parts, shortage.only_elsewhere),
+        0 => return unserved_books(member, served, shortage.only_elsewhere),
         1 => "1 closed book has".to_owned(),
         count => format!("{count} closed books have"),
     };
@@ -366,13 +384,13 @@ pub(super) fn short_books(parts: &Parts) -> Vec<String> {
 
 /// Returns a warning if this member has the setting `closed_books`, but has not copied `missing`
 /// books and has no job that would do so.
-fn unserved_books(parts: &Parts, missing: usize) -> Vec<String> {
-    if missing == 0 || !parts.books.is_configured() {
+fn unserved_books(member: Member<'_>, served: &ServedBooks, missing: usize) -> Vec<String> {
+    if missing == 0 || !served.is_configured() {
         return Vec::new();
     }
 
     // A job that has stopped or cannot make its copy has a warning of its own.
-    if jobs::archives(&parts.dir).next().is_some() {
+    if !jobs::archive_names(member.dir()).is_empty() {
         return Vec::new();
     }
 

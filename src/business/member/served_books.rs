@@ -11,10 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use consortium_crypto::Digest;
 use consortium_datadir::books::{BookError, Books, locations};
+use consortium_node::jobs;
 use consortium_storage::{Access, Objects};
 use tokio::sync::{Semaphore, SemaphorePermit};
-
-use crate::jobs;
 
 /// The number of requests that may use the archives at once. A store that hangs would otherwise
 /// take all the threads on which the member reads its own disk.
@@ -88,7 +87,7 @@ impl ServedBooks {
     fn own_directories(&self) -> Vec<String> {
         // The `archive` job reports a file that cannot be read.
         let mut addresses = locations::read(&self.dir, &self.chain).unwrap_or_default();
-        addresses.extend(jobs::archives(&self.dir).map(|job| job.report.name));
+        addresses.extend(jobs::archive_names(&self.dir));
 
         let is_directory = |address: &String| {
             Objects::directory_of(address).is_some_and(|path| path.is_absolute())

@@ -1,26 +1,26 @@
 //! Warns of rulebooks that wait for its answer, will soon expire, or have unfinished totals.
 
-use consortium_records::RecordsReader;
+use consortium_node::services::Member;
 use consortium_records::unstable::INCOMPLETE_TOTALS;
-use consortium_records::{Query, Range};
+use consortium_records::{Query, Range, RecordsReader};
 
-use super::closed::own_name;
-use super::records::newest_answer;
-use crate::handle::Parts;
+use crate::closed::own_name;
+use crate::queries::newest_answer;
+use crate::served_books::ServedBooks;
 
 const DAY_US: u64 = 86_400 * 1_000_000;
 /// The proposer gets this much time to remind the others.
 const EXPIRY_NOTICE_US: u64 = 2 * DAY_US;
 
-pub(super) fn warnings(parts: &Parts) -> Vec<String> {
-    let Some(member) = own_name(parts) else {
+pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
+    let Some(name) = own_name(member) else {
         return Vec::new();
     };
-    let voters = parts.shared_status.register().1.voters_names();
+    let voters = member.register().1.voters_names();
     let voters = Vec::from_iter(voters.iter().map(ToString::to_string));
-    let deadlines = parts.latest.get().rulebook_deadlines(&member, &voters);
+    let deadlines = member.state().rulebook_deadlines(&name, &voters);
 
-    let now_us = parts.shared_status.tip().header.timestamp_us;
+    let now_us = member.tip().timestamp_us;
     let is_open = |deadline_us: &u64| *deadline_us > now_us;
     let unanswered = deadlines.unanswered_us.into_iter().filter(is_open);
 
@@ -48,9 +48,9 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
     warnings
 }
 
-pub(super) fn incomplete_totals(parts: &Parts) -> Vec<String> {
+pub(super) fn incomplete_totals(member: Member<'_>, books: &ServedBooks) -> Vec<String> {
     let query = Query::List(Range::of(INCOMPLETE_TOTALS), None).limited(1);
-    if newest_answer(parts, &query).is_none_or(|answer| answer.entries.is_empty()) {
+    if newest_answer(member, books, &query).is_none_or(|answer| answer.entries.is_empty()) {
         return Vec::new();
     }
 

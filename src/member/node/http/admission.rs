@@ -1,7 +1,7 @@
 //! Keeps a value that could publish a secret out of the pool, and so out of the blocks.
 //!
-//! A plain HTTP caller can send one at any time, so a member refuses a value that has no space, or
-//! that the rulebook does not declare.
+//! A plain HTTP caller can send one at any time, so a member refuses what the
+//! [`Admission`](crate::services::Admission) of its application does not allow.
 //!
 //! The check depends on this member's newest state, so it applies only to the member's own callers
 //! and never to another member's batch.
@@ -9,46 +9,20 @@
 //! Invariant: a transaction that has already executed is not refused, even if its field has become
 //! private since. Tested by `a_retry_is_answered_after_its_field_has_become_private`.
 
-use std::sync::Arc;
-
 use consortium_api::{self as api, Answers, DryRunRequest, Problem};
-use consortium_application::Reader;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_crypto::PublicKey;
-use consortium_records::Intake;
-use consortium_records::RecordsReader;
 use consortium_replica::Verdict;
 
-use super::dry_run;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Refused;
+use crate::services::Guard;
 use crate::threads::messages::ToReplica;
 
-/// The check of operations against the newest state.
-struct Guard {
-    state: Arc<dyn Reader>,
-    intake: Intake,
-}
-
-impl Guard {
-    /// Returns `None` if there is nothing to protect.
-    fn new(parts: &Parts) -> Option<Self> {
-        let state = parts.latest.get();
-        let (_, register) = parts.shared_status.register();
-        // The time of the newest block would never let a proposal expire on an idle ledger.
-        let now_us = dry_run::clock_us();
-
-        let parameters = &parts.who.genesis.parameters;
-        let intake = Intake::new(parameters, register.rules_in_effect(), now_us);
-        state
-            .limits_values(&intake)
-            .then_some(Self { state, intake })
-    }
-
-    fn problem(&self, operation: &[u8]) -> Option<Problem> {
-        let reason = self.state.undeclared(operation, &self.intake)?;
-        Some(Problem::undeclared(&reason))
-    }
+/// Returns the check of operations against the newest state, unless there is nothing to protect.
+fn guard(parts: &Parts) -> Option<Guard> {
+    let (services, member) = parts.services()?;
+    services.guard(member)
 }
 
 /// Returns the error for `group` if it would publish a value that must be protected.
@@ -56,12 +30,12 @@ pub(super) async fn problem(
     handle: &Handle,
     group: &SignedGroup,
 ) -> Result<Option<Problem>, Refused> {
-    let Some(guard) = Guard::new(&handle.parts) else {
+    let Some(guard) = guard(&handle.parts) else {
         return Ok(None);
     };
 
     for transaction in transactions(handle, group) {
-        if let Some(problem) = guard.problem(&transaction.operation)
+        if let Some(problem) = guard(&transaction.operation)
             && !has_executed(handle, group.client, transaction).await?
         {
             return Ok(Some(problem));
@@ -72,8 +46,8 @@ pub(super) async fn problem(
 
 /// Like [`problem`], for a dry run. An invalid request is left to the dry run itself.
 pub(super) fn dry_run_problem(parts: &Parts, request: &DryRunRequest) -> Option<Problem> {
-    let guard = Guard::new(parts)?;
-    guard.problem(&request.operation_bytes(&*parts.application).ok()?)
+    let guard = guard(parts)?;
+    guard(&request.operation_bytes(&*parts.application).ok()?)
 }
 
 /// Like [`problem`], but returns a response that refuses each transaction of `group`. They share

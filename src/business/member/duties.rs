@@ -1,0 +1,79 @@
+//! Collects what the state of `records` expects of a member's operator.
+//!
+//! To add a kind of warning, add it to [`KINDS`], and describe it in the table of
+//! `docs/operate/alerts.md`.
+
+use consortium_api::OwnerRequest;
+use consortium_node::services::{Duties, Member};
+use consortium_records::RecordsReader;
+
+use crate::{RecordsServices, blocked_spaces, closed, rulebook_warnings, upgrade_warnings};
+
+/// The kinds of warning. Problems of the same level are listed in this order.
+const KINDS: [&str; 6] = [
+    "blocked_space",
+    "needs_upgrade",
+    "rulebook",
+    "totals",
+    "closing",
+    "book_copies",
+];
+
+impl Duties for RecordsServices {
+    fn kinds(&self) -> &'static [&'static str] {
+        &KINDS
+    }
+
+    fn warnings(&self, member: Member<'_>) -> Vec<(&'static str, String)> {
+        let books = &self.books;
+        let by_kind = [
+            ("blocked_space", blocked_spaces::warnings(member)),
+            ("needs_upgrade", upgrade_warnings::warnings(member, books)),
+            ("rulebook", rulebook_warnings::warnings(member)),
+            (
+                "totals",
+                rulebook_warnings::incomplete_totals(member, books),
+            ),
+            ("closing", closed::warnings(member)),
+            ("closing", closed::awaited_agreements(member)),
+            ("closing", closed::needed_copies(member)),
+            (
+                "book_copies",
+                closed::short_books(member, books, &self.book_copies),
+            ),
+        ];
+
+        let mut warnings = Vec::new();
+        for (kind, texts) in by_kind {
+            assert!(KINDS.contains(&kind));
+            warnings.extend(texts.into_iter().map(|text| (kind, text)));
+        }
+        warnings
+    }
+
+    fn owner_requests(&self, member: Member<'_>, limit: usize) -> Vec<OwnerRequest> {
+        let mut requests = Vec::new();
+        for stored in member.state().owner_requests(limit) {
+            let mut request = OwnerRequest::default();
+            request.prefix = hex::encode(&stored.prefix);
+            request.asked_by = stored.asked_by;
+            request.waiting_for = stored.waiting_for;
+            requests.push(request);
+        }
+        requests
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_is_in_the_runbook() {
+        let runbook = include_str!("../../../docs/operate/alerts.md");
+        let (_, table) = runbook.split_once("| Kind |").expect("a table of kinds");
+        for kind in KINDS {
+            assert!(table.contains(&format!("`{kind}`")), "{kind}");
+        }
+    }
+}
