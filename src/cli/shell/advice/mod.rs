@@ -60,7 +60,9 @@ fn name_of(error: &NodeError) -> ErrorName {
         NodeError::Carried(_) => ErrorName::PredecessorState,
         NodeError::Genesis(_) => ErrorName::InvalidGenesis,
         NodeError::Net(_) => ErrorName::CannotListen,
-        NodeError::Plug(_) | NodeError::Application(_) => ErrorName::InvalidPlugin,
+        NodeError::Plug(_) | NodeError::Application(_) | NodeError::Service(_) => {
+            ErrorName::InvalidPlugin
+        }
         NodeError::Key(KeyError::Missing { .. }) => ErrorName::KeyNotFound,
         NodeError::Key(KeyError::Damaged { .. }) => ErrorName::KeyDamaged,
         NodeError::Key(KeyError::Exists { .. }) => ErrorName::FileExists,
@@ -146,7 +148,7 @@ fn for_node(error: &NodeError) -> NextStep {
             | ReplayError::Block { .. }
             | ReplayError::Gap { .. },
         ) => for_damage(),
-        NodeError::Application(_) => {
+        NodeError::Application(_) | NodeError::Service(_) => {
             "use a program that was built with the application that genesis.json names".into()
         }
         NodeError::Net(_) => {

@@ -318,6 +318,14 @@ impl Holdings {
         files::release(&self.files, place).map(drop)
     }
 
+    /// Deletes some of the values in `place` although the state wants them, and returns whether none
+    /// is left.
+    pub(super) fn delete_values(&self, place: &Place) -> io::Result<bool> {
+        let _lock = self.lock(place);
+        self.long_histories().remove(place);
+        files::release(&self.files, place)
+    }
+
     /// Returns whether `salted` must not be stored, because it would have to be encrypted.
     pub(crate) fn is_unsealed(&self, state: &dyn Reader, salted: &Salted) -> bool {
         let Salted { key, salt, value } = salted;

@@ -11,6 +11,7 @@
 //! implementation of that trait can be tested with it.
 
 mod census;
+mod departure;
 mod fetcher;
 mod frame;
 mod holdings;

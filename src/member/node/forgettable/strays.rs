@@ -107,6 +107,16 @@ impl Strays {
         counted
     }
 
+    /// Erases the values in all directories, because the member has left the ledger.
+    pub(super) fn erase_all(&self, holdings: &Holdings) -> io::Result<()> {
+        for sweep in &self.sweeps {
+            for place in sweep.places()? {
+                sweep.visit(holdings, &place, |_, _| Ok(true))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Asks some peers for missing values of open agreements, if it is time for that.
     fn ask(&mut self, holdings: &Holdings, net: &Net) -> io::Result<()> {
         if self.asked.elapsed() < PAUSE {
@@ -141,19 +151,14 @@ impl Sweep {
         if self.left.is_empty() {
             self.idle = Duration::ZERO;
             self.next = began + PAUSE;
-            if is_directory(&self.files.0) {
-                let places = self
-                    .files
-                    .places()
-                    .filter_map(|place| place.map(Result::ok).transpose());
-                self.left = places.collect::<io::Result<_>>()?;
-            }
+            self.left = self.places()?;
             self.idle = began.elapsed();
         }
 
         while let Some(place) = self.left.pop() {
             let visited = Instant::now();
-            if !self.visit(holdings, &place)? {
+            let is_obsolete = |number, salted: &Salted| self.is_obsolete(holdings, number, salted);
+            if !self.visit(holdings, &place, is_obsolete)? {
                 self.idle += visited.elapsed();
             }
             if began.elapsed() >= SLICE {
@@ -165,8 +170,23 @@ impl Sweep {
         Ok(())
     }
 
-    /// Moves or erases the values of one key. Returns whether none is left.
-    fn visit(&self, holdings: &Holdings, place: &Place) -> io::Result<bool> {
+    fn places(&self) -> io::Result<Vec<Place>> {
+        if !is_directory(&self.files.0) {
+            return Ok(Vec::new());
+        }
+        let places = self.files.places();
+        places
+            .filter_map(|place| place.map(Result::ok).transpose())
+            .collect()
+    }
+
+    /// Erases the values of one key for which `is_obsolete` is true. Returns whether none is left.
+    fn visit(
+        &self,
+        holdings: &Holdings,
+        place: &Place,
+        is_obsolete: impl Fn(u64, &Salted) -> io::Result<bool>,
+    ) -> io::Result<bool> {
         let work = self.files.path(place, Name::Work);
         let folders = || work.ancestors().skip(1).take(2);
         if !folders().all(is_directory) {
@@ -176,10 +196,10 @@ impl Sweep {
         let mut is_empty = true;
         for name in self.files.names(place)? {
             let metadata = fs::symlink_metadata(self.files.path(place, name));
-            let is_obsolete = match name {
+            let is_erased = match name {
                 _ if !metadata.is_ok_and(|metadata| metadata.is_file()) => false,
                 Name::Value(number, digest) => match self.files.read(place, number, digest) {
-                    Ok(Some(salted)) => self.is_obsolete(holdings, number, &salted)?,
+                    Ok(Some(salted)) => is_obsolete(number, &salted)?,
                     Ok(None) => true,
                     // A damaged file is of no use, but still has most of the value.
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => true,
@@ -188,11 +208,11 @@ impl Sweep {
                 Name::Floor(_) | Name::Work => true,
             };
 
-            if is_obsolete && !work.is_symlink() {
+            if is_erased && !work.is_symlink() {
                 let _lock = holdings.proposed.lock();
                 self.files.erase(place, name)?;
             }
-            is_empty &= is_obsolete;
+            is_empty &= is_erased;
         }
 
         let _lock = holdings.proposed.lock();

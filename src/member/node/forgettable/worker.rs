@@ -20,10 +20,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_application::forgettable::Prefixes;
+use consortium_committee::MemberId;
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::Files;
+use consortium_datadir::store::index::Index;
 use consortium_net::{Lane, Net, PeerId};
 
+use super::departure::{Deletion, Departure, Fate};
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
 use super::frame::Frame;
 use super::holdings::{Found, Holdings};
@@ -52,8 +55,16 @@ const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
 /// have just asked to forget.
 const SETTLE_SLICE: Duration = Duration::from_millis(50);
 
+const DELETING: &str = "this former member is deleting its forgettable values. Keep it running \
+    until this warning has gone";
+const KEPT: &str = "this former member keeps its forgettable values, because it cannot tell \
+    whether the others have them. It no longer learns of erasures, so delete the directories \
+    data/forgettable and data/proposed once a current member can read the values";
+
 /// The dependencies of the `forgettable` thread.
 pub(crate) struct Worker {
+    pub(crate) me: MemberId,
+    pub(crate) index: Arc<Index>,
     pub(crate) holdings: Arc<Holdings>,
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
@@ -128,8 +139,55 @@ impl Worker {
         };
 
         while !running.worker.shared_status.is_ending() {
-            running.step();
+            match running.worker.fate() {
+                Fate::InUse => running.step(),
+                fate @ (Fate::Kept | Fate::Deleted) => {
+                    running.worker.retire(fate);
+                    // The member may have been admitted again, and must then fetch what it lacks.
+                    running.has_lost_keys = true;
+                }
+            }
         }
+    }
+
+    fn fate(&self) -> Fate {
+        let departure = Departure::of(self.me, &self.shared_status, &self.index);
+        departure.map_or(Fate::InUse, Departure::fate)
+    }
+
+    /// Deals with the values of a member that has left, and waits for as long as that is the case.
+    fn retire(&self, fate: Fate) {
+        let findings = &self.shared_status.findings;
+        if fate == Fate::Deleted {
+            findings.set("forgettable", Some(DELETING.into()));
+            let deleted = self.delete_values();
+            let action = "delete the forgettable values of this former member";
+            findings.set_failure("forgettable", action, deleted.err());
+        } else if self.holdings.files().0.exists() {
+            findings.set("forgettable", Some(KEPT.into()));
+        }
+
+        while self.is_retired() {
+            std::thread::sleep(TICK);
+        }
+    }
+
+    fn is_retired(&self) -> bool {
+        !self.shared_status.is_ending() && self.shared_status.removal().is_some()
+    }
+
+    /// Stops early if the member shuts down, and its next start then deletes the rest.
+    fn delete_values(&self) -> io::Result<()> {
+        let mut deletion = Deletion::new();
+        while deletion.advance(&self.holdings)? {
+            if !self.is_retired() {
+                return Ok(());
+            }
+        }
+
+        self.strays.erase_all(&self.holdings)?;
+        tracing::info!("this former member has deleted its forgettable values");
+        Ok(())
     }
 }
 

@@ -160,6 +160,8 @@ impl Workers<'_> {
 
         let carried = successor_folder(&shared.dir.join(&shared.config.genesis));
         let worker = forgettable::Worker {
+            me: shared.who.me,
+            index: Arc::clone(&shared.index),
             holdings: Arc::clone(holdings),
             net: Arc::clone(&self.senders.net),
             shared_status: Arc::clone(&shared.status),
