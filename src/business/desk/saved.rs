@@ -37,7 +37,7 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 /// Every item of the store has a lifetime, and these must not expire.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// What is saved. Its name in JSON is part of the stored item's id.
+/// The kind of a saved item. Its name in JSON is part of the stored item's id.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
@@ -67,7 +67,7 @@ impl FromStr for Kind {
     }
 }
 
-/// What is stored under one name.
+/// One saved view or layout.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) text: String,

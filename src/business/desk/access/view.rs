@@ -20,7 +20,7 @@ use crate::mirror::row::{Body, Row};
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 
-/// What a caller learns about a breach if its message could reveal a hidden field.
+/// The text that replaces the message of a breach if that could reveal a hidden field.
 const UNEXPLAINED_BREACH: &str = "the record needs a correction";
 
 pub(crate) struct View<'b> {

@@ -1,8 +1,9 @@
 //! Deletes the terms of the drafts whose records may have been erased.
 //!
 //! Hiding them would leave the values in the desk's store, and would depend on traces of the
-//! erasure that a closing, a new rulebook or a removal of data can take away. A doubt is
-//! enough, because nobody can approve such a draft, and its author can make another.
+//! erasure that a closing, a new rulebook or a removal of data can take away. The values go even if
+//! the erasure is uncertain, because such a draft cannot be approved, and its author can make
+//! another.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

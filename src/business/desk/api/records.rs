@@ -48,13 +48,13 @@ pub(crate) struct Record {
 pub(crate) struct Dispute {
     /// The version that is at fault, which can be an earlier one than the record's.
     pub(crate) version: Option<u64>,
-    /// Who has signed that version.
+    /// The signers of that version.
     pub(crate) signers: Vec<Signer>,
     /// When it was written. It is written as in RFC 3339.
     pub(crate) time: Option<String>,
     /// Whether the rule cannot be checked, and may also be met.
     pub(crate) is_unchecked: bool,
-    /// What the record says now. Use it to prepare the correction, and never act on it.
+    /// The record's present fields. Use them only to prepare the correction.
     pub(crate) fields: Option<Fields>,
 }
 

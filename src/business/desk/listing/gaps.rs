@@ -20,8 +20,8 @@ impl Gap {
         }
     }
 
-    /// Returns whether the company could have what is missing. Otherwise nobody can give it a
-    /// better list, and one partner's record must not stop its work.
+    /// Returns whether the company could obtain the missing values. If it cannot, this is the best
+    /// possible list, and one partner's record must not stop its work.
     pub(super) fn is_avoidable(&self) -> bool {
         match self.reason {
             Lack::NotCurrent | Lack::Closed | Lack::Memory | Lack::Unavailable => true,

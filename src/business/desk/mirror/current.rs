@@ -26,7 +26,7 @@ use crate::spaces::Book;
 
 /// This outlasts a change of the leader, and stays below the timeouts of usual clients and proxies.
 const WAIT: Duration = Duration::from_secs(20);
-/// The wait of a request that has another way to go on.
+/// The timeout for a request that can continue without a current copy.
 const BRIEF_WAIT: Duration = Duration::from_secs(2);
 
 /// Shows that the copy has reached a state which was current during this request.

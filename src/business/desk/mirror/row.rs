@@ -241,7 +241,7 @@ impl Row {
     }
 }
 
-/// Returns why nobody may act on `entry`.
+/// Returns the breach of `entry`, which includes a value that does not fit its fields.
 pub(crate) fn dispute_of(entry: &Entry, space: &Space) -> Option<Breach> {
     if entry.breach.is_some() || space.is_enforced() {
         return entry.breach.clone();

@@ -48,7 +48,7 @@ pub(super) struct Front<'a> {
     pub(super) name: &'a str,
 }
 
-/// What the catalog says about a front and its table.
+/// The columns and options of a front, according to the catalog.
 pub(super) struct Shape {
     /// The columns that the front should have.
     pub(super) columns: Vec<String>,
@@ -140,7 +140,7 @@ impl Front<'_> {
         self.client.batch_execute(comments.get(0)).await
     }
 
-    /// Gives the front all columns of the table, unless it has them.
+    /// Adds the table's missing columns to the front.
     pub(super) async fn complete(self) -> Result<(), Error> {
         let shape = self.shape().await?;
         if !shape.is_complete {

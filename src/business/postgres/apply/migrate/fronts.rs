@@ -50,7 +50,7 @@ const RIGHTS: &str = "
         LATERAL (SELECT current_setting('server_version_num')::int >= 150000) v(can_check_caller)
     WHERE c.oid = $1::regclass";
 
-/// Gives a front to each table of a space that has none. Its records in breach lose their values.
+/// Creates the missing fronts of the spaces' tables, and clears the values of rows in breach.
 pub(in crate::apply) async fn space_tables(
     plan: &Plan<'_>,
     client: &Client,
@@ -89,7 +89,7 @@ pub(in crate::apply) async fn space_tables(
     Ok(())
 }
 
-/// Gives the copy a front if it has none, and returns whether it did.
+/// Creates the front of a copy if it is missing, and returns whether it was.
 pub(in crate::apply) async fn add_front(
     front: Front<'_>,
     report: &dyn Report,
