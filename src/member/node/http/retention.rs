@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use consortium_api::{
     self as api, CheckpointEntry, NextSnapshot, Refusal, Retained, SectionName, SegmentEntry,
@@ -21,6 +22,9 @@ use consortium_host::snapshots::{Proof, StoredSnapshot};
 use super::host::not_found;
 use crate::handle::Parts;
 use crate::jobs;
+
+/// An archiver reports a much smaller lag itself, so only a wrong report gets this far.
+const UNREPORTED_LAG_MAX: Duration = Duration::from_hours(1);
 
 /// Returns all local snapshots, how much data is retained, and when the next snapshot is due.
 pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
@@ -159,7 +163,36 @@ pub(super) fn unarchived(parts: &Parts) -> Vec<String> {
         .last()
         .map_or(0, |retained| retained.first_block.0.saturating_sub(1));
     let expiring = usage.expiring_height.load(Ordering::Relaxed).max(pruned);
-    archive_warnings(&parts.dir, pruned, expiring)
+
+    let newest_us = parts.shared_status.tip().header.timestamp_us;
+    let age_of = |height| {
+        let time_us = parts.index.time_us(height)?;
+        Some(Duration::from_micros(newest_us.saturating_sub(time_us)))
+    };
+    let mut warnings = archive_warnings(&parts.dir, pruned, expiring);
+    warnings.extend(unreported_lags(&parts.dir, age_of));
+    warnings
+}
+
+/// Warns about each archive that reports good health although it lacks old blocks. The member keeps
+/// those blocks for it, and any caller that may report jobs can make such a report.
+fn unreported_lags(dir: &Path, age_of: impl Fn(Height) -> Option<Duration>) -> Vec<String> {
+    let healthy = jobs::archives(dir).filter(|job| job.is_running() && job.problem().is_none());
+
+    let mut warnings = Vec::new();
+    for job in healthy {
+        if let Some(end) = job.report.gauges.get("height")
+            && age_of(Height(end.saturating_add(1))) > Some(UNREPORTED_LAG_MAX)
+        {
+            warnings.push(format!(
+                "the archive {} reports no problem, but still ends at block {end}, so this member \
+                 keeps the blocks that follow. Check who runs the job {}",
+                job.report.name.escape_debug(),
+                job.id
+            ));
+        }
+    }
+    warnings
 }
 
 /// Returns the warnings of a member that has pruned up to one height and will soon prune up to
@@ -264,6 +297,22 @@ mod tests {
     use consortium_api::JobState::{Finished, Running, Stopped};
 
     use super::*;
+
+    #[test]
+    fn an_archive_that_hides_its_lag_is_warned_about() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let age_of = |height: Height| Some(Duration::from_mins(100_u64.checked_sub(height.0)?));
+        for (end, warnings_count) in [(10, 1), (90, 0), (100, 0), (u64::MAX, 0)] {
+            let mut report = JobReport::default();
+            (report.command, report.name) = ("archive".into(), "backup".into());
+            report.state = Running;
+            report.gauges.insert("height".into(), end);
+            jobs::store(dir.path(), &report, serde_json::Map::new()).expect("stored");
+
+            let warnings = unreported_lags(dir.path(), age_of);
+            assert_eq!(warnings.len(), warnings_count, "{end}");
+        }
+    }
 
     #[test]
     fn pruning_is_warned_about_unless_a_healthy_archiver_is_catching_up() {
