@@ -90,10 +90,8 @@ pub enum Undeclared {
 /// Where a key lies among the spaces that the ledger has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// It lies in a space that is not forgettable.
+    /// It lies in a space.
     InSpace,
-    /// It lies in a space whose values stay out of the blocks.
-    InForgettableSpace,
     /// It lies in no space, on a ledger that takes such keys.
     OnScratchPad,
     /// It lies in no space, on any other ledger.
@@ -319,10 +317,7 @@ impl Admission {
         placement: Placement,
         now_us: u64,
     ) -> Result<(), Undeclared> {
-        let has_space = matches!(
-            placement,
-            Placement::InSpace | Placement::InForgettableSpace
-        );
+        let has_space = placement == Placement::InSpace;
 
         if let Some(declarations) = &self.in_effect {
             // A dry run has placeholders for parts whose space may not exist yet.

@@ -76,7 +76,6 @@ pub(crate) fn undeclared(
     };
     find_in_values(operation, prefix_of, |key, value| {
         let placement = match spaces.of(key) {
-            Some(space) if space.rules.is_forgettable => Placement::InForgettableSpace,
             Some(_) => Placement::InSpace,
             None if intake.needs_space(spaces) => Placement::Outside,
             None => Placement::OnScratchPad,

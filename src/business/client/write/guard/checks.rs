@@ -270,9 +270,7 @@ impl Checker<'_> {
         }
 
         // A narrow token sees no ordinary space, and so leaves those to the members.
-        let placement = if space.is_some_and(|space| space.is_forgettable) {
-            Placement::InForgettableSpace
-        } else if space.is_some() || self.spaces.is_scoped() {
+        let placement = if space.is_some() || self.spaces.is_scoped() {
             Placement::InSpace
         } else if self.shared.guard.is_scratch_pad
             && self.admission.in_effect().is_none()
