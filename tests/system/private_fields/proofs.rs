@@ -315,7 +315,11 @@ fn archives_and_closed_books_give_the_same_proof(shell: &Shell) {
     };
     proves("blocks");
 
-    shell.run("space close invoices/ --no-copy --dir ledger/alice", 0);
+    // Only a vote can close a record that is in breach.
+    let close = "space close invoices/ --no-copy --dir ledger/alice";
+    shell.fails(close, 1, "not_finished: invoices/*in breach");
+    shell.run("space close invoices/ --no-copy --vote", 0);
+    shell.run(close, 0);
     shell.run("space close invoices/ --no-copy --dir ledger/bob", 0);
     shell.run(
         "space close invoices/ --archive books --dir ledger/carol",

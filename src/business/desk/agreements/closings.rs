@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consortium_api::NamedMember;
 use consortium_blocks::time;
-use consortium_business_procedures::closing::{is_voted, unfinished};
+use consortium_business_procedures::closing::{can_be_in_breach, in_breach, is_voted, unfinished};
 use consortium_business_procedures::effects;
 use consortium_business_procedures::pending::{self, Matter};
 use consortium_committee::MemberId;
@@ -243,12 +243,12 @@ impl Desk {
             return Ok(None);
         }
 
-        let found = Box::pin(unfinished(
-            &self.ledger,
-            book.rulebook.as_ref(),
-            &closing.prefix,
-        ))
-        .await;
+        let rulebook = book.rulebook.as_ref();
+        let prefix = &closing.prefix;
+        let mut found = Box::pin(unfinished(&self.ledger, rulebook, prefix)).await;
+        if matches!(found, Ok(None)) && can_be_in_breach(rulebook, prefix) {
+            found = Box::pin(in_breach(&self.entries, prefix)).await;
+        }
         let found = found.map_err(|error| Code::NotCurrent.because(error))?;
         Ok(found.map(|records| records.to_string()))
     }

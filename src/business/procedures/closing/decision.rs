@@ -200,7 +200,7 @@ impl State {
         !self.options.is_cancellation && !self.is_decided()
     }
 
-    fn first_owner(&self) -> String {
+    pub(super) fn first_owner(&self) -> String {
         let first = self
             .owner
             .as_ref()

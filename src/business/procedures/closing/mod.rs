@@ -54,8 +54,8 @@ pub use self::decision::{OpenBallot, Outcome, State, Step, Wait};
 pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
 pub(crate) use self::reader::{each_page, is_dropped, rulebook};
-pub(crate) use self::records::writers;
-pub use self::records::{Unfinished, unfinished};
+pub use self::records::{Unfinished, can_be_in_breach, in_breach, unfinished};
+pub(crate) use self::records::{in_breach_for, writers};
 use crate::effects::Effect;
 use crate::ledger::{Clients, Ledger};
 use crate::procedure::{self, Procedure, Reporter};
@@ -204,7 +204,7 @@ impl<'a, S: Signers> Close<'a, S> {
         Ok(())
     }
 
-    async fn find_unfinished(&mut self) -> Result<(), AccessError> {
+    async fn find_unfinished(&mut self) -> Result<(), Error<S::Error>> {
         if !self.state.needs_finished_records() {
             return Ok(());
         }
@@ -214,17 +214,40 @@ impl<'a, S: Signers> Close<'a, S> {
             Err(_) if self.state.options.members.is_empty() => None,
             book => book?,
         };
-        match unfinished(self.ledger, book.as_deref(), &self.state.options.prefix).await {
+        let prefix = &self.state.options.prefix;
+        let mut found = unfinished(self.ledger, book.as_deref(), prefix).await;
+        if matches!(found, Ok(None)) && can_be_in_breach(book.as_deref(), prefix) {
+            found = Box::pin(in_breach_for(self.ledger, self.readers()?, prefix)).await;
+        }
+
+        match found {
             Ok(found) => self.state.unfinished = found,
             Err(error) => {
                 // The jobs may have had the records dropped meanwhile.
                 self.read().await?;
                 if self.state.needs_finished_records() {
-                    return Err(error);
+                    return Err(error.into());
                 }
             }
         }
         Ok(())
+    }
+
+    /// Returns the keys with which this run asks for the closing or agrees to it.
+    fn readers(&self) -> Result<Vec<SecretKey>, Error<S::Error>> {
+        let mut keys = Vec::new();
+        for member in &self.state.options.members {
+            keys.push(votes::identity(&member.dir)?);
+        }
+
+        // If the owner's key is missing, the step that needs it says so.
+        if self.state.closing.is_none()
+            && let Ok(owner) = self.signers.owner(&self.state.first_owner())
+            && keys.iter().all(|key| key.public() != owner.public())
+        {
+            keys.push(owner);
+        }
+        Ok(keys)
     }
 
     fn closing(&self) -> &Closing {

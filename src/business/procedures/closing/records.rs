@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_client::entries::{self, Content, Entries};
+use consortium_crypto::SecretKey;
 use consortium_records::{Query, Range};
 use consortium_rulebook::{Kind, Rulebook, Space};
 use serde_json::Value;
@@ -12,7 +13,8 @@ use super::{AccessError, each_page};
 use crate::effects::account_of;
 use crate::ledger::{Clients, Ledger};
 
-/// The records that stop a closing, because the rulebook says that they are not finished.
+/// The records that stop a closing, because they are in breach, or because the rulebook says that
+/// they are not finished.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{first_key} is not finished ({count} in all). A record is finished when {condition}")]
 pub struct Unfinished {
@@ -39,6 +41,51 @@ pub async fn unfinished(
     for source in book.spaces() {
         let found = Box::pin(unfinished_referrers(&entries, source, space, prefix)).await;
         if let Some(found) = found.map_err(|error| AccessError::Rulebook(Box::new(error)))? {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the records under `prefix` have rules that only their readers can check.
+pub fn can_be_in_breach(book: Option<&Rulebook>, prefix: &[u8]) -> bool {
+    let space = book.and_then(|book| book.space_of(prefix));
+    space.is_some_and(Space::has_private_fields)
+}
+
+/// Finds the records under `prefix` that `reader` knows to be in breach. A closed record can never
+/// be corrected. One that merely cannot be checked does not count, because it may be sound.
+pub async fn in_breach(
+    reader: &Entries,
+    prefix: &Bytes,
+) -> Result<Option<Unfinished>, AccessError> {
+    let failed = |error| AccessError::Rulebook(Box::new(error));
+    let reader = reader.withholding();
+    let mut listing = Box::pin(reader.list(prefix)).await.map_err(failed)?;
+
+    let mut found = None;
+    while let Some(entry) = Box::pin(listing.next()).await.map_err(failed)? {
+        if entry.breach.is_some_and(|breach| !breach.is_unchecked) {
+            let all = found.get_or_insert_with(|| Unfinished {
+                count: 0,
+                first_key: String::from_utf8_lossy(&entry.key).into_owned(),
+                condition: "it is no longer in breach, so correct it".into(),
+            });
+            all.count += 1;
+        }
+    }
+    Ok(found)
+}
+
+/// Like [`in_breach`], for the first of `readers` that finds any.
+pub(crate) async fn in_breach_for(
+    ledger: &Ledger,
+    readers: Vec<SecretKey>,
+    prefix: &Bytes,
+) -> Result<Option<Unfinished>, AccessError> {
+    for secret in readers {
+        let reader = ledger.records_client(secret).await?.entries();
+        if let Some(found) = in_breach(&reader, prefix).await? {
             return Ok(Some(found));
         }
     }

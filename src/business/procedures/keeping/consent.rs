@@ -14,15 +14,18 @@ use std::time::Instant;
 use bytes::Bytes;
 use consortium_datadir::config::Config;
 use consortium_records::{Closing, Operation, Phase, Stamp};
+use tokio::task::block_in_place;
 
 use super::decision::is_bystander;
 use super::report::{Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, Subject};
 use crate::closing::{
-    Contents, is_dropped, is_voted, open_records, records_of, rulebook, unfinished, writers,
+    Contents, can_be_in_breach, in_breach_for, is_dropped, is_voted, open_records, records_of,
+    rulebook, unfinished, writers,
 };
 use crate::ledger::Ledger;
+use crate::votes;
 
 /// A request that waits for the member, or a sealed closing that waits for its copy.
 #[derive(Clone, PartialEq, Eq)]
@@ -153,9 +156,19 @@ impl<C: Connect> Keeper<C> {
             }
         }
 
-        if !is_voted && let Some(found) = unfinished(ledger, book.as_deref(), prefix).await? {
-            return Err(Problem::new(Kind::Unfinished, found));
+        if is_voted {
+            return Ok(true);
         }
-        Ok(true)
+
+        let mut found = unfinished(ledger, book.as_deref(), prefix).await?;
+        if found.is_none() && can_be_in_breach(book.as_deref(), prefix) {
+            let identity = block_in_place(|| votes::identity(&self.dir));
+            let identity = identity.map_err(|error| Problem::new(Kind::Files, error))?;
+            found = Box::pin(in_breach_for(ledger, vec![identity], prefix)).await?;
+        }
+        match found {
+            Some(found) => Err(Problem::new(Kind::Unfinished, found)),
+            None => Ok(true),
+        }
     }
 }
