@@ -60,43 +60,83 @@
 //! A program that only uses a ledger can depend on `consortium-client` instead, which compiles no
 //! server code. To work on the ledger itself, start with `ARCHITECTURE.md`.
 
-pub mod cli;
-pub mod documents;
-
-// Nothing names this crate, which registers the services of a member that runs `records`.
+// A program that embeds a member may never call `cli::main`, so this links the services that a
+// member needs for `records`.
+#[cfg(feature = "business")]
 use consortium_business_member as _;
-#[cfg(feature = "postgres")]
-use consortium_postgres as postgres;
+/// For example:
+///
+/// ```no_run
+/// use consortium::client::entries::Entries;
+/// use consortium::documents::{download, upload};
+/// use serde_json::{Value, json};
+///
+/// # async fn example(entries: Entries) -> Result<(), Box<dyn std::error::Error>> {
+/// let scan = upload(&entries, "invoices/1", "scan.pdf", &b"%PDF"[..]).await?;
+/// entries.set("invoices/1", &json!({ "scan": scan })).await?;
+///
+/// let invoice: Option<Value> = entries.read("invoices/1").await?.json()?;
+/// let mut file = Vec::new();
+/// download(&entries, &invoice.unwrap_or_default()["scan"], &mut file).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[cfg(feature = "business")]
+#[doc(inline)]
+pub use consortium_business_procedures::documents::api as documents;
+#[cfg(not(feature = "business"))]
+#[doc(inline)]
+pub use consortium_engine_client as client;
 #[doc(inline)]
 pub use {
-    consortium_api as api, consortium_blocks as blocks, consortium_client as client,
-    consortium_client::crypto, consortium_committee as committee,
-    consortium_consensus as consensus, consortium_machine as machine,
-    consortium_membership as membership, consortium_tables as tables,
+    consortium_api as api, consortium_blocks as blocks, consortium_committee as committee,
+    consortium_consensus as consensus, consortium_engine_client::crypto,
+    consortium_machine as machine, consortium_membership as membership,
 };
+#[cfg(feature = "business")]
+#[doc(inline)]
+pub use {consortium_client as client, consortium_tables as tables};
+
 #[doc(inline)]
 pub use {
     consortium_application::{Context, StateMachine, register},
     consortium_embed::{Applied, Client, Error, Follower, Member, Submission, TestLedger},
 };
-use {consortium_bootstrap as bootstrap, consortium_net as net, consortium_storage as storage};
-#[cfg(feature = "lab")]
-use {consortium_lab as lab, consortium_machine::mutants, consortium_sim as sim};
+
+/// The command line, described in `docs/reference/command-line.md`. A program with its own
+/// application or engine calls [`cli::main`] to offer the same commands as `consortium`.
+pub mod cli {
+    use std::ffi::OsString;
+    use std::process::ExitCode;
+
+    /// Runs the command in `arguments`, which start with the program's name, and returns its exit
+    /// code.
+    pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+        #[cfg(feature = "business")]
+        let main = consortium_business_cli::main;
+        #[cfg(not(feature = "business"))]
+        let main = consortium_cli::main::<consortium_cli::Engine>;
+
+        main(Vec::from_iter(arguments), env!("SOURCE_COMMIT"))
+    }
+}
 
 /// The interface for applications, and the built-in ones.
 pub mod application {
     pub use consortium_application::*;
+    #[cfg(feature = "business")]
     pub use consortium_records as records;
 }
 
 /// Runs a member inside another program, and reads a member's archive.
 pub mod node {
     pub use consortium_node::{Handle, Launch, Node, Options, run};
+    #[cfg(feature = "business")]
     pub use consortium_offline::archive_entries;
 }
 
 /// Runs the Rust examples in these manual pages as documentation tests.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "business"))]
 #[doc = include_str!("../docs/use/entries.md")]
 #[doc = include_str!("../docs/use/handlers.md")]
 #[doc = include_str!("../docs/use/write-a-client.md")]

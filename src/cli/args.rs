@@ -9,43 +9,38 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::commands::access::{CertificateCommand, TokenCommand};
-use crate::cli::commands::archive::ArchiveArgs;
+use crate::commands::access::{CertificateCommand, TokenCommand};
+use crate::commands::archive::ArchiveArgs;
+use crate::commands::block::BlockArgs;
+use crate::commands::checkpoint::CheckpointCommand;
+use crate::commands::client::ClientCommand;
+use crate::commands::dev::DevArgs;
+use crate::commands::engines::EnginesArgs;
+use crate::commands::init::InitArgs;
+use crate::commands::key::KeyArgs;
+use crate::commands::member::MemberCommand;
+use crate::commands::member::ballots::BallotCommand;
+use crate::commands::overlay::OverlayCommand;
+use crate::commands::process::config::ConfigArgs;
+use crate::commands::process::rejoin::RejoinArgs;
+use crate::commands::process::start::StartArgs;
+use crate::commands::restore::RestoreArgs;
+use crate::commands::status;
+use crate::commands::upgrade::UpgradeCommand;
+use crate::commands::verify::VerifyArgs;
+use crate::extension::{Conduct, Extension};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::{Common, Format};
+use crate::shell::output::Output;
+use crate::shell::output_files::NamedFiles;
+use crate::{help, ignored_options, key_option, variables};
+
 #[cfg(feature = "lab")]
-use crate::cli::commands::bench::args::BenchArgs;
-use crate::cli::commands::block::BlockArgs;
-use crate::cli::commands::checkpoint::CheckpointCommand;
-use crate::cli::commands::client::ClientCommand;
-use crate::cli::commands::dev::DevArgs;
-use crate::cli::commands::engines::EnginesArgs;
-use crate::cli::commands::init::InitArgs;
-use crate::cli::commands::key::KeyArgs;
+use crate::commands::bench::args::BenchArgs;
 #[cfg(feature = "lab")]
-use crate::cli::commands::lab::LabCommand;
-use crate::cli::commands::member::MemberCommand;
-use crate::cli::commands::member::ballots::BallotCommand;
-use crate::cli::commands::overlay::OverlayCommand;
-use crate::cli::commands::process::config::ConfigArgs;
-use crate::cli::commands::process::rejoin::RejoinArgs;
-use crate::cli::commands::process::start::StartArgs;
-use crate::cli::commands::records::RecordsCommand;
-use crate::cli::commands::restore::RestoreArgs;
-use crate::cli::commands::rulebook;
-use crate::cli::commands::rules::RulesCommand;
-#[cfg(feature = "lab")]
-use crate::cli::commands::simulate::SimulateArgs;
-use crate::cli::commands::submit::SubmitArgs;
-use crate::cli::commands::tables::TablesCommand;
-use crate::cli::commands::tail::TailArgs;
-use crate::cli::commands::upgrade::UpgradeCommand;
-use crate::cli::commands::verify::VerifyArgs;
-use crate::cli::commands::{agreements, confidential, deliver, desk, file, import, status};
-use crate::cli::shared::value::GetArgs;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::{Common, Format};
-use crate::cli::shell::output::Output;
-use crate::cli::shell::output_files::NamedFiles;
-use crate::cli::{help, ignored_options, key_option, variables};
+use crate::commands::lab::LabCommand;
+#[cfg(feature = "simulator")]
+use crate::commands::simulate::SimulateArgs;
 
 const TOP_HELP: &str = "\
 To try it, run `consortium dev --dir ledger`, and then in a second terminal:
@@ -57,7 +52,7 @@ Every option can also be set in the environment variable that its help names.
 Exit codes: 0 success, 1 rejected or not found, 2 usage error, 3 timeout, 4 verification failed.";
 
 /// The parsed command line.
-#[derive(Debug, Parser)]
+#[derive(Parser)]
 #[command(
     name = "consortium",
     version,
@@ -68,22 +63,23 @@ Exit codes: 0 success, 1 rejected or not found, 2 usage error, 3 timeout, 4 veri
     subcommand_required = true,
     arg_required_else_help = true
 )]
-pub(crate) struct Cli {
+pub struct Cli<E: Extension> {
+    /// The global options.
     #[command(flatten)]
-    pub(crate) common: Common,
+    pub common: Common,
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) command: Command<E>,
     /// Notes about options that have no effect.
     #[arg(skip)]
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// The files that the arguments name.
     #[arg(skip)]
-    pub(crate) files: NamedFiles,
+    pub files: NamedFiles,
 }
 
 /// All commands. `help` decides how they are grouped in `--help`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+#[derive(Subcommand)]
+pub(crate) enum Command<E: Extension> {
     /// Show the role, height, lag and health of every member.
     #[command(after_help = "Example:  consortium status -o json")]
     Status(status::StatusArgs),
@@ -92,57 +88,18 @@ pub(crate) enum Command {
     /// Check exported evidence with `consortium verify --evidence`.
     #[command(after_help = "Example:  consortium faults -o json > evidence.json")]
     Faults,
-    /// Submit a transaction and wait for its result.
-    #[command(after_help = SUBMIT_HELP)]
-    Submit(SubmitArgs),
-    /// Write one record for each row of a workbook, CSV or JSON Lines file.
-    #[command(after_help = import::HELP)]
-    Import(import::ImportArgs),
-    /// Store, fetch and erase documents.
-    #[command(subcommand, after_help = file::HELP)]
-    File(file::FileCommand),
-    /// Print the value of a key.
-    ///
-    /// Exits with 1 if the key does not exist. Control characters are escaped on a terminal, but
-    /// not in a file or a pipe.
-    #[command(after_help = "Example:  consortium get greeting --certified --proof value.proof")]
-    Get(GetArgs),
+
     /// Print a block with its transactions.
     #[command(after_help = "Example:  consortium block 3 -o json")]
     Block(BlockArgs),
-    /// Print executed transactions in ledger order.
-    #[command(after_help = "Example:  consortium tail --from 0 --follow -o json")]
-    Tail(TailArgs),
-    /// Send changes to a webhook or a program, in order and at least once.
-    #[command(after_help = deliver::HELP)]
-    Deliver(deliver::DeliverArgs),
-    /// Let a company's people and programs read, write and sign, in a browser or over HTTP.
-    #[command(after_help = desk::HELP)]
-    Desk(desk::DeskArgs),
     #[command(flatten)]
-    Records(RecordsCommand),
-    /// Check, plan and approve the file that declares your spaces, fields and rules.
-    #[command(subcommand, after_help = rulebook::HELP)]
-    Rulebook(rulebook::RulebookCommand),
-    /// Try and test a file of rules for a space, without a ledger.
-    #[command(
-        subcommand,
-        after_help = "Example:  consortium rules try orders.toml --new order.json --signed bob"
-    )]
-    Rules(RulesCommand),
-    /// Propose, accept, reject or show a transaction that several parties must accept.
-    #[command(subcommand, after_help = "Example:  consortium agreement list bob")]
-    Agreement(agreements::AgreementCommand),
-    #[command(flatten)]
-    Confidential(confidential::ConfidentialCommand),
-    #[command(flatten)]
-    Tables(TablesCommand),
+    Own(E::Command),
     /// Run a test ledger on this machine, with one process per member.
     ///
     /// Its members also accept unsigned JSON operations over HTTP. They sign them with one shared
     /// key, so an operation's id means the same on every member.
     #[command(after_help = "Example:  consortium dev --names alice,bob,carol,dave --dir ledger")]
-    Dev(DevArgs),
+    Dev(DevArgs<E::DevOptions>),
     /// Bring back a member that lost its data or its consensus key.
     #[command(after_help = REJOIN_HELP)]
     Rejoin(RejoinArgs),
@@ -181,7 +138,7 @@ pub(crate) enum Command {
         subcommand,
         after_help = "Example:  consortium client add billing --dir ledger/alice"
     )]
-    Client(ClientCommand),
+    Client(ClientCommand<E::ClientCommand>),
     /// Move a running ledger to a newer format or application revision.
     #[command(
         subcommand,
@@ -220,13 +177,13 @@ pub(crate) enum Command {
         consortium verify --genesis genesis.json --proof paid.proof --proof other.proof\n  \
         consortium verify --genesis genesis.json --archive s3://bucket/ledger"
     )]
-    Verify(VerifyArgs),
+    Verify(VerifyArgs<E::VerifyOptions>),
     /// Measure throughput and latency under load.
     #[cfg(feature = "lab")]
     #[command(after_help = BENCH_HELP)]
     Bench(BenchArgs),
     /// Test the protocols in a deterministic simulation with injected faults.
-    #[cfg(feature = "lab")]
+    #[cfg(feature = "simulator")]
     #[command(after_help = "Example:  consortium simulate --seeds 100 --members 4 --shrink")]
     Simulate(SimulateArgs),
     /// List the consensus engines with their assumptions, guarantees and costs.
@@ -253,25 +210,6 @@ pub(crate) enum Command {
     )]
     Lab(LabCommand),
 }
-
-const SUBMIT_HELP: &str = "\
-Operations:
-  put KEY VALUE          Set a key
-  set KEY NAME=TEXT...   Set fields of a JSON record; write NAME:=JSON for other values than text
-  del KEY                Delete a key
-  cas KEY OLD NEW        Set a key only if its current value is OLD (compare-and-set)
-  cas --absent KEY NEW   Set a key only if it does not exist
-  raw HEX                Submit uninterpreted bytes
-  JSON                   Submit any operation in the JSON form of the ledger's application
-  -                      Read one operation per line from standard input
-
-Examples:
-  consortium submit put greeting hello
-  consortium submit put order/17 --value-file order.json
-  consortium submit set invoices/17 --attach scan=invoice.pdf
-  consortium submit set --under packs/B1/ --if state=active state=recalled
-  consortium submit --id order-17 --wait durable --proof paid.proof put order/17 paid
-  printf 'put a 1\\nput b 2\\n' | consortium submit -";
 
 const REJOIN_HELP: &str = "\
 Examples:
@@ -339,19 +277,23 @@ pub(crate) struct ManArgs {
 /// # Errors
 ///
 /// Returns clap's error for invalid arguments, and also for `--help` and `--version`.
-pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
+pub fn parse<E: Extension>(
+    arguments: impl IntoIterator<Item = OsString>,
+) -> Result<Cli<E>, clap::Error> {
     let arguments = spread_urls(arguments);
-    let mut command = command_for(&arguments);
+    let mut command = command_for::<E>(&arguments);
     let matches = command.try_get_matches_from_mut(&arguments);
     let matches = matches.map_err(|error| {
-        help::complete(&arguments, self::command).unwrap_or_else(|| {
+        help::complete(&arguments, self::command::<E>, &E::HELP).unwrap_or_else(|| {
             // The help and the suggestions for a mistake can mention any command.
-            let complete = self::command().try_get_matches_from(&arguments);
-            explain_missing_feature(complete.err().unwrap_or(error))
+            let complete = self::command::<E>().try_get_matches_from(&arguments);
+            explain_missing_feature(complete.err().unwrap_or(error), &command)
         })
     })?;
-    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    let mut cli =
+        Cli::<E>::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
 
+    cli.common.application = E::application();
     cli.common.caller = key_option::chosen(&command, &matches);
     let mut notes = ignored_options::notes(&matches);
     notes.extend(variables::check(&command, &matches)?);
@@ -382,14 +324,16 @@ pub(crate) fn requested_format(arguments: &[OsString]) -> Format {
 }
 
 /// If `error` is about an unknown command that an optional feature provides, says which feature.
-fn explain_missing_feature(error: clap::Error) -> clap::Error {
+fn explain_missing_feature(error: clap::Error, grammar: &clap::Command) -> clap::Error {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
         return error;
     };
 
     let feature = match name.as_str() {
-        "bench" | "simulate" | "lab" if !cfg!(feature = "lab") => "lab",
-        "share" | "apply" if !cfg!(feature = "postgres") => "postgres",
+        _ if grammar.find_subcommand(name).is_some() => return error,
+        "bench" | "lab" => "lab",
+        "simulate" => "simulator",
+        "share" | "apply" => "postgres",
         _ => return error,
     };
 
@@ -401,16 +345,25 @@ fn explain_missing_feature(error: clap::Error) -> clap::Error {
 }
 
 /// Returns the complete grammar, including environment variables and the layout of `--help`.
-pub(crate) fn command() -> clap::Command {
-    let command = key_option::add_option(Cli::command(), "");
-    help::arrange(variables::attach(command, ""))
+pub fn command<E: Extension>() -> clap::Command {
+    let command = key_option::add_option(Cli::<E>::command(), "");
+    let default = format!(
+        "Application that the ledger runs [default: {}]",
+        E::application()
+    );
+    let command = ["dev", "init"].into_iter().fold(command, |command, name| {
+        command.mut_subcommand(name, |inner| {
+            inner.mut_arg("application", |arg| arg.help(default.clone()))
+        })
+    });
+    help::arrange(variables::attach(command, ""), &E::HELP)
 }
 
 /// Like [`command`], but completes only the commands whose names appear in `arguments`. Completing
 /// all of them takes a tenth of the time of a short command.
-fn command_for(arguments: &[OsString]) -> clap::Command {
+fn command_for<E: Extension>(arguments: &[OsString]) -> clap::Command {
     let is_given = |name: &str| arguments.iter().any(|argument| argument == name);
-    variables::attach_own(Cli::command(), "").mut_subcommands(|inner| {
+    variables::attach_own(Cli::<E>::command(), "").mut_subcommands(|inner| {
         if !is_given(inner.get_name()) {
             return inner;
         }
@@ -441,29 +394,31 @@ fn spread_urls(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     spread
 }
 
-/// Fails if `--output` selects a format that `command` cannot write.
-pub(crate) fn check_format(common: &Common, command: &Command) -> Result<(), Failure> {
-    let writes_csv = matches!(
-        command,
-        Command::Tail(_)
-            | Command::Records(RecordsCommand::List { .. } | RecordsCommand::History { .. })
-    );
-    if Output::new(common).is_csv() && !writes_csv {
-        let what = "only the commands 'list', 'history' and 'tail' can write CSV";
+/// Fails if `--output` selects a format that the command cannot write.
+pub(crate) fn check_format<E: Extension>(cli: &Cli<E>) -> Result<(), Failure> {
+    if Output::new(&cli.common).is_csv() && !cli.conduct().writes_csv {
         return Err(Failure::usage(
             ErrorName::ConflictingOptions,
-            what,
+            E::NO_CSV,
             "use -o table or -o json",
         ));
     }
     Ok(())
 }
 
-impl Cli {
+impl<E: Extension> Cli<E> {
+    /// Returns how the command runs, if it is one of the extension.
+    pub(crate) fn conduct(&self) -> Conduct<'_> {
+        if let Command::Own(command) = &self.command {
+            return E::conduct(command);
+        }
+        Conduct::default()
+    }
+
     /// Returns whether the command only prints data of unbounded length, so that it should end
     /// successfully when a reader such as `head` has seen enough. Any other command must finish,
     /// because it has work to do or a verdict to give.
-    pub(crate) fn is_listing(&self) -> bool {
+    pub fn is_listing(&self) -> bool {
         if self.files.has_outputs() {
             return false;
         }
@@ -471,14 +426,6 @@ impl Cli {
             return command.lists_events();
         }
 
-        matches!(
-            self.command,
-            Command::Tail(_)
-                | Command::Records(
-                    RecordsCommand::List { .. }
-                        | RecordsCommand::History { .. }
-                        | RecordsCommand::Diff { .. },
-                )
-        )
+        self.conduct().is_listing
     }
 }

@@ -10,38 +10,25 @@ use std::fmt::{self, Write};
 use clap::Command;
 use clap::error::ErrorKind;
 
+use crate::shell::program;
+
 /// Turns any request for help into one for the complete help.
 const ALL: &str = "--all";
 const GLOBAL_OPTIONS: &str = "Global options";
 const INFALLIBLE: &str = "writing to a string cannot fail";
 
-/// The lines of the short top-level help: the commands of one task, and that task.
-const TASKS: [(&[&str], &str); 10] = [
-    (&["dev"], "Try it with a test ledger on this machine"),
-    (
-        &["submit", "import", "file"],
-        "Write a value, a spreadsheet or a document",
-    ),
-    (
-        &["get", "list", "history", "tail"],
-        "Read a key, a prefix, past versions or transactions",
-    ),
-    (
-        &["verify", "disclose", "forget"],
-        "Check a proof, prove a private value, or erase one",
-    ),
-    (
-        &["rulebook", "space", "client"],
-        "Decide who may write and read, and by which rules",
-    ),
-    (
-        &["agreement"],
-        "Make a change that several parties must accept",
-    ),
-    (
-        &["desk", "share", "apply", "deliver"],
-        "Connect people and other systems to the ledger",
-    ),
+/// The places of an extension's commands in the help. They come before those for operators.
+pub struct Layout {
+    /// The lines of the short top-level help: the commands of one task, and that task.
+    pub tasks: &'static [(&'static [&'static str], &'static str)],
+    /// The headings of the complete top-level help, with the commands under each.
+    pub groups: &'static [(&'static str, &'static [&'static str])],
+    /// The commands that have a short screen of their own, with the subcommands that it leaves out.
+    pub rare: &'static [(&'static str, &'static [&'static str])],
+}
+
+/// The [`Layout::tasks`] of every program.
+const TASKS: [(&[&str], &str); 3] = [
     (
         &["key", "init", "start"],
         "Create a member's keys, found a ledger, run a member",
@@ -64,8 +51,8 @@ const EVERYDAY_OPTIONS: [(&str, &str); 4] = [
     ("-o json", "Print JSON instead of a table"),
 ];
 
-/// The commands that have a short screen of their own, with the subcommands that it leaves out.
-const RARE_SUBCOMMANDS: [(&str, &[&str]); 3] = [
+/// The [`Layout::rare`] subcommands of every program.
+const RARE_SUBCOMMANDS: [(&str, &[&str]); 2] = [
     ("client", &["restore"]),
     (
         "member",
@@ -79,34 +66,10 @@ const RARE_SUBCOMMANDS: [(&str, &[&str]); 3] = [
             "weight",
         ],
     ),
-    ("space", &["repair", "trust"]),
 ];
 
-/// The headings of the complete top-level help, with the commands under each.
-const GROUPS: [(&str, &[&str]); 11] = [
-    (
-        "Getting started",
-        &["dev", "submit", "get", "tail", "deliver", "desk", "status"],
-    ),
-    (
-        "Reading and verifying",
-        &["list", "history", "diff", "block", "verify"],
-    ),
-    ("Spreadsheets and documents", &["import", "file"]),
-    (
-        "Controlling who may write",
-        &[
-            "rulebook",
-            "space",
-            "rules",
-            "agreement",
-            "client",
-            "forget",
-            "quota",
-        ],
-    ),
-    ("Keeping values private", &["reading-key", "disclose"]),
-    ("Working with PostgreSQL", &["share", "apply", "row"]),
+/// The [`Layout::groups`] of every program.
+const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Running a member",
         &[
@@ -136,22 +99,37 @@ const GROUPS: [(&str, &[&str]); 11] = [
 ];
 
 /// Returns `command` with the short screens, and with its global options set apart.
-pub(super) fn arrange(command: Command) -> Command {
+pub(super) fn arrange(command: Command, layout: &Layout) -> Command {
+    let command = with_program_name(command);
     let command = command.mut_args(|arg| arg.help_heading(GLOBAL_OPTIONS));
     let command = command.mut_subcommands(|subcommand| {
-        let mut names = GROUPS.iter().flat_map(|(_, names)| *names);
+        let mut names = layout
+            .groups
+            .iter()
+            .chain(&GROUPS)
+            .flat_map(|(_, names)| *names);
         let position = names.position(|name| *name == subcommand.get_name());
         let subcommand = subcommand.display_order(position.unwrap_or(usize::MAX));
 
-        let Some(rare) = rare_subcommands(&subcommand) else {
+        let Some(rare) = rare_subcommands(&subcommand, layout) else {
             return subcommand;
         };
         let template = short_inner_template(&subcommand, rare).expect(INFALLIBLE);
-        subcommand.help_template(template)
+        subcommand.help_template(program::named_in(template))
     });
 
-    let template = short_template(&command).expect(INFALLIBLE);
-    command.help_template(template)
+    let template = short_template(&command, layout).expect(INFALLIBLE);
+    command.help_template(program::named_in(template))
+}
+
+/// Returns `command` with the name of this program in all of its examples.
+fn with_program_name(command: Command) -> Command {
+    let examples = command.get_after_help().map(program::named_in);
+    let command = command.mut_subcommands(with_program_name);
+    match examples {
+        Some(examples) => command.after_help(examples),
+        None => command,
+    }
 }
 
 /// Returns the complete help if `arguments` ask for help and contain `--all`. `grammar` returns a
@@ -159,29 +137,33 @@ pub(super) fn arrange(command: Command) -> Command {
 ///
 /// `--all` is not in the grammar, because clap's `help` command takes no options, and because
 /// `--help` ends the parsing.
-pub(super) fn complete(arguments: &[OsString], grammar: fn() -> Command) -> Option<clap::Error> {
+pub(super) fn complete(
+    arguments: &[OsString],
+    grammar: fn() -> Command,
+    layout: &Layout,
+) -> Option<clap::Error> {
     let others = Vec::from_iter(arguments.iter().filter(|argument| *argument != ALL));
     if others.len() == arguments.len() {
         return None;
     }
 
     let command = grammar().mut_subcommands(|subcommand| subcommand.help_template(None));
-    let template = complete_template(&command).expect(INFALLIBLE);
+    let template = complete_template(&command, layout).expect(INFALLIBLE);
     let parsed = command.help_template(template).try_get_matches_from(others);
     parsed
         .err()
         .filter(|error| error.kind() == ErrorKind::DisplayHelp)
 }
 
-fn rare_subcommands(command: &Command) -> Option<&'static [&'static str]> {
-    let mut lists = RARE_SUBCOMMANDS.into_iter();
+fn rare_subcommands(command: &Command, layout: &Layout) -> Option<&'static [&'static str]> {
+    let mut lists = layout.rare.iter().chain(&RARE_SUBCOMMANDS);
     let (_, rare) = lists.find(|(name, _)| *name == command.get_name())?;
     Some(rare)
 }
 
-fn short_template(command: &Command) -> Result<String, fmt::Error> {
+fn short_template(command: &Command, layout: &Layout) -> Result<String, fmt::Error> {
     let mut rows = Vec::new();
-    for (names, task) in TASKS {
+    for &(names, task) in layout.tasks.iter().chain(&TASKS) {
         // A build without the feature `postgres` lacks some commands.
         let mut names = names.to_vec();
         names.retain(|name| command.find_subcommand(name).is_some());
@@ -196,8 +178,11 @@ fn short_template(command: &Command) -> Result<String, fmt::Error> {
 
 /// Returns the short screen of the subcommand `command`, without its `rare` subcommands.
 fn short_inner_template(command: &Command, rare: &[&str]) -> Result<String, fmt::Error> {
+    let mut subcommands = Vec::from_iter(command.get_subcommands());
+    subcommands.sort_by_key(|inner| inner.get_display_order());
+
     let mut rows = Vec::new();
-    for inner in command.get_subcommands() {
+    for inner in subcommands {
         if !rare.contains(&inner.get_name()) {
             let about = inner.get_about().unwrap_or_default();
             rows.push((inner.get_name().to_owned(), about.to_string()));
@@ -232,7 +217,7 @@ fn short_screen(command: &Command, commands: &[(String, String)]) -> Result<Stri
     Ok(text)
 }
 
-fn complete_template(command: &Command) -> Result<String, fmt::Error> {
+fn complete_template(command: &Command, layout: &Layout) -> Result<String, fmt::Error> {
     let styles = command.get_styles();
     let header = styles.get_header();
     let literal = styles.get_literal();
@@ -242,7 +227,7 @@ fn complete_template(command: &Command) -> Result<String, fmt::Error> {
     let width = widths.max().unwrap_or(0);
 
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
-    for (heading, names) in GROUPS {
+    for (heading, names) in layout.groups.iter().chain(&GROUPS) {
         // A build without the feature `postgres` or `lab` lacks some commands.
         let present = names
             .iter()
@@ -267,33 +252,28 @@ fn complete_template(command: &Command) -> Result<String, fmt::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::{command, parse};
+    use crate::tests::{command, parse};
 
     /// Returns the help or the error that the arguments in `line` produce.
     fn said(line: &str) -> String {
         let words = std::iter::once("consortium").chain(line.split_whitespace());
-        parse(words.map(Into::into)).expect_err(line).to_string()
-    }
-
-    #[test]
-    fn the_help_fits_on_one_screen_and_names_the_complete_help() {
-        for line in ["", "-h", "--help", "help"] {
-            let help = said(line);
-            assert!(help.lines().count() <= 24, "{help}");
-            assert!(help.lines().all(|row| row.len() <= 100), "{help}");
-            assert!(help.contains("`consortium help --all`"), "{help}");
-            assert!(help.contains("\n  get, list, history, tail  "), "{help}");
-            for rare in ["simulate", "overlays", "rejoin", "--client-cert"] {
-                assert!(!help.contains(rare), "{rare}: {help}");
-            }
-        }
+        parse(words.map(Into::into)).err().expect(line).to_string()
     }
 
     #[test]
     fn the_short_screens_show_only_commands_and_options_that_exist() {
-        let listed = GROUPS.iter().flat_map(|(_, names)| *names);
+        let listed = Engine::HELP
+            .groups
+            .iter()
+            .chain(&GROUPS)
+            .flat_map(|(_, names)| *names);
         let listed = Vec::from_iter(listed);
-        for name in TASKS.iter().flat_map(|(names, _)| *names) {
+        for name in Engine::HELP
+            .tasks
+            .iter()
+            .chain(&TASKS)
+            .flat_map(|(names, _)| *names)
+        {
             assert!(listed.contains(&name), "{name}");
         }
 
@@ -323,35 +303,18 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_rare_command_gets_a_suggestion() {
-        for (line, meant) in [("rejion", "'rejoin'"), ("member convcit", "'convict'")] {
-            assert!(said(line).contains(meant), "{}", said(line));
+    fn the_complete_help_lists_every_command_of_the_engine() {
+        let help = said("help --all");
+        for subcommand in command().get_subcommands() {
+            let start = format!("\n  {}  ", subcommand.get_name());
+            assert!(help.contains(&start), "{start}: {help}");
         }
     }
 
     #[test]
-    fn all_changes_only_a_request_for_help() {
-        assert_eq!(said("--help --all"), said("help --all"));
-        assert_eq!(said("get --help --all"), said("get --help"));
-        let error = said("get key --all");
-        assert!(error.contains("unexpected argument '--all'"), "{error}");
-    }
-
-    #[test]
-    fn the_complete_help_lists_every_command_once_and_starts_with_dev() {
-        let help = said("help --all");
-        assert!(help.contains("--client-cert"), "{help}");
-        assert!(help.contains("\n\nGetting started:\n  dev  "), "{help}");
-        for subcommand in command().get_subcommands() {
-            let start = format!("  {}  ", subcommand.get_name());
-            let lines: Vec<_> = help
-                .lines()
-                .filter(|line| line.starts_with(&start))
-                .collect();
-            assert!(
-                matches!(lines[..], [line] if line.len() <= 100),
-                "{start}: {lines:?}"
-            );
+    fn a_mistyped_rare_command_gets_a_suggestion() {
+        for (line, meant) in [("rejion", "'rejoin'"), ("member convcit", "'convict'")] {
+            assert!(said(line).contains(meant), "{}", said(line));
         }
     }
 

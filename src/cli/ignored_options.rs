@@ -9,8 +9,8 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use consortium_datadir::member_dir::read_genesis;
 
-use crate::cli::commands::key::KeyAction;
-use crate::cli::shell::options::WaitFor;
+use crate::commands::key::KeyAction;
+use crate::shell::options::WaitFor;
 
 /// Says when a command ignores some of its options.
 struct Rule {
@@ -146,7 +146,7 @@ fn value<T: Clone + Send + Sync + 'static>(given: &ArgMatches, option: &str) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::command;
+    use crate::tests::command;
 
     #[test]
     fn every_rule_names_options_that_exist() {
@@ -161,38 +161,6 @@ mod tests {
                 let exists = options.iter().any(|known| known.get_id() == id.as_str());
                 assert!(exists, "{} --{option}", command.get_name());
             }
-        }
-    }
-
-    #[test]
-    fn an_option_without_effect_gets_a_note() {
-        for (line, want) in [
-            ("start --dir a --api http://b", &["--api"][..]),
-            ("--api http://b start --dir a", &["--api"]),
-            ("init --members 4 --dir a --out b", &["--out"]),
-            ("init --founder a --out b", &[]),
-            ("get k --dir a --api http://b", &["--dir"]),
-            ("key rotate --dir a --name b", &["--name"]),
-            ("submit --proof p --wait ordered put a b", &["--wait"]),
-            ("submit --proof p --wait durable put a b", &[]),
-            ("space remove a --vote --key b", &["--key"]),
-            ("space create a --writers b --key b", &[]),
-            (
-                "verify --views --proof p --archive a",
-                &["--proof", "--archive"],
-            ),
-            #[cfg(feature = "lab")]
-            ("simulate --twins --members 7", &["--members"]),
-            #[cfg(feature = "lab")]
-            ("simulate --twins", &[]),
-        ] {
-            let words = std::iter::once("consortium").chain(line.split(' '));
-            let notes = notes(&command().try_get_matches_from(words).expect(line));
-            let named: Vec<_> = notes
-                .iter()
-                .flat_map(|note| note.split(' ').nth(1))
-                .collect();
-            assert_eq!(named, want, "{line}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::{Arg, ArgMatches, Command};
 
-use crate::cli::shell::options::Signing;
+use crate::shell::options::Signing;
 
 /// The commands that contact members, and that would otherwise lack `--key` in some of their forms.
 const READING_COMMANDS: &str = "status, faults, block, diff, apply, space, agreement, quota, \

@@ -1,18 +1,24 @@
 //! The `completions` and `man` commands, which need the whole grammar.
 
-use crate::cli::args::{CompletionsArgs, ManArgs, command};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::Output;
+use crate::args::{CompletionsArgs, ManArgs, command};
+use crate::extension::Extension;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::Output;
+use crate::shell::program;
 
-pub(crate) fn completions(common: &Common, args: &CompletionsArgs) -> Result<(), Failure> {
+pub(crate) fn completions<E: Extension>(
+    common: &Common,
+    args: &CompletionsArgs,
+) -> Result<(), Failure> {
+    let name = program::name().rsplit('/').next().unwrap_or_default();
     let mut text = Vec::new();
-    clap_complete::generate(args.shell, &mut command(), "consortium", &mut text);
+    clap_complete::generate(args.shell, &mut command::<E>(), name, &mut text);
     Output::new(common).bytes(&text)
 }
 
-pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<(), Failure> {
-    let mut whole = command();
+pub(crate) fn man<E: Extension>(common: &Common, args: &ManArgs) -> Result<(), Failure> {
+    let mut whole = command::<E>();
     whole.build();
 
     let page = match &args.command {

@@ -20,17 +20,17 @@ use consortium_admin::CLUSTER_FILE;
 use consortium_datadir::member_dir::{genesis_file, has_keys, has_settings};
 use consortium_procedures::rights::{SERVICE_HOME, ServiceUser, SwitchError};
 
-use crate::cli::args::{Cli, Command};
-use crate::cli::commands::access::TokenCommand;
-use crate::cli::commands::checkpoint::CheckpointCommand;
-use crate::cli::commands::key::KeyAction;
-use crate::cli::commands::member::MemberCommand;
-use crate::cli::commands::tables::TablesCommand;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::packaged::{MEMBER_DIR, enter_service_home};
+use crate::args::{Cli, Command};
+use crate::commands::access::TokenCommand;
+use crate::commands::checkpoint::CheckpointCommand;
+use crate::commands::key::KeyAction;
+use crate::commands::member::MemberCommand;
+use crate::extension::{Extension, Service};
+use crate::shell::failure::Failure;
+use crate::shell::packaged::{MEMBER_DIR, enter_service_home};
 
 /// Selects the package's member if the command needs a member and the user has selected none.
-pub(crate) fn select(mut cli: Cli) -> Cli {
+pub(crate) fn select<E: Extension>(mut cli: Cli<E>) -> Cli<E> {
     let common = &mut cli.common;
     let dir = Path::new(MEMBER_DIR);
     let is_in_ledger = Path::new(CLUSTER_FILE).exists() || has_settings(Path::new("."));
@@ -41,10 +41,11 @@ pub(crate) fn select(mut cli: Cli) -> Cli {
     let is_selected = match &cli.command {
         // For these commands, --dir changes what they do.
         Command::Dev(_) | Command::Init(_) | Command::Restore(_) => false,
-        // A desk has a user of its own, and reaches the members like any other client.
-        Command::Desk(args) if !args.acts_for_member() => false,
+        Command::Own(command) if E::conduct(command).has_own_user => false,
         #[cfg(feature = "lab")]
-        Command::Bench(_) | Command::Simulate(_) | Command::Lab(_) => false,
+        Command::Bench(_) | Command::Lab(_) => false,
+        #[cfg(feature = "simulator")]
+        Command::Simulate(_) => false,
         Command::Verify(_) => {
             if common.genesis.is_none() && has_keys(dir) {
                 common.genesis = genesis_file(dir).ok();
@@ -80,11 +81,10 @@ enum Role {
     Service,
 }
 
-fn role(cli: &Cli) -> Role {
+fn role<E: Extension>(cli: &Cli<E>) -> Role {
     use MemberCommand::{List, Log, Pending};
     match &cli.command {
         Command::Member(List { .. } | Log { .. } | Pending { .. })
-        | Command::Tables(TablesCommand::Row(_))
         | Command::Token(TokenCommand::Sign(_)) => Role::Root,
         Command::Key(args) if args.key.is_none() => Role::Writer,
         Command::Init(args) if args.founder.is_empty() => Role::Writer,
@@ -95,29 +95,28 @@ fn role(cli: &Cli) -> Role {
         | Command::Rejoin(_)
         | Command::Token(_)
         | Command::Upgrade(_) => Role::Writer,
-        Command::Config(_) | Command::Deliver(_) | Command::Dev(_) | Command::Start(_) => {
-            Role::Service
-        }
+        Command::Config(_) | Command::Dev(_) | Command::Start(_) => Role::Service,
         // With --dir, the command stays root, so that it can write an archive anywhere.
         Command::Archive(_) if cli.common.is_packaged || owner_of_archive(cli).is_some() => {
             Role::Service
         }
-        // The `archive` job must be able to repair these books, and to erase values from them.
-        Command::Records(_) if owner_of_archive(cli).is_some() => Role::Writer,
-        #[cfg(feature = "postgres")]
-        Command::Tables(_) if cli.common.is_packaged => Role::Service,
+        // The `archive` job must be able to change what the command writes to its archive.
+        Command::Own(_) if owner_of_archive(cli).is_some() => Role::Writer,
+        Command::Own(command) => match E::conduct(command).service {
+            Service::Always => Role::Service,
+            Service::IfPackaged if cli.common.is_packaged => Role::Service,
+            Service::IfPackaged | Service::Never => Role::Root,
+        },
         _ => Role::Root,
     }
 }
 
 /// Returns the service's user if the command writes an archive to a directory that it controls.
-fn owner_of_archive(cli: &Cli) -> Option<ServiceUser> {
+fn owner_of_archive<E: Extension>(cli: &Cli<E>) -> Option<ServiceUser> {
     let url = if let Command::Archive(args) = &cli.command {
         args.url.as_str()
-    } else if let Command::Records(command) = &cli.command {
-        command.written_archive()?
     } else {
-        return None;
+        cli.conduct().written_archive?
     };
     let path = url.strip_prefix("file://").unwrap_or(url);
     if path.contains("://") {
@@ -129,7 +128,7 @@ fn owner_of_archive(cli: &Cli) -> Option<ServiceUser> {
 
 /// Becomes the service's user if root runs a command that writes the service's files. Call this
 /// before the command starts a thread.
-pub(crate) fn assume_service_user(cli: &Cli) -> Result<(), Failure> {
+pub(crate) fn assume_service_user<E: Extension>(cli: &Cli<E>) -> Result<(), Failure> {
     let role = role(cli);
     if role == Role::Root {
         return Ok(());

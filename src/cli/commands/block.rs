@@ -1,17 +1,17 @@
 //! The `block` command, which prints a block with its transactions.
 
 use clap::Args;
+use consortium_api::{Block, BlockTransaction};
+use consortium_engine_client::Api;
 use consortium_procedures::ledger::Progress;
 
-use crate::api::{Block, BlockTransaction};
-use crate::cli::shared::error_probability;
-use crate::cli::shared::outcome::describe_ordered;
-use crate::cli::shared::reads::proved;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{or_dash, pairs, say, short, table};
-use crate::cli::shell::target::Targets;
-use crate::client::Api;
+use crate::shared::error_probability;
+use crate::shared::outcome::describe_ordered;
+use crate::shared::reads::proved;
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::{or_dash, pairs, say, short, table};
+use crate::shell::target::Targets;
 
 #[derive(Debug, Args)]
 pub(crate) struct BlockArgs {

@@ -1,15 +1,15 @@
 //! The `engines` command, which lists the consensus engines.
 
 use clap::Args;
+use consortium_consensus::{ChoiceError, EngineChoice, Finality};
+use consortium_membership::Consistency;
 use serde::Serialize;
 
-use crate::cli::shared::engines::{NEXT, Role};
-use crate::cli::shared::plugins::duplicate_plugin;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, pairs, table};
-use crate::consensus::{self, ChoiceError, EngineChoice, Finality};
-use crate::membership::Consistency;
+use crate::shared::engines::{NEXT, Role};
+use crate::shared::plugins::duplicate_plugin;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, pairs, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct EnginesArgs {
@@ -21,7 +21,7 @@ pub(crate) struct EnginesArgs {
 }
 
 pub(crate) fn run(common: &Common, args: &EnginesArgs) -> Result<(), Failure> {
-    let registry = consensus::engines().map_err(duplicate_plugin)?;
+    let registry = consortium_consensus::engines().map_err(duplicate_plugin)?;
     let texts = match &args.choice {
         Some(text) => vec![text.as_str()],
         None => registry.iter().map(|plugin| plugin.name).collect(),

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
+use consortium_api::Faults;
+use consortium_blocks::evidence::Evidence;
+use consortium_blocks::{STEPS_MAX, Step};
+use consortium_committee::{MemberId, ViewId};
+use consortium_engine_client::AskError;
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use crate::api::Faults;
-use crate::blocks::evidence::Evidence;
-use crate::blocks::{STEPS_MAX, Step};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::fill_member_note;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, short, table};
-use crate::cli::shell::target::{Target, Targets};
-use crate::cli::shell::terminal;
-use crate::client::AskError;
-use crate::committee::{MemberId, ViewId};
+use crate::shell::failure::Failure;
+use crate::shell::next_step::fill_member_note;
+use crate::shell::options::Common;
+use crate::shell::output::{Output, short, table};
+use crate::shell::target::{Target, Targets};
+use crate::shell::terminal;
 
 /// The timeout of each request.
 const LIMIT: Duration = Duration::from_secs(5);

@@ -1,73 +1,53 @@
-//! The `get` command, which prints the value or the totals of a key.
+//! The `get` command, which prints the value of a key.
 
-use serde_json::json;
+use std::path::PathBuf;
 
-use crate::cli::shared::reads::source::ReadSource;
-use crate::cli::shared::value::{GetArgs, Lookup, look_up};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, pairs};
-use crate::cli::shell::terminal;
-use crate::cli::shell::values::key_of;
-use crate::client::entries::Content;
+use clap::Args;
 
-pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
-    if args.totals {
-        return Box::pin(totals(common, args)).await;
-    }
+use crate::shared::error_probability;
+use crate::shared::value::{self, Request};
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::Output;
+use crate::shell::target::Targets;
+use crate::shell::values::key_of;
 
-    match look_up(common, args).await? {
-        Lookup::Found => Ok(()),
-        Lookup::Absent(failure) => Err(failure),
-    }
+/// The options of `get`.
+#[derive(Debug, Args)]
+pub struct GetArgs {
+    /// The key to read.
+    pub key: String,
+    /// Read KEY as hexadecimal.
+    #[arg(long)]
+    hex: bool,
+    /// Fail if no genesis file is available. Values are always verified when there is one.
+    #[arg(long)]
+    certified: bool,
+    /// Write a proof that can be verified offline to FILE (implies --certified).
+    #[arg(long, value_name = "FILE")]
+    proof: Option<PathBuf>,
 }
 
-async fn totals(common: &Common, args: &GetArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> {
     let key = key_of(&args.key, args.hex)?;
-    let source = ReadSource::find(common, &args.source, true).await?;
-    // The records that are added up lie in other spaces.
-    let reader = args.reader.of(common, &source, b"").await?;
-    let explain = |error| reader.failure(error);
-
-    // Every total of a mistyped key would be zero.
-    if reader.entries.read(&key).await.map_err(explain)?.content == Content::Absent {
-        let what = format!("'{}' is absent", terminal::bytes(&key));
-        return Err(Failure::refused(
-            ErrorName::Absent,
-            what,
-            "check the spelling",
-        ));
-    }
-
-    let totals = reader.entries.totals(&key).await.map_err(explain)?;
-    if totals.is_empty() {
-        let what = format!(
-            "the rulebook declares no totals for '{}'",
-            terminal::bytes(&key)
-        );
-        let next = next!["see its spaces with ", on_ledger("rulebook show")];
-        return Err(Failure::refused(ErrorName::InvalidKey, what, next));
-    }
-
-    let values = totals
-        .iter()
-        .map(|(name, value)| (name.clone(), json!(value)));
-    let document = json!({"key": args.key, "totals": serde_json::Map::from_iter(values)});
-    Output::new(common).document(&document, |_| {
-        let rows = totals
-            .iter()
-            .map(|(name, value)| (name.as_str(), or_dash(value.as_ref())));
-        pairs(&Vec::from_iter(rows))
-    })?;
-
-    let Some((name, _)) = totals.iter().find(|(_, value)| value.is_none()) else {
-        return Ok(());
+    let request = Request {
+        text: &args.key,
+        key: &key,
+        needs_proof: args.certified || args.proof.is_some(),
+        proof: args.proof.as_deref(),
     };
-    args.partial.require(
-        format!("the total {} is not known", terminal::line(name)),
-        "A public total is known once the members have counted it. A private one needs --as MEMBER \
-         or --key NAME with a reader of all its records, none of which may be in breach, and their \
-         books if they are closed. ",
-    )
+
+    let targets = Targets::find(common)?;
+    let found = request.read(&targets, targets.asks()).await?;
+    let chance = if Output::new(common).is_json() {
+        error_probability::current(&targets).await
+    } else {
+        None
+    };
+    value::print(common, &found, &found, chance)?;
+
+    match found.value {
+        Some(_) => Ok(()),
+        None => Err(request.absent(found.height, "check the spelling")),
+    }
 }

@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consortium_admin::LedgerOptions;
+use consortium_blocks::{Clients, Founder, GENESIS_VERSION, Genesis};
+use consortium_committee::Height;
+use consortium_membership::register::Register;
 use consortium_procedures::founders::new_genesis;
 use consortium_util::fs::create_file;
 
-use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis};
-use crate::cli::shared::founders::{founders, print_created, say_how_to_start};
-use crate::cli::shared::founding::{ClientPolicy, FoundingArgs, Tables};
-use crate::cli::shared::membership::small;
-use crate::cli::shared::plugins;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::packaged;
-use crate::committee::Height;
-use crate::membership::register::Register;
+use crate::shared::founders::{founders, print_created, say_how_to_start};
+use crate::shared::founding::{ClientPolicy, FoundingArgs, Tables};
+use crate::shared::membership::small;
+use crate::shared::plugins;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::packaged;
 
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
@@ -62,7 +62,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
     }
 
     let size = count.map_or(args.founder.len(), usize::from);
-    let mut parameters = args.founding.parameters(GENESIS_VERSION, size)?;
+    let mut parameters = args.founding.parameters(common, GENESIS_VERSION, size)?;
     parameters.clients = clients(&args.client)?;
 
     let Some(count) = count else {

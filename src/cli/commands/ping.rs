@@ -10,9 +10,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use consortium_api::statements::Directory;
-use consortium_client::Discovery;
+use consortium_committee::MemberId;
+use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::contacts::Contacts;
 use consortium_datadir::member_dir::{self, MemberInfo};
+use consortium_engine_client::{AskError, Discovery};
 use consortium_net::Refusal;
 use futures_util::future::select_ok;
 use futures_util::{StreamExt, stream};
@@ -20,16 +22,13 @@ use serde::Serialize;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cli::shell::connections::Connections;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, table};
-use crate::cli::shell::signing;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::values::seconds;
-use crate::client::AskError;
-use crate::committee::MemberId;
-use crate::crypto::{PublicKey, SecretKey};
+use crate::shell::connections::Connections;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, table};
+use crate::shell::signing;
+use crate::shell::target::Targets;
+use crate::shell::values::seconds;
 
 /// The time for each step of a connection. It allows TCP to send its first packet three times.
 const STEP_LIMIT: Duration = Duration::from_secs(5);

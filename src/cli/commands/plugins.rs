@@ -1,13 +1,13 @@
 //! The `overlays` and `applications` commands, which list the plug-ins of this program.
 
+use consortium_application::Registry;
 use consortium_overlays::OverlayParameter;
 use serde::Serialize;
 
-use crate::application::Registry;
-use crate::cli::shared::plugins::{duplicate_plugin, specimen};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, table};
+use crate::shared::plugins::{duplicate_plugin, specimen};
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::{Output, table};
 
 /// A plug-in that a genesis file or `member.toml` can name.
 #[derive(Clone, Debug, Serialize)]

@@ -8,26 +8,26 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use consortium_business_procedures::restore::{closings, losses};
+use consortium_blocks::{Feature, Genesis, Predecessor, time};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
 use consortium_datadir::PredecessorState;
 use consortium_datadir::member_dir::{self, read_genesis};
 use consortium_datadir::shell_quoting::word;
+use consortium_offline::Legacy;
 use consortium_offline::forgettable_successor::Carried;
 use consortium_procedures::restore::{
-    Clock, Damage, Error, Event, Founders, ListError, Loss, OutputError, Request, Restore, Source,
-    check_unused,
+    Clock, Damage, Error, Event, FindLosses, Founders, ListError, Loss, OutputError, Request,
+    Restore, Source, check_unused,
 };
 use serde::Serialize;
 
-use crate::blocks::{Feature, Genesis, Predecessor, time};
-use crate::cli::shared::founders::{self, CreatedMember};
-use crate::cli::shared::verification::stored::StoredLedger;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, Output, pairs, say};
-use crate::cli::shell::{procedure, terminal};
-use crate::committee::Height;
-use crate::crypto::Digest;
+use crate::shared::founders::{self, CreatedMember};
+use crate::shared::verification::stored::StoredLedger;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Meter, Output, pairs, say};
+use crate::shell::{procedure, terminal};
 
 /// A smaller state is written so quickly that it needs no progress report.
 const LONG_WRITE_BYTES: u64 = 16 << 20;
@@ -98,7 +98,20 @@ struct Restored {
     inherits_keys: bool,
 }
 
-pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
+/// Examines the state that a successor inherits from an application.
+#[derive(Clone, Copy)]
+pub struct Inheritance {
+    /// Finds what the successor loses.
+    pub losses: FindLosses,
+    /// Counts the prefixes that are closed or being closed.
+    pub closings: fn(&Legacy) -> usize,
+}
+
+pub(crate) fn run(
+    common: &Common,
+    args: &RestoreArgs,
+    inheritance: Option<Inheritance>,
+) -> Result<(), Failure> {
     let out = match (&args.out, &args.archive, &common.dir) {
         (Some(out), _, _) => out.clone(),
         (None, Some(_), Some(dir)) => dir.join("genesis.json"),
@@ -145,7 +158,7 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
     check_unused(&out)?;
 
     let old = read_genesis(&document)?;
-    let restored = successor(common, args, source, &old, out)?;
+    let restored = successor(common, args, source, &old, out, inheritance)?;
 
     Output::new(common).document(&restored, Restored::table)?;
     print_next_steps(args, common.dir.as_deref(), source, &restored);
@@ -242,6 +255,7 @@ fn successor(
     source: StoredLedger<'_>,
     old: &Genesis,
     out: PathBuf,
+    inheritance: Option<Inheritance>,
 ) -> Result<Restored, Failure> {
     let request = Request {
         source: match source {
@@ -256,12 +270,12 @@ fn successor(
         out: &out,
         allows_missing_values: args.allow_missing_values,
         show: terminal::bytes,
-        find_losses: Some(losses),
+        find_losses: inheritance.map(|inheritance| inheritance.losses),
     };
     let closings_count = Cell::new(0);
     let verify = || -> Result<_, Failure> {
         let (report, legacy) = source.newest_state(common, old)?;
-        closings_count.set(closings(&legacy));
+        closings_count.set(inheritance.map_or(0, |inheritance| (inheritance.closings)(&legacy)));
         let faults = report.faults.into_iter().map(|found| Damage {
             file: found.file,
             what: found.what,

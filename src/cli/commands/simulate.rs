@@ -10,17 +10,17 @@ use std::str::FromStr;
 use std::sync::Mutex;
 
 use clap::Args;
-
-use crate::cli::shared::engines::Role;
-use crate::cli::shared::plugins;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, Output, pairs, warn};
-use crate::mutants::Mutant;
-use crate::sim::user::Coverage;
-use crate::sim::{
-    self, Faults, Options, Report, Speed, Subject, Summary, TwinsReport, VillainKind, Violation,
+use consortium_machine::mutants::Mutant;
+use consortium_sim::user::Coverage;
+use consortium_sim::{
+    Faults, Options, Report, Speed, Subject, Summary, TwinsReport, VillainKind, Violation,
 };
+
+use crate::shared::engines::Role;
+use crate::shared::plugins;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Meter, Output, pairs, warn};
 
 /// The application that the simulator runs without a workload.
 const KV: &str = "kv";
@@ -267,7 +267,7 @@ fn hunt(
     count: u64,
 ) -> Result<ExitCode, Failure> {
     let hunt = metered(common, "plants", plants.len() as u64, |finished| {
-        sim::hunt(options, plants, count, threads(), &|_| finished())
+        consortium_sim::hunt(options, plants, count, threads(), &|_| finished())
     });
     Output::new(common).document(&hunt, hunt_table)?;
 
@@ -276,10 +276,10 @@ fn hunt(
 }
 
 #[cfg(feature = "plants")]
-fn hunt_table(hunt: &sim::Hunt) -> String {
-    use crate::cli::shell::output;
+fn hunt_table(hunt: &consortium_sim::Hunt) -> String {
+    use crate::shell::output;
 
-    let row = |prey: &sim::Prey| {
+    let row = |prey: &consortium_sim::Prey| {
         vec![
             prey.plant.to_owned(),
             output::or_dash(prey.villain),
@@ -303,7 +303,7 @@ fn hunt_table(hunt: &sim::Hunt) -> String {
 }
 
 fn one(common: &Common, options: &Options) -> Result<Vec<Violation>, Failure> {
-    let report = sim::run(options);
+    let report = consortium_sim::run(options);
     Output::new(common).document(&report, table)?;
     if report.violations.is_empty() {
         warn_of_gaps(options, &report.faults);
@@ -313,7 +313,7 @@ fn one(common: &Common, options: &Options) -> Result<Vec<Violation>, Failure> {
 
 fn many(common: &Common, options: &Options, count: u64) -> Result<Vec<Violation>, Failure> {
     let summary = metered(common, "seeds", count, |finished| {
-        sim::run_many(options, count, threads(), &|_| finished())
+        consortium_sim::run_many(options, count, threads(), &|_| finished())
     });
     Output::new(common).document(&summary, summary_table)?;
     if summary.violations.is_empty() {
@@ -349,19 +349,19 @@ fn shrunk(common: &Common, options: &Options, found: Violation) -> Violation {
 
     let mut meter = Meter::new(common, "worlds tried", SHRINK_RUNS);
     let mut tried = 0;
-    let least = sim::shrink(&options, &found.oracle, &mut |_| {
+    let least = consortium_sim::shrink(&options, &found.oracle, &mut |_| {
         tried += 1;
         meter.set(tried);
     });
     meter.finish();
 
-    let shown = sim::run(&least).violations.into_iter().next();
+    let shown = consortium_sim::run(&least).violations.into_iter().next();
     shown.unwrap_or(found)
 }
 
 fn twins(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Failure> {
     let rounds = args.rounds;
-    let report = sim::run_twins(rounds, threads(), parse::<Mutant>(args.mutant())?);
+    let report = consortium_sim::run_twins(rounds, threads(), parse::<Mutant>(args.mutant())?);
     Output::new(common).document(&report, twins_table)?;
 
     match report.violations.first() {

@@ -1,13 +1,13 @@
 //! The options that choose a new ledger's consensus engines.
 
 use clap::Args;
-
-use crate::blocks::{NAME_BYTES_MAX, Parameters};
-use crate::cli::shared::plugins::duplicate_plugin;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::consensus::{
-    self, ChoiceError, EngineChoice, EnginePlugin, EngineRegistryError, MakeError,
+use consortium_blocks::{NAME_BYTES_MAX, Parameters};
+use consortium_consensus::{
+    ChoiceError, EngineChoice, EnginePlugin, EngineRegistryError, MakeError,
 };
+
+use crate::shared::plugins::duplicate_plugin;
+use crate::shell::failure::{ErrorName, Failure};
 
 pub(crate) const NEXT: &str = "`consortium engines` describes the engines and their limits";
 
@@ -131,7 +131,7 @@ impl Role {
 
     /// Returns the names of the engines that can fill this role.
     pub(crate) fn engines(self) -> Result<Vec<&'static str>, Failure> {
-        let registry = consensus::engines().map_err(duplicate_plugin)?;
+        let registry = consortium_consensus::engines().map_err(duplicate_plugin)?;
         let able = registry.iter().filter(|plugin| self.is_of(plugin));
         Ok(able.map(|plugin| plugin.name).collect())
     }

@@ -6,24 +6,21 @@
 
 use std::path::Path;
 
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Chance, Genesis, WithChance};
+use consortium_consensus::{ChoiceError, EngineChoice};
 use serde::Serialize;
 
-use crate::blocks::proof::Proof;
-use crate::blocks::{Chance, Genesis, WithChance};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::Output;
-use crate::cli::shell::packaged;
-use crate::cli::shell::target::Targets;
-use crate::consensus::{ChoiceError, EngineChoice};
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::Output;
+use crate::shell::packaged;
+use crate::shell::target::Targets;
 
 /// Returns the error probability of finality for a ledger with the given number of members, or
 /// `None` if finality is deterministic. Fails if this program was built without the ledger's
 /// finality protocol.
-pub(crate) fn for_members(
-    genesis: &Genesis,
-    members: usize,
-) -> Result<Option<Chance>, ChoiceError> {
+pub fn for_members(genesis: &Genesis, members: usize) -> Result<Option<Chance>, ChoiceError> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine)?;
     Ok(choice.finality(members)?.chance(members))
 }
@@ -36,7 +33,7 @@ pub(crate) fn assumptions(genesis: &Genesis, members: usize) -> Option<&'static 
 
 /// Returns the error probability of finality that a member currently reports. If no member
 /// responds, the probability is calculated from the founding members in the genesis file.
-pub(crate) async fn current(targets: &Targets) -> Option<Chance> {
+pub async fn current(targets: &Targets) -> Option<Chance> {
     let genesis = targets.genesis.as_ref();
     let founded = genesis.and_then(|genesis| for_members(genesis, genesis.founders.len()).ok());
     if founded == Some(None) {
@@ -48,18 +45,14 @@ pub(crate) async fn current(targets: &Targets) -> Option<Chance> {
 }
 
 /// Writes `proof` to `path`, including its error probability if the genesis file is available.
-pub(crate) async fn write_proof(
-    path: &Path,
-    proof: &Proof,
-    targets: &Targets,
-) -> Result<(), Failure> {
+pub async fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Result<(), Failure> {
     let mut proof = proof.clone();
     targets.complete(&mut proof).await?;
     write_proof_of(path, &proof, targets.genesis.as_ref())
 }
 
 /// Like [`write_proof`], for a complete proof and a command that contacts no member.
-pub(crate) fn write_proof_of(
+pub fn write_proof_of(
     path: &Path,
     proof: &Proof,
     genesis: Option<&Genesis>,
@@ -68,14 +61,14 @@ pub(crate) fn write_proof_of(
 }
 
 /// Returns the text of the file for a complete proof.
-pub(crate) fn proof_text(proof: &Proof, genesis: Option<&Genesis>) -> String {
+pub fn proof_text(proof: &Proof, genesis: Option<&Genesis>) -> String {
     let chance =
         genesis.and_then(|genesis| for_members(genesis, proof.members_count(genesis)).ok()?);
     proof.to_json_with(chance)
 }
 
 /// Prints `value` as JSON, or the output of the `text` callback, with any error probability.
-pub(crate) fn print(
+pub fn print(
     common: &Common,
     value: impl Serialize,
     chance: Option<Chance>,

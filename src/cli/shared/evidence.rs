@@ -6,13 +6,13 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use consortium_blocks::evidence::Evidence;
 use consortium_util::text_file;
 use serde_json::Value;
 
-use crate::blocks::evidence::Evidence;
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::next_step::{NextStep, next, on_ledger};
-use crate::cli::shell::packaged;
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::next_step::{NextStep, next, on_ledger};
+use crate::shell::packaged;
 
 /// The maximum size of an evidence file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -80,7 +80,7 @@ pub(crate) fn read(path: &Path) -> Result<EvidenceFile, Failure> {
         return Ok(EvidenceFile::Faults { pieces, lists });
     }
 
-    match crate::blocks::json::parse::<Value>(text.as_bytes()) {
+    match consortium_blocks::json::parse::<Value>(text.as_bytes()) {
         Ok(document) if document["fork"].is_string() => return Ok(EvidenceFile::Fork(text)),
         Ok(document @ (Value::Object(_) | Value::Array(_))) => {
             collect(&document, "evidence", &mut |found| {

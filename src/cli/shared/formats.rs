@@ -2,8 +2,8 @@
 
 use consortium_procedures::upgrade::StatusError;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger};
 
 /// Converts `error`. `what` names the feature that needs a certain format.
 pub(crate) fn explain(error: StatusError, what: &str) -> Failure {

@@ -2,19 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
+use consortium_blocks::{Founder, Genesis};
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
 use consortium_datadir::config::Config;
 use consortium_datadir::member_dir::{first_member_dir, read_text};
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::founders::{self, InvalidGenesis};
 use serde::Serialize;
 
-use crate::blocks::{Founder, Genesis};
-use crate::cli::shell::documents::{self, Document};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, pairs, say};
-use crate::committee::MemberId;
-use crate::crypto::Digest;
+use crate::shell::documents::{self, Document};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, pairs, say};
 
 /// Creates a member's keys, and a `member.toml` with the given address if that file is missing.
 /// The member requires a credential. With an `api_port`, other machines can reach its API there.

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
+use consortium_application::{Registry, kv};
+use consortium_blocks::{CheckpointRules, Genesis, Parameters, ViewRules};
 use consortium_datadir::member_dir::is_dir_name;
 
-use crate::application::{Registry, kv};
-use crate::blocks::{CheckpointRules, Genesis, Parameters, ViewRules};
-use crate::cli::shared::engines::EngineArgs;
-use crate::cli::shared::plugins;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::lists;
-use consortium_records as records;
+use crate::shared::engines::EngineArgs;
+use crate::shared::plugins;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::lists;
+use crate::shell::options::Common;
 
 /// The maximum number of names in `--names`.
 const NAMES_MAX: usize = 64;
@@ -35,7 +35,7 @@ pub(crate) struct FoundingArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     pub(crate) names: Vec<String>,
-    /// Application that the ledger runs [default: records].
+    /// Application that the ledger runs.
     #[arg(long)]
     application: Option<String>,
     #[command(flatten)]
@@ -48,10 +48,15 @@ pub(crate) struct FoundingArgs {
 
 impl FoundingArgs {
     /// Returns the parameters of a ledger that has this `format` and this many `members`.
-    pub(crate) fn parameters(&self, format: u8, members: usize) -> Result<Parameters, Failure> {
+    pub(crate) fn parameters(
+        &self,
+        common: &Common,
+        format: u8,
+        members: usize,
+    ) -> Result<Parameters, Failure> {
         let usual = match format {
             1 => kv::PLUGIN.name,
-            _ => records::PLUGIN.name,
+            _ => common.application,
         };
         let mut parameters = Parameters {
             application: plugins::known_application(self.application.as_deref().unwrap_or(usual))?,

@@ -1,21 +1,21 @@
 //! Explains an operation of the ledger or of its application, for `verify` and for CSV output.
 
-use serde_json::{Value, json};
+use consortium_application::{Application, Registry, words};
+use consortium_blocks::Genesis;
+use consortium_committee::MemberId;
+use consortium_membership::register::describe::operation_json;
+use consortium_membership::register::upgrade::Payload;
+use consortium_membership::register::{self, Act, is_own};
+use serde_json::Value;
 
-use crate::application::{Application, Registry, words};
-use crate::blocks::Genesis;
-use crate::cli::shell::output::short;
-use crate::committee::MemberId;
-use crate::membership::register::describe::operation_json;
-use crate::membership::register::upgrade::Payload;
-use crate::membership::register::{self, Act, is_own};
-use consortium_records as records;
+use crate::shared::wording;
+use crate::shell::output::short;
 
 /// The operations of the built-in applications that act on one key.
 const KEY_OPERATIONS: [&str; 5] = ["put", "del", "get", "cas", "forget"];
 
 /// Explains the operations of one ledger.
-pub(crate) struct Explainer {
+pub struct Explainer {
     name: String,
     /// The application, if this program includes it.
     application: Option<Box<dyn Application>>,
@@ -23,17 +23,36 @@ pub(crate) struct Explainer {
 }
 
 /// What an operation does to one key.
-pub(crate) struct KeyUse {
+pub struct KeyUse {
     /// The name of the operation, such as `put` or `del`.
-    pub(crate) action: String,
-    pub(crate) key: Vec<u8>,
+    pub action: String,
+    /// The key.
+    pub key: Vec<u8>,
     /// The value that it writes.
-    pub(crate) value: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+}
+
+impl KeyUse {
+    /// Reads an operation on one key from `json`, whose texts are hexadecimal if `is_hex` is set.
+    pub fn of(json: &Value, is_hex: bool) -> Option<Self> {
+        let bytes = |text: &Value| match text.as_str()? {
+            text if is_hex => hex::decode(text).ok(),
+            text => Some(text.as_bytes().to_vec()),
+        };
+
+        let action = Some(Explainer::name(json)).filter(|name| KEY_OPERATIONS.contains(name))?;
+        let fields = &json[action];
+        Some(Self {
+            action: action.to_owned(),
+            key: bytes(&fields["key"])?,
+            value: bytes(&fields["value"]).or_else(|| bytes(&fields["new"])),
+        })
+    }
 }
 
 impl Explainer {
     /// Creates the explainer for the application called `name`.
-    pub(crate) fn new(name: &str, genesis: Option<&Genesis>) -> Self {
+    pub fn new(name: &str, genesis: Option<&Genesis>) -> Self {
         let plugin = Registry::standard().and_then(|registry| registry.get(name));
         let founders = genesis.iter().flat_map(|genesis| &genesis.founders);
 
@@ -46,13 +65,13 @@ impl Explainer {
         }
     }
 
-    /// Returns whether the ledger runs the `records` application.
-    pub(crate) fn is_records(&self) -> bool {
-        self.name == records::PLUGIN.name
+    /// Returns the name of the ledger's application.
+    pub fn application(&self) -> &str {
+        &self.name
     }
 
     /// Returns the most readable JSON form of an encoded operation.
-    pub(crate) fn json(&self, operation: &[u8]) -> Value {
+    pub fn json(&self, operation: &[u8]) -> Value {
         operation_json(operation, |bytes| match &self.application {
             Some(application) => words::readable_json(&**application, bytes),
             None => hex::encode(bytes).into(),
@@ -60,7 +79,7 @@ impl Explainer {
     }
 
     /// Decodes the operation of an event if the event shows it in hex.
-    pub(crate) fn decoded(&self, json: Value) -> Value {
+    pub fn decoded(&self, json: Value) -> Value {
         if words::is_built_in(&self.name)
             && let Some(text) = json.as_str()
             && let Ok(bytes) = hex::decode(text)
@@ -71,7 +90,7 @@ impl Explainer {
     }
 
     /// Describes an operation in the imperative, and abbreviates values over `chars_max`.
-    pub(crate) fn words(&self, json: &Value, chars_max: usize) -> String {
+    pub fn words(&self, json: &Value, chars_max: usize) -> String {
         let describe = |json: &Value| words::describe(&self.name, json, chars_max);
         let Some(bytes) = own_bytes(json) else {
             return describe(json);
@@ -93,7 +112,7 @@ impl Explainer {
     }
 
     /// Returns the name of an operation, such as `put`.
-    pub(crate) fn name(json: &Value) -> &str {
+    pub fn name(json: &Value) -> &str {
         if let Some(act) = unlabelled_act(json) {
             return act.name();
         }
@@ -104,66 +123,16 @@ impl Explainer {
     }
 
     /// Returns the keys that an operation of a built-in application reads or changes directly.
-    pub(crate) fn keys(&self, json: &Value) -> Vec<KeyUse> {
+    pub fn keys(&self, json: &Value) -> Vec<KeyUse> {
         if !words::is_built_in(&self.name) {
             return Vec::new();
         }
 
-        let name = Self::name(json);
-        if let Some(update) = json.get("update") {
-            return self.keys_of_update(update, "");
-        }
-        if let Some(update) = json[name].get("update") {
-            return self.keys_of_update(update, &format!("{name} "));
-        }
-
-        // `propose` and `accept` contain a transaction, which may or may not execute.
-        let (fields, stage) = match json[name].get("transact") {
-            Some(inner) => (inner, format!("{name} ")),
-            None => (&json[name], String::new()),
-        };
-
-        let bytes = |text: &Value| match text.as_str()? {
-            text if fields["encoding"] == "hex" => hex::decode(text).ok(),
-            text => Some(text.as_bytes().to_vec()),
-        };
-        let key_use = |json: &Value| {
-            let action = Some(Self::name(json)).filter(|name| KEY_OPERATIONS.contains(name))?;
-            let fields = &json[action];
-            Some(KeyUse {
-                action: format!("{stage}{action}"),
-                key: bytes(&fields["key"])?,
-                value: bytes(&fields["value"]).or_else(|| bytes(&fields["new"])),
-            })
-        };
-
-        match fields["do"].as_array() {
-            Some(changes) => changes.iter().filter_map(key_use).collect(),
-            None => key_use(json).into_iter().collect(),
-        }
-    }
-
-    /// Returns the keys of an update. The value of a record is the object of the fields to set.
-    fn keys_of_update(&self, update: &Value, stage: &str) -> Vec<KeyUse> {
-        let mut uses = self.keys(&json!({ "transact": update["transact"] }));
-        for set in update["set"].as_array().into_iter().flatten() {
-            let keys = set["keys"].as_array().into_iter().flatten();
-            for key in keys.filter_map(Value::as_str) {
-                uses.push(KeyUse {
-                    action: "set".into(),
-                    key: match set["encoding"].as_str() {
-                        Some("hex") => hex::decode(key).unwrap_or_default(),
-                        Some(_) | None => key.into(),
-                    },
-                    value: set["fields"].as_str().map(Vec::from),
-                });
-            }
-        }
-
-        for key_use in &mut uses {
-            key_use.action.insert_str(0, stage);
-        }
-        uses
+        let several = wording::find(|wording| (wording.keys)(json));
+        several.unwrap_or_else(|| {
+            let is_hex = json[Self::name(json)]["encoding"] == "hex";
+            Vec::from_iter(KeyUse::of(json, is_hex))
+        })
     }
 }
 

@@ -1,15 +1,15 @@
 //! Builds an operation from its words or from its JSON form.
 
 use bytes::Bytes;
+use consortium_application::Registry;
+use consortium_application::kv::{KEY_BYTES_MAX, Operation};
+use consortium_blocks::json;
 
-use crate::application::Registry;
-use crate::application::kv::{KEY_BYTES_MAX, Operation};
-use crate::blocks::json;
-use crate::cli::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
-use crate::cli::shell::values::key_of;
+use crate::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
+use crate::shell::values::key_of;
 
 /// Encodes a JSON operation with the parser of the application whose name is `application`.
-pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure> {
+pub fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure> {
     let registry = Registry::standard();
     let plugin = registry.and_then(|registry| registry.get(application));
     let plugin = plugin.map_err(|error| {
@@ -34,7 +34,7 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
 
 /// Encodes an operation such as `["put", "KEY", "VALUE"]`. If there is a `value`, it follows the
 /// last word. With `is_hex`, the keys and values in `words` are hexadecimal.
-pub(crate) fn operation_of(
+pub fn operation_of(
     words: &[String],
     value: Option<Bytes>,
     is_absent: bool,

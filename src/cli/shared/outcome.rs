@@ -1,114 +1,53 @@
 //! Describes the result of a transaction for people, for example `done (created)`.
 //!
-//! A result is a code and some bytes whose meaning depends on the operation. When the `records`
-//! application rejects an operation, its reason is part of the certified result, so that text can
-//! never change. This module rewords such reasons for display only. JSON output always contains the
-//! original result.
+//! A result is a code and some bytes whose meaning depends on the operation. The reason for a
+//! rejection is part of the certified result, so that text can never change. An application's
+//! wording can replace it for display only. JSON output always contains the original result.
 
+use consortium_api::{Outcome, Submitted, Wait};
+use consortium_application::{code_name, kv};
+use consortium_membership::register::upgrade::Payload;
+use consortium_membership::register::{self, Done, LimitRefusal, Refusal};
 use serde_json::Value;
 
-use crate::api::{Outcome, Submitted, Wait};
-use crate::application::{code_name, kv};
-use crate::cli::shared::operation_words;
-use crate::cli::shell::output::{or_dash, pairs, short};
-use crate::cli::shell::terminal;
-use crate::membership::register::upgrade::Payload;
-use crate::membership::register::{self, Done, LimitRefusal, Refusal};
-use consortium_records::{self as records, Effect};
-
-/// Clearer wording for some rejection reasons. If a stored reason ends with the first text of a
-/// pair, that ending is displayed as the second text.
-const REWORDED: [(&str, &str); 13] = [
-    (
-        "the signer is none of its writers",
-        "the signer is not one of its writers",
-    ),
-    (
-        "only a member, or a client that it lists, makes a space",
-        "only a member or one of its named clients can create a space",
-    ),
-    ("spaces do not overlap", "spaces must not overlap"),
-    (" is no writer", " is not a writer"),
-    (
-        "loosening takes the members' vote",
-        "relaxing the rules of a space requires a ballot",
-    ),
-    (
-        "nobody could have its values erased",
-        "the space has records, and nobody could erase their values if the space were removed",
-    ),
-    (
-        "the key is in no forgettable space",
-        "the key is not in a forgettable space",
-    ),
-    ("nobody could write", "the space would have no writer"),
-    ("everybody cannot own", "'everybody' cannot be the owner"),
-    (
-        "a salted digest cannot grow",
-        "a forgettable space cannot be append-only",
-    ),
-    (
-        "it takes salted digests, no values",
-        "it is forgettable and accepts only salted digests",
-    ),
-    ("its entries only grow", "its values are append-only"),
-    (
-        "each member makes its space _tables/MEMBER/, and transactions write there",
-        "a member can write there only with 'transact', in its own space _tables/MEMBER/",
-    ),
-];
+use crate::shared::{operation_words, wording};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::output::{or_dash, pairs, short};
+use crate::shell::terminal;
 
 /// The kinds of operation whose successful result has a known encoding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    /// A `put` of `kv`.
     Put,
-    Transact,
-    /// An update or its acceptance, whose result ends with the records' new values.
-    Update,
     /// An operation of the ledger itself, such as a vote.
     Ledger,
+    /// An operation of an application, with the function that explains its successful result.
+    Worded(fn(&[u8]) -> Option<String>),
+    /// Any other operation.
     Other,
 }
 
 impl Kind {
     /// Classifies an encoded operation.
-    pub(crate) fn of(operation: &[u8]) -> Self {
+    pub fn of(operation: &[u8]) -> Self {
         if register::is_own(operation) {
             Self::Ledger
         } else if let Ok(kv::Operation::Put { .. }) = kv::Operation::from_bytes(operation) {
             Self::Put
-        } else if let Ok(records::Operation::Transact(_)) =
-            records::Operation::from_bytes(operation)
-        {
-            Self::Transact
-        } else if let Ok(records::Operation::Update(_) | records::Operation::AcceptUpdate(..)) =
-            records::Operation::from_bytes(operation)
-        {
-            Self::Update
         } else {
-            Self::Other
+            wording::find(|wording| (wording.kind)(operation)).unwrap_or(Self::Other)
         }
     }
 
     /// Classifies an operation in the JSON form that members serve.
     pub(crate) fn of_json(operation: &Value) -> Self {
-        let bytes = operation
-            .as_str()
-            .and_then(|digits| hex::decode(digits).ok());
-        let has_update = operation
-            .get("accept")
-            .unwrap_or(operation)
-            .get("update")
-            .is_some();
-        if has_update || bytes.is_some_and(|bytes| Self::of(&bytes) == Self::Update) {
-            return Self::Update;
+        if let Some(kind) = wording::find(|wording| (wording.kind_of_json)(operation)) {
+            return kind;
         }
 
-        let kinds = [
-            ("ledger", Self::Ledger),
-            ("put", Self::Put),
-            ("transact", Self::Transact),
-        ];
+        let kinds = [("ledger", Self::Ledger), ("put", Self::Put)];
         let found = kinds.iter().find(|(name, _)| operation.get(name).is_some());
         found.map_or(Self::Other, |(_, kind)| *kind)
     }
@@ -117,7 +56,7 @@ impl Kind {
 /// Formats an ordered operation and its result, if it has one, for `tail` and `block`.
 ///
 /// The transactions of an upgrade get a label, because they would look like failed accusations.
-pub(crate) fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> [String; 2] {
+pub fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> [String; 2] {
     let (shown, unchanged) = match upgrade_payload(operation) {
         Some(Payload::Consent(upgrade, _)) => (
             format!("consent to {}", upgrade.to),
@@ -153,13 +92,7 @@ pub(crate) fn is_upgrade_consent(operation: &Value) -> bool {
 }
 
 /// Formats an operation's result as one line. `kind` says what kind of operation it was.
-pub(crate) fn describe(kind: Kind, outcome: &Outcome) -> String {
-    describe_as(kind, outcome, code_name(outcome.code))
-}
-
-/// Like [`describe`]. `known` is the name of the result code, or `None` if the code does not belong
-/// to a built-in application.
-fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
+pub fn describe(kind: Kind, outcome: &Outcome) -> String {
     if let Some(refusal) = Refusal::of(outcome.code) {
         return refusal.to_string();
     }
@@ -167,6 +100,8 @@ fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
         return refusal.to_string();
     }
 
+    // Only the codes of the built-in applications have names.
+    let known = code_name(outcome.code);
     let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();
 
     let remark = match (kv::Code::try_from(outcome.code), known) {
@@ -186,14 +121,12 @@ fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
 }
 
 /// Explains the bytes of a successful result, or returns `None` if their encoding is unknown.
-fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
+pub fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
     match (kind, bytes) {
-        // A put that declares a size class is sent as a transaction.
-        (Kind::Put | Kind::Transact, [0]) => Some("created".into()),
-        (Kind::Put | Kind::Transact, [1]) => Some("updated".into()),
+        (Kind::Put, [0]) => Some("created".into()),
+        (Kind::Put, [1]) => Some("updated".into()),
         (Kind::Put | Kind::Other, _) => None,
-        (Kind::Transact, _) => count_effects(str::from_utf8(bytes).ok()?),
-        (Kind::Update, _) => Some(reason(records::Update::without_values(bytes))),
+        (Kind::Worded(explain), _) => explain(bytes),
         (Kind::Ledger, _) => Some(match Done::from_bytes(bytes)? {
             Done::Effective => String::new(),
             Done::Fell => "the ballot was rejected".into(),
@@ -209,44 +142,15 @@ fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Counts the rows that a write to shared tables created, updated and deleted. `effects` is the
-/// result of the write. It has one word per row, and the word's first letter gives the kind of
-/// change. For example, `c1 c1 u2` means two created rows and one updated row.
-fn count_effects(effects: &str) -> Option<String> {
-    let mut created = 0;
-    let mut updated = 0;
-    let mut deleted = 0;
-    for effect in effects.split_whitespace() {
-        match effect.parse().ok()? {
-            Effect::Created(_) => created += 1,
-            Effect::Updated(_) => updated += 1,
-            Effect::Deleted(_) => deleted += 1,
-            Effect::Nothing => {}
-        }
-    }
-
-    let counts = [
-        (created, "created"),
-        (updated, "updated"),
-        (deleted, "deleted"),
-    ];
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
-    let counts: Vec<String> = counts
-        .map(|(count, how)| format!("{count} {how}"))
-        .collect();
-    Some(counts.join(", "))
-}
-
-fn reason(bytes: &[u8]) -> String {
+/// Formats the reason in a result as one line.
+pub fn reason(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    let reworded = REWORDED
-        .iter()
-        .find_map(|(certified, plain)| Some(format!("{}{plain}", text.strip_suffix(certified)?)));
+    let reworded = wording::find(|wording| (wording.reason)(&text));
     terminal::line(reworded.as_deref().unwrap_or(&text))
 }
 
 /// Formats a submitted transaction as a table, with `result` as the description of its outcome.
-pub(crate) fn table_with(submitted: &Submitted, result: Option<String>) -> String {
+pub fn table_with(submitted: &Submitted, result: Option<String>) -> String {
     pairs(&[
         ("client", submitted.client.to_string()),
         ("sequence", submitted.sequence.to_string()),
@@ -266,39 +170,17 @@ pub(crate) fn persistence(wait: Wait) -> &'static str {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the failure for an `operation` that was recorded with the unsuccessful `outcome`.
+pub fn rejection(operation: &[u8], outcome: &Outcome) -> Failure {
+    let result = describe(Kind::of(operation), outcome);
+    let what = format!("the transaction was recorded but changed nothing: {result}");
 
-    #[test]
-    fn results_are_described_in_words() {
-        let denied = b"space a/ of bob: the signer is none of its writers";
-        for (kind, code, bytes, want) in [
-            (Kind::Put, 0, &[0][..], "done (created)"),
-            (Kind::Put, 0, &[1], "done (updated)"),
-            (Kind::Ledger, 0, &[0], "done"),
-            (Kind::Transact, 0, b"", "done"),
-            (
-                Kind::Transact,
-                0,
-                b"c1 - c1 d4",
-                "done (2 created, 1 deleted)",
-            ),
-            (Kind::Other, 0, b"paid", "done paid"),
-            (Kind::Other, 0, b"(created)", r#"done "(created)""#),
-            (Kind::Other, 0, b"a\n2  3/0", r#"done "a\n2  3/0""#),
-            (Kind::Other, 1, b"", "absent"),
-            (Kind::Other, 2, b"", "mismatch (the key does not exist)"),
-            (Kind::Other, 200, b"no funds", "code 200 no funds"),
-            (
-                Kind::Put,
-                6,
-                denied,
-                "denied (space a/ of bob: the signer is not one of its writers)",
-            ),
-        ] {
-            let outcome = Outcome::new(code, bytes);
-            assert_eq!(describe_as(kind, &outcome, records::code_name(code)), want);
-        }
+    if outcome.code == LimitRefusal::Limited.code() {
+        let next = next![
+            "sign with another key, or see its limit with ",
+            on_ledger("client list")
+        ];
+        return Failure::refused(ErrorName::Limited, what, next);
     }
+    Failure::refused(ErrorName::of_result(outcome.code), what, "")
 }

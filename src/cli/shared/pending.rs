@@ -2,17 +2,12 @@
 
 use std::time::Duration;
 
-use consortium_business_procedures::agreements::query;
-use consortium_business_procedures::prospects::Prospects;
+use consortium_api::Health;
+use consortium_engine_client::Api;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::Health;
-use crate::cli::shell::terminal;
-use crate::client::{Api, Members, TrustRoot};
-use crate::committee::MemberId;
-use crate::crypto::Digest;
-use consortium_records::Query;
+use crate::shell::terminal;
 
 /// How many decisions wait for one member, as `status` shows it.
 #[derive(Clone, Debug, Serialize)]
@@ -27,7 +22,12 @@ pub(crate) struct Count {
 impl Count {
     /// Counts what waits for the member at `api` by its own report, `health`. Returns `None` if
     /// nothing does. Agreements are left out if they cannot be read by `deadline`.
-    pub(crate) async fn of(api: &Api, health: &Health, deadline: Instant) -> Option<Self> {
+    pub(crate) async fn of(
+        api: &Api,
+        health: &Health,
+        deadline: Instant,
+        count_agreements: impl AsyncFn(&Api, &Health, Duration) -> Option<usize>,
+    ) -> Option<Self> {
         let agreements = count_agreements(api, health, deadline - Instant::now());
         let count = Self {
             name: health.name.clone(),
@@ -57,35 +57,4 @@ impl Count {
         let kinds = kinds.collect::<Vec<_>>().join(", ");
         format!("waiting for {name}: {kinds} (see `consortium member pending`)")
     }
-}
-
-async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option<usize> {
-    // A query would make a ledger without blocks create one.
-    if health.counters.transactions == 0 {
-        return None;
-    }
-
-    let names = api.signers(limit).await.ok()?;
-    let own = names
-        .signers
-        .iter()
-        .find(|signer| MemberId::of(&signer.key) == health.member);
-    let name = own?.member.clone();
-
-    let member = Members::new([api.clone()], limit);
-    let rules = TrustRoot::unchecked(Digest::ZERO, 1);
-    let page = member.query(query(&name), &rules).await.ok()?;
-
-    let space_of = async |key| {
-        let query = Query::Confidential {
-            key,
-            reader: None,
-            from: 1,
-            limit: 1,
-        };
-        let page = member.query(query, &rules).await;
-        page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
-    };
-    let found = Prospects::new(names).waiting(&page, &name, space_of).await;
-    Some(found.ok()?.len())
 }

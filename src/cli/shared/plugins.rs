@@ -1,9 +1,9 @@
 //! Checks that the names of overlays and applications are known to this program.
 
+use consortium_application::Registry;
 use consortium_overlays::{Overlay, OverlayChoice};
 
-use crate::application::Registry;
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::shell::failure::{ErrorName, Failure};
 
 /// Returns `text` if it names an overlay of this program with valid parameters.
 pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {

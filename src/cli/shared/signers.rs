@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::{QUICK, Targets};
+use crate::shell::output::say;
+use crate::shell::target::{QUICK, Targets};
 
 /// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
-pub(crate) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
+pub async fn note_unknown_signers(targets: &Targets, names: &[String]) {
     if names.is_empty() {
         return;
     }

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::SystemTime;
 
+use consortium_blocks::time;
 use consortium_keyfiles::pem;
 use consortium_timestamps::Roots;
 
-use crate::blocks::time;
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::shell::failure::{ErrorName, Failure};
 
 /// Reads the file in `--timestamp-ca`.
 pub(crate) fn read_roots(path: &Path) -> Result<Roots, Failure> {

@@ -1,332 +1,108 @@
-//! Reads the value of one key, for `get` and `row`.
+//! Reads the value of one key from the members, and prints it.
 
-use std::path::PathBuf;
+use std::path::Path;
 
-use bytes::Bytes;
-use clap::Args;
+use consortium_api::{Encoding, ProblemCode, Value};
+use consortium_application::{QueryError, Registry};
+use consortium_blocks::{Chance, Genesis, WithChance};
+use consortium_committee::{Height, Sizes};
+use consortium_crypto::Digest;
+use consortium_engine_client::{Api, AskError, CertifiedValue, Members, TrustRoot};
 use consortium_procedures::ledger::Progress;
-use consortium_sheets::Locale;
 use serde::Serialize;
-use serde_json::json;
-use tokio::task::block_in_place;
 
-use crate::api::{self, Encoding, ProblemCode, Value};
-use crate::application::{QueryError, Registry};
-use crate::blocks::{Chance, Genesis, WithChance};
-use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
-use crate::cli::shared::error_probability;
-use crate::cli::shared::listing::Listing;
-use crate::cli::shared::private_fields::{NOT_OPENED, Remarks};
-use crate::cli::shared::reads::gaps::{Gap, Partial};
-use crate::cli::shared::reads::proved;
-use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
-use crate::cli::shared::record_proof::{self, Disclose};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
-use crate::cli::shell::values::{self, key_of};
-use crate::client::confidential::is_private;
-use crate::client::entries::{Content, Entry, QueryOptions, StoredForm, Unreadable};
-use crate::client::{Api, AskError, Proved, Shown, check_proof};
-use crate::committee::Sizes;
-use crate::crypto::Digest;
-use consortium_records::{Moment, Query, references_in};
+use crate::shared::error_probability;
+use crate::shared::reads::proved;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::NextStep;
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
+use crate::shell::target::Targets;
 
-/// The result of a `get` that received a valid response.
-pub(crate) enum Lookup {
-    /// The value was printed.
-    Found,
-    /// The key has no value. Contains the error to show to the user.
-    Absent(Failure),
-}
+/// The reads of a value whose checks depend on the application.
+pub trait Values {
+    /// Returns the value of `key` with a proof that was verified against `trust`.
+    async fn certified(&self, key: &[u8], trust: &TrustRoot) -> Result<CertifiedValue, AskError>;
 
-/// A value as `get` prints it in JSON.
-#[derive(Serialize)]
-pub(crate) struct Printed {
-    #[serde(flatten)]
-    pub(crate) value: Value,
-    #[serde(flatten)]
-    pub(crate) remarks: Remarks,
-}
-
-#[derive(Debug, Default, Args)]
-pub(crate) struct GetArgs {
-    /// The key to read.
-    pub(crate) key: String,
-    /// Read KEY as hexadecimal.
-    #[arg(long)]
-    pub(crate) hex: bool,
-    /// Read the value as of this block height or time (UTC unless it has an offset).
-    #[arg(long, value_name = "HEIGHT|TIME")]
-    pub(crate) at: Option<Moment>,
-    /// Fail if no genesis file is available. Values are always verified when there is one.
-    #[arg(long)]
-    pub(crate) certified: bool,
-    /// Write a proof that can be verified offline to FILE (implies --certified).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) proof: Option<PathBuf>,
-    /// Print the totals that the rulebook declares for the record, instead of its value.
-    #[arg(long, conflicts_with_all = ["at", "proof"])]
-    pub(crate) totals: bool,
-    #[command(flatten)]
-    pub(crate) partial: Partial,
-    #[command(flatten)]
-    pub(crate) source: ArchiveOption,
-    #[command(flatten)]
-    pub(crate) reader: ReadAs,
-}
-
-impl GetArgs {
-    fn needs_proof(&self) -> bool {
-        self.certified || self.proof.is_some()
+    /// Returns the value that enough members give for a `key` that has left the ledger's state.
+    async fn closed(&self, _key: &[u8], _trust: &TrustRoot, _known: Height) -> Option<Value> {
+        None
     }
 }
 
-/// Prints the value of a key, if it has one.
-pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, Failure> {
-    if let Some(at) = args.at {
-        return get_at(common, args, at).await;
+impl Values for Members {
+    async fn certified(&self, key: &[u8], trust: &TrustRoot) -> Result<CertifiedValue, AskError> {
+        Members::certified(self, key, trust).await
     }
+}
+
+/// What the user has asked for.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    /// The key as it was typed.
+    pub text: &'a str,
+    /// The key's bytes.
+    pub key: &'a [u8],
+    /// Whether an answer without a proof is an error.
+    pub needs_proof: bool,
+    /// The file to which the proof is written.
+    pub proof: Option<&'a Path>,
+}
+
+impl Request<'_> {
+    /// Reads the value from `targets`, whose `values` have the proofs.
+    pub async fn read(self, targets: &Targets, values: &impl Values) -> Result<Value, Failure> {
+        if self.needs_proof {
+            return certified(targets, values, targets.need_genesis()?, self).await;
+        }
+        plain(targets, values, self).await
+    }
+
+    /// Returns the failure for a key that has no value at `height`.
+    pub fn absent(self, height: Height, next: impl Into<NextStep>) -> Failure {
+        let how = if self.needs_proof {
+            "proved absent"
+        } else {
+            "absent"
+        };
+        let what = format!("'{}' is {how} at height {height}", self.text);
+        Failure::refused(ErrorName::Absent, what, next)
+    }
+}
+
+/// Prints the bytes of `value`, or the JSON `document` about it.
+pub fn print(
+    common: &Common,
+    value: &Value,
+    document: impl Serialize,
+    chance: Option<Chance>,
+) -> Result<(), Failure> {
     let output = Output::new(common);
-    let key = &values::key_of(&args.key, args.hex)?;
-
-    let (printed, chance) = match (get_private(common, key, args).await?, &args.source.archive) {
-        (Some(decrypted), _) => decrypted,
-        (None, Some(_)) => of_archive(common, key, args).await?,
-        (None, None) => of_members(common, key, args).await?,
-    };
-
-    let value = &printed.value;
     if output.is_json() {
-        output.document(&WithChance::new(&printed, chance), |_| String::new())?;
-    } else if let Some(text) = &value.value {
-        output.value(&value.encoding.read(text).unwrap_or_default())?;
+        return output.document(&WithChance::new(document, chance), |_| String::new());
     }
-
-    if value.value.is_some() {
-        return Ok(Lookup::Found);
+    match &value.value {
+        Some(text) => output.value(&value.encoding.read(text).unwrap_or_default()),
+        None => Ok(()),
     }
-    let how = if args.needs_proof() {
-        "proved absent"
-    } else {
-        "absent"
-    };
-    let what = format!("'{}' is {how} at height {}", args.key, value.height);
-
-    // The key may be closed, or the members may have a value that a write would replace.
-    if args.source.archive.is_some() {
-        let next = "check the spelling, and that the archive is recent enough to have the key";
-        return Ok(Lookup::Absent(Failure::refused(
-            ErrorName::Absent,
-            what,
-            next,
-        )));
-    }
-    Ok(Lookup::Absent(Failure::refused(
-        ErrorName::Absent,
-        what,
-        next![
-            "check the spelling, or see the keys with ",
-            on_ledger("list")
-        ],
-    )))
-}
-
-/// Reads `key` from the members. Also returns the error probability of finality for JSON output.
-async fn of_members(
-    common: &Common,
-    key: &Bytes,
-    args: &GetArgs,
-) -> Result<(Printed, Option<Chance>), Failure> {
-    let targets = Targets::find(common)?;
-    let mut printed = if args.needs_proof() {
-        let genesis = targets.need_genesis()?;
-        certified(&targets, genesis, key, args).await?
-    } else {
-        plain(&targets, key, args).await?
-    };
-
-    // The members are asked about the spaces only if the value may stand for another one.
-    let value = &mut printed.value;
-    let stored = value
-        .value
-        .as_deref()
-        .and_then(|text| value.encoding.read(text));
-    if let Some(stored) = stored.filter(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
-        let source = ReadSource::find(common, &args.source, false).await?;
-        let reader = args.reader.of(common, &source, key).await?;
-        let opened = reader.open(key, stored.into(), value.height).await?;
-
-        let (text, encoding) = Encoding::write(&opened);
-        value.value = Some(text);
-        value.encoding = encoding;
-    }
-
-    if may_be_record(key, &printed.value) && targets.genesis.is_some() {
-        let source = ReadSource::find(common, &args.source, false).await?;
-        complete_record(common, &source, key, args, &mut printed).await?;
-    }
-
-    if Output::new(common).is_json() {
-        return Ok((printed, error_probability::current(&targets).await));
-    }
-    Ok((printed, None))
-}
-
-/// Like [`of_members`], for an archive.
-async fn of_archive(
-    common: &Common,
-    key: &Bytes,
-    args: &GetArgs,
-) -> Result<(Printed, Option<Chance>), Failure> {
-    let source = ReadSource::of_keys(common, &args.source, true, key).await?;
-    let mut in_map = None;
-    if let ReadSource::Archive(archive, _) = &source {
-        in_map = block_in_place(|| archive.prove_value(key))?;
-    }
-
-    let (proof, mut value) = match (in_map, source.genesis()) {
-        (Some(proof), Some(genesis)) => {
-            let Shown::State { value, .. } = check_proof(&proof, genesis)? else {
-                unreachable!("the proof of a value must show a state");
-            };
-            (proof, value)
-        }
-        (None, _) | (_, None) => {
-            let mut page = source.first(Query::Get(key.clone(), None)).await?;
-            let entry = page.answer.entries.pop();
-            (page.proof, entry.and_then(|entry| entry.version?.value))
-        }
-    };
-
-    let height = proof.header().height;
-    let state_root = proof.header().state;
-    if let Some(path) = &args.proof {
-        source.write_proof(path, &proof).await?;
-    }
-    if let Some(stored) = value.take_if(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
-        let reader = args.reader.of(common, &source, key).await?;
-        value = Some(reader.open(key, stored, height).await?);
-    }
-
-    let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
-    let value = Value {
-        key: Encoding::write(key).0,
-        value,
-        encoding: encoding.unwrap_or_default(),
-        height,
-        state_root,
-        certified: true,
-        proof: None,
-    };
-    let mut printed = Printed {
-        value,
-        remarks: Remarks::default(),
-    };
-    if may_be_record(key, &printed.value) {
-        complete_record(common, &source, key, args, &mut printed).await?;
-    }
-    Ok((printed, source.chance().await))
-}
-
-/// Returns whether the stored `value` of `key` has the form of a record with private fields.
-fn may_be_record(key: &[u8], value: &Value) -> bool {
-    let text = value.value.as_deref().unwrap_or_default();
-    !is_private(key) && references_in(text.as_bytes()).is_some()
-}
-
-/// Replaces the public record in `printed` with the whole one, if its space has private fields.
-async fn complete_record(
-    common: &Common,
-    source: &ReadSource,
-    key: &Bytes,
-    args: &GetArgs,
-    printed: &mut Printed,
-) -> Result<(), Failure> {
-    if matches!(source, ReadSource::Book(_)) {
-        return Ok(());
-    }
-
-    let value = &mut printed.value;
-    let reader = args.reader.of(common, source, key).await?;
-    let mut entries = reader.entries.clone();
-    entries.include(value.height);
-    if args.proof.is_some() && source.targets().is_some() {
-        // The proof of the public record has been written, and must be of the same version.
-        entries = entries.at(Moment::Height(value.height.0));
-    }
-
-    let entry = entries.read(key).await;
-    let entry = entry.map_err(|error| reader.failure(error))?;
-    if let Some(path) = &args.proof
-        && args.reader.name().is_some()
-    {
-        record_proof::write(&reader, key, entry.version, Disclose::Fields(&[]), path).await?;
-    }
-    require_whole(common, &reader, &entry, args.partial)?;
-
-    let whole = entry.value().map_err(|error| reader.failure(error))?;
-    let (text, encoding) = whole.map(|bytes| Encoding::write(bytes)).unzip();
-    value.value = text;
-    value.encoding = encoding.unwrap_or_default();
-    if let Some(height) = entry.height.filter(|height| *height > value.height)
-        && source
-            .genesis()
-            .is_some_and(|genesis| entry.time_us > Some(genesis.founded_us))
-    {
-        value.height = height;
-        value.state_root = None;
-    }
-    if entry.version.is_none() && may_be_record(key, value) {
-        say(NOT_OPENED);
-    }
-    printed.remarks = reader.remarks_on(&entry);
-    Ok(())
-}
-
-/// Says which fields of `entry` are hidden. Fails if it is in breach, or if it lacks a field that
-/// is meant for the reader. The fields of other companies are not part of the reader's answer.
-fn require_whole(
-    common: &Common,
-    reader: &EntryReader<'_>,
-    entry: &Entry,
-    partial: Partial,
-) -> Result<(), Failure> {
-    let remarks = reader.remarks_on(entry);
-    let output = Output::new(common);
-    if entry.breach.is_some() && output.is_json() {
-        // This document has no `value`, but what a correction needs.
-        let mut document = json!({"key": Encoding::write(&entry.key).0, "state": "breach"});
-        remarks.add_to_json(&mut document);
-        output.document(&document, |_| String::new())?;
-    }
-    remarks.report(&entry.key)?;
-
-    for field in &entry.hidden_fields {
-        let gap = Gap::of_field(field.reason);
-        if !matches!(gap, Gap::Private | Gap::Withheld) {
-            let key = terminal::bytes(&entry.key);
-            let name = terminal::line(&field.name);
-            partial.require(format!("the field {name} of {key} is {}", gap.words()), "")?;
-        }
-    }
-    Ok(())
 }
 
 /// Reads `key` with a proof if that is possible.
-async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed, Failure> {
+async fn plain(
+    targets: &Targets,
+    values: &impl Values,
+    request: Request<'_>,
+) -> Result<Value, Failure> {
+    let key = request.key;
     let ask = async |api: Api, limit| api.value(key, false, limit).await;
     if let Some(genesis) = targets
         .genesis
         .as_ref()
         .filter(|genesis| is_provable(genesis))
     {
-        let mut printed = certified(targets, genesis, key, args).await?;
-        printed.value.key = Encoding::write(key).0;
-        return Ok(printed);
+        let mut value = certified(targets, values, genesis, request).await?;
+        value.key = Encoding::write(key).0;
+        return Ok(value);
     }
 
     let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
@@ -334,16 +110,12 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
     Ok(unproved(key, value))
 }
 
-fn unproved(key: &[u8], value: Value) -> Printed {
-    let value = Value {
+fn unproved(key: &[u8], value: Value) -> Value {
+    Value {
         key: Encoding::write(key).0,
         certified: false,
         proof: None,
         ..value
-    };
-    Printed {
-        value,
-        remarks: Remarks::default(),
     }
 }
 
@@ -359,20 +131,20 @@ fn is_provable(genesis: &Genesis) -> bool {
 
 async fn certified(
     targets: &Targets,
+    values: &impl Values,
     genesis: &Genesis,
-    key: &[u8],
-    args: &GetArgs,
-) -> Result<Printed, Failure> {
+    request: Request<'_>,
+) -> Result<Value, Failure> {
+    let key = request.key;
     let trust = targets.trust()?;
-    let members = targets.asks();
-    let read = || members.certified(key, trust);
+    let read = || values.certified(key, trust);
     let (progress, found) = Progress::ask_and_read(targets, read).await?;
 
     // If the ledger has no blocks yet, every key is absent. Do not ask for a proof of that, because
     // the member would have to create a block for it.
     let ask = async |api: Api, limit| api.value(key, false, limit).await;
     if found.is_none()
-        && !args.needs_proof()
+        && !request.needs_proof
         && let Ok(value @ Value { value: None, .. }) = targets.first(ask).await
     {
         return Ok(unproved(key, value));
@@ -383,7 +155,7 @@ async fn certified(
     };
 
     // A token that may read only a prefix gets no proof that a key is absent.
-    if found.as_ref().is_err_and(AskError::is_proof_withheld) && !args.needs_proof() {
+    if found.as_ref().is_err_and(AskError::is_proof_withheld) && !request.needs_proof {
         let faults = Sizes::of(genesis.founders.len().max(1)).f;
         let absence = targets.asks().agreed_absence(key, faults, progress.height);
         match absence
@@ -398,149 +170,27 @@ async fn certified(
         }
     }
     if matches!(&found, Err(AskError::Problem(problem)) if problem.code == ProblemCode::Closed)
-        && !args.needs_proof()
-        && let asks = targets.asks()
-        && let Some(value) = asks.agreed_closed_value(key, trust, progress.height).await
+        && !request.needs_proof
+        && let Some(value) = values.closed(key, trust, progress.height).await
     {
         say("note: enough members agree on this closed key, but this token gets no proof");
         return Ok(unproved(key, value));
     }
     let found = found.map_err(|error| proved::failure(targets, &error))?;
 
-    if let Some(path) = &args.proof {
+    if let Some(path) = request.proof {
         error_probability::write_proof(path, &found.proof, targets).await?;
     }
 
     let written = found.value.map(|bytes| Encoding::write(&bytes));
     let (value, encoding) = written.unzip();
-    let value = Value {
-        key: args.key.clone(),
+    Ok(Value {
+        key: request.text.to_owned(),
         value,
         encoding: encoding.unwrap_or_default(),
         height: found.height,
         state_root: Some(found.state_root),
         certified: true,
         proof: None,
-    };
-    Ok(Printed {
-        value,
-        remarks: Remarks::default(),
     })
-}
-
-/// Prints the value that a key had at an earlier block height or time, which `at` gives.
-pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
-    let key = key_of(&args.key, args.hex)?;
-    let is_certified = args.certified || args.proof.is_some();
-    let source = ReadSource::of_keys(common, &args.source, is_certified, &key).await?;
-    let reader = args.reader.of(common, &source, &key).await?;
-
-    let output = Output::new(common);
-    let mut options = QueryOptions::default();
-    options.keeps_digests = output.is_json();
-    options.is_for_proof = args.proof.is_some();
-
-    let pages = reader.listing_of(&key, Some(at), options).await?;
-    let page = pages.page();
-    let opened = pages.page_entries().first();
-    if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof).await?;
-
-        if let Some(Entry {
-            content: Content::Value(_) | Content::Unreadable(Unreadable::Breach),
-            version,
-            ..
-        }) = opened
-            && args.reader.name().is_some()
-            && !is_private(&key)
-            && source.may_have_private_fields(&key).await
-        {
-            record_proof::write(&reader, &key, *version, Disclose::Fields(&[]), path).await?;
-        }
-    }
-
-    if let Some(opened) = opened {
-        require_whole(common, &reader, opened, args.partial)?;
-    }
-
-    let entry = page.answer.entries.first();
-    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
-    if output.is_json() {
-        let is_certified = source.genesis().is_some();
-        let mut listing = Listing::new(output, Locale::COMMAS, page, is_certified);
-        listing.with_remarks(&page.query, &page.answer, &reader.remarks(&pages))?;
-        listing.finish(source.chance().await)?;
-    } else if let Some(value) = value {
-        output.value(value)?;
-    }
-
-    let key = terminal::bytes(&key);
-    let next = next!["list the retained versions with ", on_ledger("history KEY")];
-    if entry.is_some_and(|entry| entry.version.is_none()) {
-        let what = format!("the version of {key} at {at} is no longer retained");
-        return Err(Failure::refused(ErrorName::NoVersion, what, next));
-    }
-    if value.is_none() {
-        let what = format!("{key} was absent at {at}");
-        return Ok(Lookup::Absent(Failure::refused(
-            ErrorName::Absent,
-            what,
-            next,
-        )));
-    }
-    Ok(Lookup::Found)
-}
-
-/// Reads the current value of `key` for `get`. Returns `None` if it is an ordinary key.
-async fn get_private(
-    common: &Common,
-    key: &Bytes,
-    args: &GetArgs,
-) -> Result<Option<(Printed, Option<Chance>)>, Failure> {
-    if !is_private(key) {
-        return Ok(None);
-    }
-
-    let source = ReadSource::of_keys(common, &args.source, false, key).await?;
-    let reader = args.reader.of(common, &source, key).await?;
-    let is_confidential = reader.confidential_prefix(key).await?.is_some();
-    if !is_confidential && reader.public_prefix(key).await? == *key {
-        return Ok(None);
-    }
-
-    let mut options = QueryOptions::default();
-    options.is_for_proof = args.proof.is_some();
-    let pages = reader.listing_of(key, None, options).await?;
-    let page = pages.page();
-    if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof).await?;
-    }
-    if let Some(opened) = pages.page_entries().first() {
-        require_whole(common, &reader, opened, args.partial)?;
-    }
-    if is_confidential && args.proof.is_some() {
-        say(
-            "note: the proof shows only the encrypted value. The command 'disclose' proves its \
-             content",
-        );
-    }
-
-    let entry = page.answer.entries.first();
-    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
-    let (value, encoding) = value.map(Encoding::write).unzip();
-    let value = api::Value {
-        key: Encoding::write(key).0,
-        value,
-        encoding: encoding.unwrap_or_default(),
-        height: page.height,
-        state_root: page.header().state,
-        certified: true,
-        proof: None,
-    };
-
-    let printed = Printed {
-        value,
-        remarks: Remarks::default(),
-    };
-    Ok(Some((printed, source.chance().await)))
 }

@@ -2,7 +2,7 @@
 
 use consortium_procedures::address::AddressError;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::shell::failure::{ErrorName, Failure};
 
 impl From<AddressError> for Failure {
     fn from(error: AddressError) -> Self {

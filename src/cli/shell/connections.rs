@@ -10,18 +10,18 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use consortium_admin::LocalAccess;
+use consortium_engine_client::{Api, ClientError, Credentials, CredentialsFile, Roots};
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::packaged::reading;
-use crate::client::{Api, ClientError, Credentials, CredentialsFile, Roots};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::packaged::reading;
 
 /// The variable that holds a token. It has no option, because other users can see arguments.
 const TOKEN_VARIABLE: &str = "CONSORTIUM_TOKEN";
 
 /// The credentials that the global options give.
 pub(crate) struct Connections<'a> {
-    common: &'a Common,
+    pub(super) common: &'a Common,
     file: Option<CredentialsFile>,
     /// The token and the client certificate that were given without an address.
     general: Credentials,

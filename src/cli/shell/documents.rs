@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_file_of_another_kind_is_named() {
         let golden = |name: &str| {
-            let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/");
+            let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/");
             std::fs::read_to_string(format!("{folder}{name}")).expect("is there")
         };
         let (genesis, proof) = (golden("genesis.json"), golden("state.proof.json"));

@@ -9,15 +9,15 @@
 use std::fmt;
 
 use clap::ValueEnum;
-
-use crate::api::Problem;
-use crate::application::code_name;
-use crate::membership::register::{ClientRefusal, LimitRefusal, Refusal};
+use consortium_api::Problem;
+use consortium_application::code_name;
+use consortium_membership::register::{ClientRefusal, LimitRefusal, Refusal};
 
 /// Why a command has failed. Add a new name to `tests/golden/error-names.txt` too.
 #[derive(Clone, Debug, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "snake_case")]
-pub(crate) enum ErrorName {
+#[expect(missing_docs, reason = "the names describe their causes")]
+pub enum ErrorName {
     /// The code of a member's error response, or of the application's result.
     #[value(skip)]
     Code(Box<str>),
@@ -297,12 +297,13 @@ pub(crate) enum ErrorName {
 }
 
 impl ErrorName {
-    pub(crate) fn of_problem(problem: &Problem) -> Self {
+    /// Returns the name for a member's error response.
+    pub fn of_problem(problem: &Problem) -> Self {
         Self::Code(problem.code.to_string().into())
     }
 
     /// Returns the name for the result `code` of a transaction that the ledger has rejected.
-    pub(crate) fn of_result(code: u16) -> Self {
+    pub fn of_result(code: u16) -> Self {
         if let Some(refusal) = Refusal::of(code) {
             return Self::of_refusal(refusal);
         }
@@ -371,7 +372,7 @@ impl fmt::Display for ErrorName {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consortium_records::Code;
+    use consortium_application::kv::Code;
 
     #[test]
     fn the_names_match_the_published_list() {
@@ -385,7 +386,7 @@ mod tests {
     #[test]
     fn a_rejection_is_named_after_its_code() {
         for (code, name) in [
-            (Code::Denied as u16, "denied"),
+            (Code::Mismatch as u16, "mismatch"),
             (Refusal::NoBallot.code(), "no_ballot"),
             (ClientRefusal::NameTaken as u16, "name_taken"),
             (LimitRefusal::Limited.code(), "limited"),

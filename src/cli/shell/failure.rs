@@ -3,27 +3,28 @@
 //! Errors of other crates are converted to a [`Failure`] here and in `advice`.
 //! Syntax errors in the arguments are reported by clap instead. A failure never contains a secret.
 
-use std::fmt;
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
 
-use crate::api::{Problem, ProblemCode};
-pub(crate) use crate::cli::shell::error_name::ErrorName;
-use crate::cli::shell::next_step::{NextStep, Piece, next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::{system_errors, terminal};
-use crate::client::ClientError;
+use consortium_api::{Problem, ProblemCode};
+use consortium_engine_client::ClientError;
+
+use crate::shell::next_step::{NextStep, Piece, next, on_ledger};
+use crate::shell::options::Common;
+use crate::shell::{program, system_errors, terminal};
+
+pub use crate::shell::error_name::ErrorName;
 
 /// Advice for an operation that is too large. The ledger limits the size of both operations and
 /// values. The advice names only the operation limit, because a growing value reaches that limit
 /// first.
-pub(crate) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
+pub const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
                                      genesis file (131072 bytes by default). The size of a put \
                                      counts the key, the value and 9 more bytes";
 
 /// The exit code of a failed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exit {
+pub enum Exit {
     /// The request was rejected, the item does not exist, or something else failed.
     Refused = 1,
     /// The arguments are invalid, or the PIN of the key command was rejected.
@@ -36,32 +37,37 @@ pub(crate) enum Exit {
 
 /// What became of the first attempt of a write with an id, whose result has been pruned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FirstAttempt {
+pub enum FirstAttempt {
+    /// It has executed with success.
     Succeeded,
+    /// The application has rejected it.
     Failed,
 }
 
 /// A failed command.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(crate) exit: Exit,
+pub struct Failure {
+    /// The exit code.
+    pub exit: Exit,
     /// Boxed to keep the `Result` of every command small.
-    pub(crate) name: Box<ErrorName>,
+    pub name: Box<ErrorName>,
     /// Whether the reader of standard output, such as `head`, closed it.
-    pub(crate) is_output_closed: bool,
+    pub is_output_closed: bool,
     /// Whether a read failed only because its credential may not get the proof.
-    pub(crate) is_proof_withheld: bool,
+    pub is_proof_withheld: bool,
     /// Whether a member did not know the key or token with which the command asked for access.
-    pub(crate) is_unauthenticated: bool,
+    pub is_unauthenticated: bool,
     /// Set if the command has repeated a write whose result the members no longer have.
-    pub(crate) first_attempt: Option<FirstAttempt>,
+    pub first_attempt: Option<FirstAttempt>,
     /// What failed, and why.
-    pub(crate) what: String,
-    pub(crate) next: NextStep,
+    pub what: String,
+    /// What to do about it.
+    pub next: NextStep,
 }
 
 impl Failure {
-    pub(crate) fn new(
+    /// Returns a failure that says `what` has failed, and what to do `next`.
+    pub fn new(
         exit: Exit,
         name: ErrorName,
         what: impl fmt::Display,
@@ -79,27 +85,18 @@ impl Failure {
         }
     }
 
-    pub(crate) fn refused(
-        name: ErrorName,
-        what: impl fmt::Display,
-        next: impl Into<NextStep>,
-    ) -> Self {
+    /// Returns a failure with [`Exit::Refused`].
+    pub fn refused(name: ErrorName, what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self::new(Exit::Refused, name, what, next)
     }
 
-    pub(crate) fn usage(
-        name: ErrorName,
-        what: impl fmt::Display,
-        next: impl Into<NextStep>,
-    ) -> Self {
+    /// Returns a failure with [`Exit::Usage`].
+    pub fn usage(name: ErrorName, what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self::new(Exit::Usage, name, what, next)
     }
 
-    pub(crate) fn violation(
-        name: ErrorName,
-        what: impl fmt::Display,
-        next: impl Into<NextStep>,
-    ) -> Self {
+    /// Returns a failure with [`Exit::Violation`].
+    pub fn violation(name: ErrorName, what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self::new(Exit::Violation, name, what, next)
     }
 
@@ -115,7 +112,7 @@ impl Failure {
     }
 
     /// Returns the failure for a file that cannot be read or written.
-    pub(crate) fn file(path: &Path, error: &io::Error) -> Self {
+    pub fn file(path: &Path, error: &io::Error) -> Self {
         let next = if error.kind() == io::ErrorKind::PermissionDenied {
             // The file may be anywhere on the system, so do not give the usual advice to `chown`
             // it.
@@ -295,7 +292,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", terminal::message(&self.what))?;
 
-        let next = self.next.to_string();
+        let next = program::named_in(&self.next);
         if next.is_empty() {
             return Ok(());
         }

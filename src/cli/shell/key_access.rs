@@ -5,20 +5,20 @@
 
 use std::time::Duration;
 
-use consortium_client::{Api, ClientError, Discovery, Keystore};
+use consortium_api::ProblemCode;
+use consortium_blocks::Genesis;
+use consortium_crypto::SecretKey;
 use consortium_datadir::member_dir::has_keys;
+use consortium_engine_client::{Api, ClientError, Discovery, Keystore};
 
-use crate::api::ProblemCode;
-use crate::blocks::Genesis;
-use crate::cli::shell::connections::Connections;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::{Common, Signing};
-use crate::cli::shell::packaged::reading;
-use crate::cli::shell::runtime::runtime;
-use crate::cli::shell::signing::identity;
-use crate::cli::shell::values::seconds;
-use crate::cli::shell::{known_views, terminal};
-use crate::crypto::SecretKey;
+use crate::shell::connections::Connections;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::{Common, Signing};
+use crate::shell::packaged::reading;
+use crate::shell::runtime::runtime;
+use crate::shell::signing::identity;
+use crate::shell::values::seconds;
+use crate::shell::{known_views, terminal};
 
 /// Returns the key with which the command authenticates. Unlike a signer, it is never created.
 pub(crate) fn key(common: &Common) -> Result<SecretKey, Failure> {

@@ -2,12 +2,12 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use consortium_blocks::Genesis;
+use consortium_engine_client::{Keystore, TrustRoot};
 use consortium_procedures::ledger;
 
-use crate::blocks::Genesis;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::packaged;
-use crate::client::{Keystore, TrustRoot};
+use crate::shell::failure::Failure;
+use crate::shell::packaged;
 
 /// Returns a root of trust that resumes from the committees that earlier runs have verified. Its
 /// proofs are short, so they need [`Targets::complete`] before they are saved.

@@ -8,8 +8,8 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::terminal::EscapedFields;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::terminal::EscapedFields;
 
 /// The terminal sequence that clears the current line.
 const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
@@ -20,7 +20,7 @@ const ACCESS_LOG: &str = "consortium::api::access";
 const ACCESS_MODULE: &str = "consortium_api::server::access::audit";
 
 /// Sends log lines to standard error, filtered by the `log_level` setting.
-pub(crate) fn init(log_level: &str) -> Result<(), Failure> {
+pub fn init(log_level: &str) -> Result<(), Failure> {
     let filter = filter(log_level).map_err(|error| {
         Failure::refused(
             ErrorName::InvalidConfig,
@@ -70,7 +70,7 @@ mod tests {
         assert!(parsed.to_string().contains(&directive), "{parsed}");
 
         let module = ACCESS_MODULE
-            .replace("consortium_", "src/")
+            .replace("consortium_", "../")
             .replace("::", "/");
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(module + ".rs");
         assert!(file.is_file(), "{ACCESS_MODULE} has moved");

@@ -22,24 +22,26 @@ use consortium_admin::CLUSTER_FILE;
 use consortium_datadir::member_dir;
 use consortium_datadir::shell_quoting::word;
 
-use crate::cli::shell::options::Common;
+use crate::shell::options::Common;
+use crate::shell::terminal;
 
 /// The commands that the advice addresses to someone else, who signs with a different key.
 const FOR_OTHERS: [&str; 3] = ["space change", "space repair", "agreement accept"];
 
 /// Builds a [`NextStep`] from strings and [`Piece`]s.
+#[macro_export]
 macro_rules! next {
     ($($piece:expr),+ $(,)?) => {
-        $crate::cli::shell::next_step::NextStep::new(vec![
-            $($crate::cli::shell::next_step::Piece::from($piece)),+
+        $crate::shell::next_step::NextStep::new(vec![
+            $($crate::shell::next_step::Piece::from($piece)),+
         ])
     };
 }
-pub(crate) use next;
+pub use next;
 
 /// What the user should do about an error.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NextStep {
+pub struct NextStep {
     pieces: Vec<Piece>,
     /// The directory or file that the error is about.
     path: Option<Box<Path>>,
@@ -55,7 +57,8 @@ pub(crate) struct NextStep {
 
 /// A part of a [`NextStep`].
 #[derive(Clone, Debug)]
-pub(crate) enum Piece {
+pub enum Piece {
+    /// Text that is printed as it is.
     Text(String),
     /// The directory or file that the error is about, as one shell word.
     Path,
@@ -72,23 +75,24 @@ pub(crate) enum Piece {
 }
 
 /// Returns the command `consortium ARGUMENTS` for the ledger that the user selected.
-pub(crate) fn on_ledger(arguments: impl Into<String>) -> Piece {
+pub fn on_ledger(arguments: impl Into<String>) -> Piece {
     Piece::OnLedger(arguments.into())
 }
 
 /// Returns the command `consortium ARGUMENTS` for another company. It has the user's `--dir` only
 /// in a test ledger, whose directory contains all members.
-pub(crate) fn for_partner(arguments: impl Into<String>) -> Piece {
+pub fn for_partner(arguments: impl Into<String>) -> Piece {
     Piece::ForPartner(arguments.into())
 }
 
 /// Returns the command `consortium ARGUMENTS` for the member that the error is about.
-pub(crate) fn on_member(arguments: impl Into<String>) -> Piece {
+pub fn on_member(arguments: impl Into<String>) -> Piece {
     Piece::OnMember(arguments.into())
 }
 
 impl NextStep {
-    pub(crate) fn new(pieces: Vec<Piece>) -> Self {
+    /// Joins `pieces`. [`next!`] also accepts strings.
+    pub fn new(pieces: Vec<Piece>) -> Self {
         Self {
             pieces,
             ..Self::default()
@@ -102,7 +106,7 @@ impl NextStep {
     }
 
     /// Completes the commands with the global options that the user gave.
-    pub(crate) fn with_options(mut self, common: &Common) -> Self {
+    pub fn with_options(mut self, common: &Common) -> Self {
         self.ledger_options = ledger_options(common).map(Box::from);
         self.is_dir_private = common
             .dir
@@ -287,10 +291,19 @@ pub(crate) fn fill_member_note(dir: Option<&Path>, note: &str) -> String {
         .replace("--dir MEMBER_DIR", &option)
 }
 
+/// Returns `prefix` as the argument of a command.
+pub fn prefix_word(prefix: &[u8]) -> String {
+    let text = str::from_utf8(prefix).ok();
+    match text.filter(|text| terminal::is_plain(text)) {
+        Some(text) => word(Path::new(text)),
+        None => format!("--hex {}", hex::encode(prefix)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::parse;
+    use crate::tests::parse;
 
     fn shown(step: NextStep, options: &[&str]) -> String {
         let arguments = [&["consortium", "status"], options].concat();

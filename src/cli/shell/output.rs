@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use consortium_api::Encoding;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::api::Encoding;
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::options::{Common, Format, Progress};
-use crate::cli::shell::terminal;
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::options::{Common, Format, Progress};
+use crate::shell::{program, terminal};
 
 static FAILS_WHEN_CLOSED: AtomicBool = AtomicBool::new(false);
 
@@ -39,27 +39,30 @@ pub(crate) fn set_format(format: Format) {
 
 /// Standard output, in the format that the user chose.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Output {
+pub struct Output {
     format: Format,
 }
 
 impl Output {
-    pub(crate) fn new(common: &Common) -> Self {
+    /// Returns the output in the format of `--output`.
+    pub fn new(common: &Common) -> Self {
         Self {
             format: common.output,
         }
     }
 
-    pub(crate) fn is_json(self) -> bool {
+    /// Returns whether the format is JSON.
+    pub fn is_json(self) -> bool {
         self.format == Format::Json
     }
 
-    pub(crate) fn is_csv(self) -> bool {
+    /// Returns whether the format is CSV.
+    pub fn is_csv(self) -> bool {
         self.format == Format::Csv
     }
 
     /// Prints `value` as a JSON document, or as the text that the `table` callback returns.
-    pub(crate) fn document<T: Serialize>(
+    pub fn document<T: Serialize>(
         self,
         value: &T,
         table: impl FnOnce(&T) -> String,
@@ -72,7 +75,7 @@ impl Output {
     }
 
     /// Prints one stream item on one line, as JSON or as the text that the `row` callback returns.
-    pub(crate) fn line<T: Serialize>(
+    pub fn line<T: Serialize>(
         self,
         value: &T,
         row: impl FnOnce(&T) -> String,
@@ -85,18 +88,18 @@ impl Output {
     }
 
     /// Prints escaped text, followed by one line break.
-    pub(crate) fn lines(self, text: &str) -> Result<(), Failure> {
+    pub fn lines(self, text: &str) -> Result<(), Failure> {
         let text = terminal::block(text.trim_end_matches('\n'));
         self.bytes(format!("{text}\n").as_bytes())
     }
 
     /// Prints a stored value, which is escaped only if standard output is a terminal.
-    pub(crate) fn value(self, value: &[u8]) -> Result<(), Failure> {
+    pub fn value(self, value: &[u8]) -> Result<(), Failure> {
         self.bytes(&printed_value(value, io::stdout().is_terminal()))
     }
 
     /// Prints bytes without escaping them, and flushes.
-    pub(crate) fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut out = io::stdout().lock();
         let Err(error) = out.write_all(bytes).and_then(|()| out.flush()) else {
             return Ok(());
@@ -136,13 +139,13 @@ fn json<T: Serialize>(value: &T, is_pretty: bool) -> String {
 }
 
 /// Prints an escaped message on standard error.
-pub(crate) fn say(text: impl std::fmt::Display) {
-    print_stderr(&terminal::message(&text.to_string()));
+pub fn say(text: impl std::fmt::Display) {
+    print_stderr(&terminal::message(&program::named_in(text)));
 }
 
 /// Prints a warning, unless it repeats a recent one. A command can find a problem before it has a
 /// client, which then finds the same problem before it signs.
-pub(crate) fn warn(warning: &str) {
+pub fn warn(warning: &str) {
     const RECENT_MAX: usize = 256;
     static RECENT: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
@@ -155,14 +158,14 @@ pub(crate) fn warn(warning: &str) {
 }
 
 /// Prints text that is already escaped on standard error.
-pub(crate) fn print_stderr(text: &str) {
+pub fn print_stderr(text: &str) {
     // If standard error is closed, there is nowhere else to report that.
     let _closed = writeln!(io::stderr().lock(), "{text}");
 }
 
 impl Failure {
     /// Prints the failure on standard error.
-    pub(crate) fn print(&self) {
+    pub fn print(&self) {
         print_stderr(&self.to_string());
         self.print_json();
     }
@@ -180,14 +183,14 @@ impl Failure {
         let line = serde_json::json!({"error": {
             "name": self.name.to_string(),
             "message": self.what,
-            "next": self.next.to_string(),
+            "next": program::named_in(&self.next),
         }});
         terminal::line(&line.to_string())
     }
 
     /// Prints the failure and returns its exit code. If the advice suggests a command, that command
     /// gets the user's `--dir` or `--api`, so that it can be pasted and reaches the same ledger.
-    pub(crate) fn report(mut self, common: &Common) -> ExitCode {
+    pub fn report(mut self, common: &Common) -> ExitCode {
         // The services are not restarted after this status. Each start would try the PIN again.
         if consortium_keyfiles::protected::credentials_were_rejected() {
             self.exit = Exit::Usage;
@@ -208,17 +211,17 @@ impl Failure {
 const WIDTH_MAX: usize = 4096;
 
 /// Formats rows as aligned columns under upper-case headings.
-pub(crate) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
+pub fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
     Columns::default().format(heads, rows)
 }
 
 /// The widths of a table that is formatted in parts. A column grows if a later part needs it.
 #[derive(Debug, Default)]
-pub(crate) struct Columns(Vec<usize>);
+pub struct Columns(Vec<usize>);
 
 impl Columns {
     /// Formats the next `rows`. Only the first part starts with the headings.
-    pub(crate) fn format(&mut self, heads: &[&str], rows: &[Vec<String>]) -> String {
+    pub fn format(&mut self, heads: &[&str], rows: &[Vec<String>]) -> String {
         let mut headings: Option<Vec<String>> = None;
         if self.0.is_empty() {
             self.0.resize(heads.len(), 0);
@@ -250,7 +253,7 @@ impl Columns {
 }
 
 /// Formats one name and value per line, with the values aligned.
-pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
+pub fn pairs(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: Vec<String> = pairs
         .iter()
@@ -260,12 +263,12 @@ pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
 }
 
 /// Formats a table cell, with a dash if there is no value.
-pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".into(), |value| value.to_string())
 }
 
 /// Abbreviates an id to its first 12 characters for a table.
-pub(crate) fn short(id: impl std::fmt::Display) -> String {
+pub fn short(id: impl std::fmt::Display) -> String {
     id.to_string().chars().take(12).collect()
 }
 
@@ -273,7 +276,7 @@ pub(crate) fn short(id: impl std::fmt::Display) -> String {
 const BAR: &str = "{msg} {wide_bar} {percent}%  {per_sec}  {eta} left";
 
 /// Reports the progress of a long task, as a bar or as JSON lines.
-pub(crate) struct Meter {
+pub struct Meter {
     bar: Option<ProgressBar>,
     is_json: bool,
     what: &'static str,
@@ -286,7 +289,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// Starts reporting on a task of `total` units.
-    pub(crate) fn new(common: &Common, what: &'static str, total: u64) -> Self {
+    pub fn new(common: &Common, what: &'static str, total: u64) -> Self {
         let is_terminal = io::stderr().is_terminal();
         let bar = if common.progress == Progress::Auto && is_terminal {
             let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr());
@@ -312,7 +315,7 @@ impl Meter {
     }
 
     /// Like [`Meter::new`], but prints JSON lines only if `--progress json` asks for them.
-    pub(crate) fn on_terminal(common: &Common, what: &'static str, total: u64) -> Option<Self> {
+    pub fn on_terminal(common: &Common, what: &'static str, total: u64) -> Option<Self> {
         let meter = Self::new(common, what, total);
         (meter.bar.is_some() || common.progress == Progress::Json).then_some(meter)
     }
@@ -328,7 +331,7 @@ impl Meter {
     }
 
     /// Reports that `done` units are complete. A JSON line is printed at every tenth of the total.
-    pub(crate) fn set(&mut self, done: u64) {
+    pub fn set(&mut self, done: u64) {
         if let Some(bar) = &self.bar {
             bar.set_position(done);
         }
@@ -349,8 +352,8 @@ impl Meter {
     }
 
     /// Removes the bar from the terminal. Dropping the meter has the same effect.
-    #[cfg(any(feature = "lab", feature = "postgres"))]
-    pub(crate) fn finish(self) {
+
+    pub fn finish(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();
         }
@@ -359,12 +362,23 @@ impl Meter {
 
 /// Returns a progress callback for a task whose total is not known in advance. It takes the
 /// completed and the total number of units, and creates its [`Meter`] on the first call.
-pub(crate) fn progress(common: &Common, what: &'static str) -> impl FnMut(u64, u64) {
+pub fn progress(common: &Common, what: &'static str) -> impl FnMut(u64, u64) {
     let mut meter = None;
     move |done, total| {
         let meter = meter.get_or_insert_with(|| Meter::new(common, what, total));
         meter.set(done);
     }
+}
+
+/// Lets a person at a terminal stop before a permanent step. A script always continues.
+pub fn confirm(question: &str) -> bool {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return true;
+    }
+
+    say(format!("{question} [y/N]"));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "yes")
 }
 
 #[cfg(test)]

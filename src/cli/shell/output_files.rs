@@ -20,9 +20,9 @@ use consortium_datadir::config::Config;
 use consortium_datadir::member_dir;
 use serde_json::Value;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::packaged;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::packaged;
 
 /// The number of links and missing directories that a path may pass. It ends a cycle of links.
 const STEPS_MAX: usize = 64;
@@ -40,7 +40,7 @@ const LEDGER_FILES: [&str; 8] = [
 ];
 
 /// Returns whether `--option` names a file that the top-level `command` writes.
-fn is_output(command: &str, option: &str) -> bool {
+pub fn is_output(command: &str, option: &str) -> bool {
     match option {
         "csv" | "profile" | "save" | "save-certificate" | "save-layout" | "svg" => true,
         "out" => !matches!(command, "init" | "restore"),
@@ -74,7 +74,7 @@ impl UsedFile {
 
 /// The files that the arguments of a command name.
 #[derive(Debug, Default)]
-pub(crate) struct NamedFiles {
+pub struct NamedFiles {
     outputs: Vec<UsedFile>,
     inputs: Vec<UsedFile>,
 }
@@ -116,7 +116,7 @@ impl NamedFiles {
 
     /// Fails if an output is the same file as another output, or as anything that the command may
     /// read.
-    pub(crate) fn check(&self, common: &Common) -> Result<(), Failure> {
+    pub fn check(&self, common: &Common) -> Result<(), Failure> {
         if !self.has_outputs() {
             return Ok(());
         }
@@ -282,46 +282,10 @@ fn secrets_in(credentials: &Path) -> Vec<UsedFile> {
 
 #[cfg(test)]
 mod tests {
-    use std::any::TypeId;
+
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::cli::args::{command, parse};
-    use crate::cli::shell::failure::Exit;
-
-    /// The options that name a directory, or a file that is never overwritten.
-    const NO_OUTPUTS: &str = "baseline ca client-cert client-key credentials desk-dir dir etcd \
-        evidence file founder genesis headers-file pictures predecessor predecessor-dir program \
-        rules secret-file timestamp-ca token-file value-file keys-file layout";
-
-    /// Adds the options of `command` that take a path and are in neither list to `unknown`.
-    fn collect(top: &str, command: &Command, unknown: &mut Vec<String>) {
-        let is_path =
-            |arg: &&clap::Arg| arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
-        let options = command.get_arguments().filter(is_path);
-        for option in options.filter_map(clap::Arg::get_long) {
-            if !is_output(top, option) && !NO_OUTPUTS.split(' ').any(|known| known == option) {
-                unknown.push(format!("{top} --{option}"));
-            }
-        }
-
-        for inner in command.get_subcommands() {
-            collect(top, inner, unknown);
-        }
-    }
-
-    #[test]
-    fn every_path_is_known_as_an_input_or_an_output() {
-        let mut others = Vec::new();
-        for top in command().get_subcommands() {
-            collect(top.get_name(), top, &mut others);
-        }
-
-        others.sort();
-        let advice = "add a new option to `is_output` or to `NO_OUTPUTS`";
-        let exceptions = ["init --out", "restore --out", "verify --proof"];
-        assert_eq!(others, exceptions, "{advice}");
-    }
 
     #[test]
     fn paths_are_compared_by_where_they_lead() {
@@ -357,62 +321,6 @@ mod tests {
             ("/dev/null", "/dev/null", false),
         ] {
             assert_eq!(is_same_file(&at(one), &at(other)), is_same, "{one} {other}");
-        }
-    }
-
-    #[test]
-    fn an_output_overwrites_nothing_that_the_command_uses() {
-        let dir = tempfile::tempdir().expect("a directory");
-        for (name, text) in [
-            ("member.toml", "genesis = \"trusted\""),
-            ("trusted", ""),
-            ("identity.key", ""),
-            ("operator.token", ""),
-            ("list", r#"{"members": [{"token_file": "bob.token"}]}"#),
-            ("old.proof", ""),
-        ] {
-            fs::write(dir.path().join(name), text).expect("written");
-        }
-
-        // `@` stands for the directory.
-        let check = |line: &str| {
-            let words = std::iter::once("consortium").chain(line.split(' '));
-            let words = words.map(|word| word.replace('@', &dir.path().to_string_lossy()).into());
-            let cli = parse(words).expect(line);
-            cli.files.check(&cli.common)
-        };
-
-        for (line, victim) in [
-            ("file get k --store s --out @/a --proof @/./a", "--out"),
-            ("submit put k --value-file @/a --proof @/a", "--value-file"),
-            ("--genesis @/a list --proof @/a", "--genesis"),
-            ("disclose k --token-file @/a --proof @/a", "--token-file"),
-            ("token sign --ca @/a --save-certificate @/a", "--ca"),
-            ("get k --dir @ --proof @/trusted", "the ledger's file"),
-            ("get k --dir @ --proof @/identity.key", "the ledger's file"),
-            ("get k --dir @ --proof @/operator.token", "the ledger's"),
-            ("get k --credentials @/list --proof @/bob.token", "the cred"),
-            #[cfg(feature = "lab")]
-            ("lab engines --csv @/a --svg @/a", "--csv"),
-        ] {
-            let failure = check(line).expect_err(line);
-            assert_eq!(failure.exit, Exit::Usage, "{line}");
-            let said = format!("would overwrite {victim}");
-            assert!(failure.what.contains(&said), "{line}: {failure}");
-        }
-
-        let hyphen = check("file get k --out -").expect_err("a hyphen is no file");
-        assert!(hyphen.what.contains("standard output"), "{hyphen}");
-
-        for line in [
-            "get k --dir @ --proof @/old.proof",
-            "get k --dir @ --proof /dev/stdout",
-            "submit put k --value-file - --proof ./-",
-            "submit put k --value-file /dev/null --proof /dev/null",
-            "verify --genesis @/a --proof @/a",
-            "init --founder @/a --out @/new --genesis @/new",
-        ] {
-            check(line).expect(line);
         }
     }
 }

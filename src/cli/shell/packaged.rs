@@ -3,20 +3,21 @@
 use std::path::Path;
 use std::{fs, io};
 
+use consortium_blocks::Genesis;
 use consortium_datadir::member_dir::{self, DirError};
-pub(crate) use consortium_procedures::rights::reading;
+use consortium_engine_client::Keystore;
 use consortium_procedures::rights::{self, SERVICE_HOME, SwitchError};
 
-use crate::blocks::Genesis;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::client::Keystore;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+
+pub(crate) use consortium_procedures::rights::reading;
 
 /// The directory of the member that the systemd units run.
 pub(crate) const MEMBER_DIR: &str = "/var/lib/consortium/member";
 
 /// Returns the keystore of the user as whom the command runs.
-pub(crate) fn keystore() -> Result<Keystore, Failure> {
+pub fn keystore() -> Result<Keystore, Failure> {
     Ok(consortium_procedures::home::own_keystore()?)
 }
 
@@ -55,12 +56,12 @@ pub(crate) fn as_owner<T>(path: &Path, act: impl FnOnce() -> T) -> Result<T, Fai
 }
 
 /// Creates or overwrites a file that the user has named, such as that of `--proof`.
-pub(crate) fn write_file(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
+pub fn write_file(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
     as_owner(path, || fs::write(path, bytes))?.map_err(|error| Failure::file(path, &error))
 }
 
 /// Like [`write_file`], for private or confidential values, which only the owner may read.
-pub(crate) fn write_secret_file(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
+pub fn write_secret_file(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
     let written = as_owner(path, || rights::write_secret(path, bytes.as_ref()))?;
     written.map_err(|error| Failure::file(path, &error))
 }

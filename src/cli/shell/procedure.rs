@@ -3,11 +3,11 @@
 use consortium_procedures::RunError;
 use consortium_procedures::setup::SettingsError;
 
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::next_step::{next, on_ledger};
 
 /// Converts the error of a run. `explain` converts the procedure's own error.
-pub(crate) fn failure<E>(error: RunError<E>, explain: impl FnOnce(E) -> Failure) -> Failure {
+pub fn failure<E>(error: RunError<E>, explain: impl FnOnce(E) -> Failure) -> Failure {
     match error {
         RunError::Failed(error) => explain(error),
         RunError::Stopped => Failure::refused(
@@ -40,11 +40,5 @@ impl From<SettingsError> for Failure {
             SettingsError::Address(error) => error.into(),
             SettingsError::Ports(error) => error.into(),
         }
-    }
-}
-
-impl From<!> for Failure {
-    fn from(never: !) -> Self {
-        never
     }
 }

@@ -2,10 +2,10 @@
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::shell::failure::{ErrorName, Failure};
 
 /// Runs the future `act` to completion on a new Tokio runtime.
-pub(crate) fn on_runtime<T>(act: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub fn on_runtime<T>(act: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     runtime()?.block_on(act)
 }
 

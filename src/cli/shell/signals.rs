@@ -5,19 +5,20 @@ use std::io;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::shell::failure::{ErrorName, Failure};
 
 /// The exit status by which a shell reports SIGTERM.
 const TERMINATED: i32 = 143;
 
 /// Listeners for SIGINT and SIGTERM, which request a clean shutdown.
-pub(crate) struct Signals {
+pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
-    pub(crate) fn listen() -> Result<Self, Failure> {
+    /// Starts to catch the signals.
+    pub fn listen() -> Result<Self, Failure> {
         let listen = |kind| signal(kind).map_err(cannot_listen);
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
@@ -26,7 +27,7 @@ impl Signals {
     }
 
     /// Waits for either signal.
-    pub(crate) async fn any(&mut self) {
+    pub async fn any(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

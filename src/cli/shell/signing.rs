@@ -7,25 +7,25 @@
 use std::path::{Path, PathBuf};
 
 use consortium_admin::Cluster;
+use consortium_committee::MemberId;
+use consortium_crypto::SecretKey;
 use consortium_datadir::member_dir;
+use consortium_engine_client::Keystore;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::{Common, Signing};
-use crate::cli::shell::output::say;
-use crate::cli::shell::packaged::reading;
-use crate::cli::shell::values::starts_id;
-use crate::client::Keystore;
-use crate::committee::MemberId;
-use crate::crypto::SecretKey;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::{Common, Signing};
+use crate::shell::output::say;
+use crate::shell::packaged::reading;
+use crate::shell::values::starts_id;
 
 impl Signing {
     /// Returns the name that the options give for the key.
-    pub(crate) fn name(&self) -> Option<&str> {
+    pub fn name(&self) -> Option<&str> {
         self.member.as_deref().or(self.key.as_deref())
     }
 
     /// Returns the key that the options name, or else the default signer.
-    pub(crate) fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
+    pub fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
         if let Some(name) = &self.member {
             if self.key.is_some() {
                 say(format!(
@@ -44,7 +44,7 @@ impl Signing {
     /// Returns the key that `--key` or `--as` names. Without those options, returns the identity
     /// key of the member in `--dir`. If `--dir` is a `dev` ledger, the function uses the member
     /// whose name is in `preferred`, falling back to the first member.
-    pub(crate) fn or_member(
+    pub fn or_member(
         &self,
         common: &Common,
         preferred: Option<&str>,
@@ -71,7 +71,7 @@ impl Signing {
 
     /// Returns a copy of the global options (`common`) in which `--dir` is the directory of the
     /// member that `--as` names.
-    pub(crate) fn of_member(&self, common: &Common) -> Result<Common, Failure> {
+    pub fn of_member(&self, common: &Common) -> Result<Common, Failure> {
         let named = self.member.as_ref().map(|name| folder_of(common, name));
         Ok(Common {
             dir: named.transpose()?.or(common.dir.clone()),
@@ -91,7 +91,7 @@ fn default_signer(common: &Common) -> Result<SecretKey, Failure> {
 
 /// Returns the client key called `name`. A missing key is created, with a note in case the name was
 /// mistyped.
-pub(crate) fn client_key(name: &str) -> Result<SecretKey, Failure> {
+pub fn client_key(name: &str) -> Result<SecretKey, Failure> {
     let keystore = Keystore::from_environment()?;
     let path = keystore.key_path(name);
     let existing = reading([&path], || keystore.names());
@@ -111,12 +111,12 @@ pub(crate) fn client_key(name: &str) -> Result<SecretKey, Failure> {
 }
 
 /// Reads the identity key of the member in `folder`.
-pub(crate) fn identity(folder: &Path) -> Result<SecretKey, Failure> {
+pub fn identity(folder: &Path) -> Result<SecretKey, Failure> {
     Ok(consortium_procedures::votes::identity(folder)?)
 }
 
 /// Returns the name and directory of each member whose identity key is under `--dir`.
-pub(crate) fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
+pub fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
     let folder = common.dir.as_deref().unwrap_or(Path::new("."));
     if let Some(cluster) = Cluster::read(folder)? {
         // The paths in `cluster.json` are stale if the directory was moved.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
-use crate::cli::shell::next_step::{NextStep, Piece, next};
+use crate::shell::next_step::{NextStep, Piece, next};
 
 /// If `error` was caused by an operating system error, returns advice for that error. Returns
 /// `None` if there is no specific advice.

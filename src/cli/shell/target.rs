@@ -9,26 +9,26 @@ use std::path::Path;
 use std::time::Duration;
 
 use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember, LocalAccess};
-use consortium_business_procedures::ledger::Clients;
+use consortium_api::{ProblemCode, Standing};
+use consortium_blocks::Genesis;
+use consortium_blocks::proof::Proof;
+use consortium_crypto::SecretKey;
 use consortium_datadir::Config;
 use consortium_datadir::member_dir::{has_settings, read_genesis};
 use consortium_datadir::shell_quoting::word;
-pub(crate) use consortium_procedures::ledger::QUICK;
+use consortium_engine_client::{Api, AskError, Client, Options, TrustRoot};
 use consortium_procedures::ledger::{Contacted, Ledger, Notice, Origin, RequestError};
 
-use crate::api::{ProblemCode, Standing};
-use crate::blocks::Genesis;
-use crate::blocks::proof::Proof;
-use crate::cli::shell::connections::Connections;
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::known_views::keystore;
-use crate::cli::shell::next_step::{NextStep, next, on_member};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{say, warn};
-use crate::cli::shell::values::seconds;
-use crate::cli::shell::{key_access, packaged, terminal};
-use crate::client::{Api, AskError, Client, Options, TrustRoot};
-use crate::crypto::SecretKey;
+use crate::shell::connections::Connections;
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::known_views::keystore;
+use crate::shell::next_step::{NextStep, next, on_member};
+use crate::shell::options::Common;
+use crate::shell::output::{say, warn};
+use crate::shell::values::seconds;
+use crate::shell::{key_access, packaged, terminal};
+
+pub use consortium_procedures::ledger::QUICK;
 
 /// One member to contact.
 #[derive(Clone, Debug)]
@@ -51,10 +51,9 @@ impl Target {
 
 /// The members to contact. It dereferences to the [`Ledger`] that procedures take.
 #[derive(Clone, Debug)]
-pub(crate) struct Targets {
+pub struct Targets {
     pub(crate) members: Vec<Target>,
     ledger: Ledger,
-    asks: crate::client::Members,
 }
 
 impl Deref for Targets {
@@ -81,19 +80,14 @@ impl Targets {
 
         let apis = members.iter().map(|member| member.api.clone()).collect();
         let ledger = Ledger::new(apis, origin, genesis, limit)
-            .assuming(consortium_records::PLUGIN.name)
+            .assuming(connections.common.application)
             .remembering_in(keystore())
             .reporting_to(print_notice);
-        let asks = ledger.records_asks();
-        Ok(Self {
-            members,
-            ledger,
-            asks,
-        })
+        Ok(Self { members, ledger })
     }
 
     /// Returns the members that the global options select.
-    pub(crate) fn find(common: &Common) -> Result<Self, Failure> {
+    pub fn find(common: &Common) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
         let given = packaged::given_genesis(common)?;
         let connections = Connections::of(common)?;
@@ -167,7 +161,7 @@ impl Targets {
     }
 
     /// Returns the other members of the `dev` ledger, given one member's directory (`member`).
-    pub(crate) fn siblings(common: &Common, member: &Path) -> Result<Self, Failure> {
+    pub fn siblings(common: &Common, member: &Path) -> Result<Self, Failure> {
         let folder = member.parent().unwrap_or(Path::new("."));
         let Some(mut cluster) = Cluster::read(folder)? else {
             return Err(Failure::usage(
@@ -186,7 +180,7 @@ impl Targets {
 
     /// Returns the members that admit the command's key, starting from the one at `url`. Returns
     /// `None` if that member does not use the ledger's keys.
-    pub(crate) fn discover(
+    pub fn discover(
         common: &Common,
         genesis: Genesis,
         url: String,
@@ -241,7 +235,7 @@ impl Targets {
 
     /// Returns an HTTP client for every member. Observers are included, because they forward
     /// submissions to the members.
-    pub(crate) fn apis(&self) -> Vec<Api> {
+    pub fn apis(&self) -> Vec<Api> {
         self.members
             .iter()
             .map(|member| member.api.clone())
@@ -249,35 +243,23 @@ impl Targets {
     }
 
     /// See [`Ledger::trust`].
-    pub(crate) fn trust(&self) -> Result<&TrustRoot, Failure> {
+    pub fn trust(&self) -> Result<&TrustRoot, Failure> {
         Ok(self.ledger.trust()?)
     }
 
     /// See [`Ledger::complete`].
-    pub(crate) async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
+    pub async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
         Ok(self.ledger.complete(proof).await?)
     }
 
     /// See [`Ledger::rules`].
-    pub(crate) async fn rules(&self) -> Result<TrustRoot, Failure> {
+    pub async fn rules(&self) -> Result<TrustRoot, Failure> {
         Ok(self.ledger.rules().await?)
     }
 
-    pub(crate) fn asks(&self) -> &crate::client::Members {
-        &self.asks
-    }
-
-    pub(crate) async fn client(&self, secret: SecretKey) -> Result<Client, RequestError> {
-        self.ledger.records_client(secret).await
-    }
-
     /// Returns a client that signs with `secret`.
-    pub(crate) async fn client_of(
-        &self,
-        secret: SecretKey,
-        options: Options,
-    ) -> Result<Client, Failure> {
-        Ok(self.ledger.records_client_of(secret, options).await?)
+    pub async fn client_of(&self, secret: SecretKey, options: Options) -> Result<Client, Failure> {
+        Ok(self.ledger.client_of(secret, options).await?)
     }
 
     /// Fetches the status of the member `target`. Fails if another ledger or another member has
@@ -321,7 +303,7 @@ impl Targets {
     }
 
     /// See [`Ledger::first`].
-    pub(crate) async fn first<T>(
+    pub async fn first<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
     ) -> Result<T, Failure> {
@@ -329,7 +311,7 @@ impl Targets {
     }
 
     /// Returns the genesis file, or a usage error if there is none.
-    pub(crate) fn need_genesis(&self) -> Result<&Genesis, Failure> {
+    pub fn need_genesis(&self) -> Result<&Genesis, Failure> {
         Ok(self.ledger.need_genesis()?)
     }
 
@@ -440,6 +422,6 @@ fn local_members(dir: &Path) -> Vec<LocalAccess> {
 }
 
 /// Returns the genesis file in the directory `dir`, which is a member's or a `dev` ledger's.
-pub(crate) fn local_genesis(dir: &Path) -> Option<Genesis> {
+pub fn local_genesis(dir: &Path) -> Option<Genesis> {
     consortium_datadir::read_genesis(dir, &Config::load(dir).ok()?).ok()
 }

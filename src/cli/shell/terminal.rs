@@ -10,11 +10,10 @@
 
 use std::fmt;
 
+use consortium_engine_client::is_invisible;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
-
-use crate::client::is_invisible;
 
 /// The invisible characters that ordinary text needs: line breaks, tabs, the joiners and selectors
 /// of Persian, Indic scripts and emoji, and non-breaking and ideographic spaces.
@@ -23,7 +22,7 @@ const TYPOGRAPHY: [char; 9] = [
 ];
 
 /// Returns whether a terminal shows `text` unchanged and on one line.
-pub(crate) fn is_plain(text: &str) -> bool {
+pub fn is_plain(text: &str) -> bool {
     !text.contains(is_invisible)
 }
 
@@ -46,12 +45,12 @@ fn escape(text: &str, allowed: &[char]) -> String {
 }
 
 /// Escapes `text` so that it stays on one line.
-pub(crate) fn line(text: &str) -> String {
+pub fn line(text: &str) -> String {
     escape(text, &[])
 }
 
 /// Escapes `text`, but keeps its line breaks and tabs.
-pub(crate) fn block(text: &str) -> String {
+pub fn block(text: &str) -> String {
     escape(text, &['\n', '\t'])
 }
 
@@ -68,14 +67,14 @@ pub(crate) fn message(text: &str) -> String {
 }
 
 /// Returns `text` as a JSON string, with its quotes.
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     line(&serde_json::Value::from(text).to_string())
 }
 
 /// Formats a key or a value so that different bytes never look the same in a table.
 ///
 /// Plain text is unchanged, other text is [`quoted`], and binary data is `hex:` and its digits.
-pub(crate) fn bytes(bytes: &[u8]) -> String {
+pub fn bytes(bytes: &[u8]) -> String {
     let Ok(text) = str::from_utf8(bytes) else {
         return format!("hex:{}", hex::encode(bytes));
     };
@@ -90,7 +89,7 @@ pub(crate) fn bytes(bytes: &[u8]) -> String {
 }
 
 /// Like [`bytes`], but also quotes text that could pass for a remark such as `(absent)`.
-pub(crate) fn value(value: &[u8]) -> String {
+pub fn value(value: &[u8]) -> String {
     match bytes(value) {
         shown if shown.starts_with('(') => quoted(&shown),
         shown => shown,
@@ -98,7 +97,7 @@ pub(crate) fn value(value: &[u8]) -> String {
 }
 
 /// Like [`bytes`], for a word of a sentence. It quotes text that could pass for several words.
-pub(crate) fn word(word: &[u8]) -> String {
+pub fn word(word: &[u8]) -> String {
     let is_simple = |c: char| c.is_ascii_alphanumeric() || "-_./#".contains(c);
     match str::from_utf8(word) {
         Ok(text) if !text.chars().all(is_simple) => quoted(text),
@@ -123,7 +122,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
 }
 
 /// Formats untrusted text for a table, with a dash for empty text.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     match text {
         "" => "-".into(),
         _ => bytes(text.as_bytes()),

@@ -2,18 +2,16 @@
 
 use std::path::PathBuf;
 
+use consortium_blocks::Step;
+use consortium_blocks::evidence::Evidence;
+use consortium_blocks::testing::{Builder, full_genesis};
+use consortium_committee::{Height, Regency, Voter};
+use consortium_crypto::Digest;
 use serde_json::json;
 
-use crate::blocks::Step;
-use crate::blocks::evidence::Evidence;
-use crate::blocks::testing::Builder;
-use crate::blocks::testing::full_genesis;
-use crate::cli::args::parse;
-use crate::cli::commands::verify::evidence::verify;
-use crate::cli::shell::failure::{Exit, Failure};
-use crate::cli::tests::words;
-use crate::committee::{Height, Regency, Voter};
-use crate::crypto::Digest;
+use crate::commands::verify::evidence::verify;
+use crate::shell::failure::{Exit, Failure};
+use crate::tests::{parse, words};
 
 /// Two WRITEs of seat 1 for one place in the newest view.
 fn evidence(builder: &Builder) -> String {

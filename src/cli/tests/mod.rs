@@ -8,24 +8,34 @@ use std::ffi::OsString;
 use std::fs;
 
 use consortium_admin::ports;
+use consortium_application::kv::Operation;
+use consortium_blocks::Parameters;
+use consortium_engine_client::ClientError;
 
-use crate::application::kv::Operation;
-use crate::blocks::Parameters;
-use crate::cli::args::{self, Command, command, parse};
-use crate::cli::commands::submit::line::operation_of_line;
-use crate::cli::shared::founders;
-use crate::cli::shared::operations::operation_of;
-use crate::cli::shell::failure::{Exit, Failure};
-use crate::cli::shell::options::{Format, WaitFor};
-use crate::cli::shell::output::{pairs, table};
-use crate::client::ClientError;
+use crate::args::{self, Cli, Command};
+use crate::commands::submit::line::operation_of_line;
+use crate::engine::Command::{Get, Submit};
+use crate::engine::Engine;
+use crate::shared::founders;
+use crate::shared::operations::operation_of;
+use crate::shell::failure::{Exit, Failure};
+use crate::shell::options::{Format, WaitFor};
+use crate::shell::output::{pairs, table};
 
 fn words(line: &str) -> Vec<OsString> {
     let words = std::iter::once("consortium").chain(line.split(' '));
     words.map(OsString::from).collect()
 }
 
-fn parsed(line: &str) -> args::Cli {
+pub(crate) fn command() -> clap::Command {
+    args::command::<Engine>()
+}
+
+pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli<Engine>, clap::Error> {
+    args::parse(words)
+}
+
+fn parsed(line: &str) -> Cli<Engine> {
     match parse(words(line)) {
         Ok(cli) => cli,
         Err(error) => panic!("{line}: {error}"),
@@ -35,14 +45,6 @@ fn parsed(line: &str) -> args::Cli {
 #[test]
 fn the_grammar_is_sound() {
     command().debug_assert();
-}
-
-#[test]
-fn every_command_has_an_example() {
-    for command in command().get_subcommands() {
-        let name = command.get_name();
-        assert!(command.get_after_help().is_some(), "{name} has no example");
-    }
 }
 
 #[test]
@@ -56,7 +58,7 @@ fn options_may_come_before_or_after_arguments() {
         let cli = parsed(line);
         assert_eq!(cli.common.output, Format::Json, "{line}");
         assert_eq!(cli.common.api, ["http://a"], "{line}");
-        let Command::Get(args) = cli.command else {
+        let Command::Own(Get(args)) = cli.command else {
             panic!("{line} is a get");
         };
         assert_eq!(args.key, "key", "{line}");
@@ -65,7 +67,7 @@ fn options_may_come_before_or_after_arguments() {
         "submit --wait ordered put a b",
         "submit put a b --wait ordered",
     ] {
-        let Command::Submit(args) = parsed(line).command else {
+        let Command::Own(Submit(args)) = parsed(line).command else {
             panic!("{line} is a submit");
         };
         assert_eq!(args.wait, WaitFor::Ordered, "{line}");
@@ -102,18 +104,24 @@ fn invalid_arguments_are_usage_errors() {
         "init --members 4 --format 6",
         "dev --clients members",
     ] {
-        let error = parse(words(line)).expect_err(line);
+        let error = parse(words(line)).err().expect(line);
         assert!(error.use_stderr(), "{line}");
         assert_eq!(error.exit_code(), 2, "{line}");
     }
-    assert!(!parse(words("--help")).expect_err("help").use_stderr());
+    assert!(!parse(words("--help")).err().expect("help").use_stderr());
 }
 
-#[cfg(not(feature = "lab"))]
+#[cfg(not(feature = "simulator"))]
 #[test]
 fn a_command_that_was_not_built_names_its_feature() {
-    let error = parse(words("simulate --seeds 3")).expect_err("it was not built");
-    assert!(error.to_string().contains("without the feature 'lab'"));
+    let error = parse(words("simulate --seeds 3"))
+        .err()
+        .expect("it was not built");
+    assert!(
+        error
+            .to_string()
+            .contains("without the feature 'simulator'")
+    );
 }
 
 #[test]
@@ -134,7 +142,7 @@ fn commands_accept_the_documented_options() {
     ));
     assert!(matches!(
         parsed("submit -").command,
-        Command::Submit(args) if args.words == ["-"]
+        Command::Own(Submit(args)) if args.words == ["-"]
     ));
 }
 
@@ -215,23 +223,11 @@ fn exit_codes_tell_refused_late_and_false_apart() {
 }
 
 #[test]
-fn only_a_listing_ends_when_its_output_is_closed() {
+fn a_closed_output_ends_a_listing() {
     let closed = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
     assert!(Failure::from(closed).is_output_closed);
-
-    for (line, is_listing) in [
-        ("list", true),
-        ("history k", true),
-        ("tail --follow", true),
-        ("event list --follow", true),
-        ("history --prefix p/ --proof h.proof", false),
-        ("event send deploy", false),
-        ("get k", false),
-        ("submit -", false),
-        ("archive copy --follow", false),
-    ] {
-        assert_eq!(parsed(line).is_listing(), is_listing, "{line}");
-    }
+    assert!(parsed("tail --follow").is_listing());
+    assert!(!parsed("submit -").is_listing());
 }
 
 #[test]

@@ -5,23 +5,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Genesis, Step};
+use consortium_committee::{Height, ViewId};
 use consortium_datadir::testing::World;
+use consortium_engine_client::{
+    Api, Client, ClientError, LastKnown, Options, Shown, TrustRoot, check_proof,
+};
 use consortium_node::Node;
+use consortium_replica::Record;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-use crate::api;
-use crate::blocks::proof::Proof;
-use crate::blocks::{Genesis, Step};
-use crate::cli::args::parse;
-use crate::cli::commands::verify::views::walked;
-use crate::cli::shared::verification::Report;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::target::Targets;
-use crate::cli::tests::words;
-use crate::client::{Api, Client, ClientError, LastKnown, Options, Shown, TrustRoot, check_proof};
-use crate::committee::{Height, ViewId};
-use consortium_replica::Record;
+use crate::commands::verify::views::walked;
+use crate::shared::verification::Report;
+use crate::shell::failure::Failure;
+use crate::shell::target::Targets;
+use crate::tests::{parse, words};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -47,10 +47,10 @@ impl Served {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("it is bound"));
         let (open, closed) = oneshot::channel::<()>();
-        let host: Arc<dyn api::Host> = Arc::new(node.handle().clone());
+        let host: Arc<dyn consortium_api::Host> = Arc::new(node.handle().clone());
         tokio::spawn(async move {
             let closed = async { drop(closed.await) };
-            api::serve(listener, host, closed).await;
+            consortium_api::serve(listener, host, closed).await;
         });
         Self {
             genesis: dir.join("genesis.json"),
@@ -135,9 +135,9 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
     let http = reqwest::Client::builder().no_proxy().build();
     let response = http.expect("a client").get(url).send().await;
     let value = response.expect("an answer").json().await;
-    let value: LastKnown<api::Value> = value.expect("a value");
+    let value: LastKnown<consortium_api::Value> = value.expect("a value");
     let state = value.stale.proof.expect("it is certified");
-    let client = crate::crypto::SecretKey::from_seed([1; 32]).public();
+    let client = consortium_crypto::SecretKey::from_seed([1; 32]).public();
     // The first transaction of the last block that holds any.
     let mut last = Height(0);
     for record in &served.story {
@@ -171,7 +171,7 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
             served.genesis.display(),
             file.display()
         );
-        let code = crate::cli::main(line.split(' ').map(Into::into));
+        let code = crate::main(line.split(' ').map(Into::into));
         assert_eq!(code, std::process::ExitCode::SUCCESS);
     }
     served.node.shutdown().expect("a clean end");
@@ -183,7 +183,7 @@ async fn signers_of_a_block_are_those_of_its_view() {
     let block = served.api().block(40, 0, LIMIT).await.expect("it is there");
     assert_eq!(block.header.view, ViewId(served.views()));
     let founder = &served.world.genesis.founders[0];
-    let member = crate::committee::MemberId::of(&founder.identity);
+    let member = consortium_committee::MemberId::of(&founder.identity);
     assert_eq!(block.signers, [member]);
     served.node.shutdown().expect("a clean end");
 }
@@ -193,13 +193,13 @@ async fn a_client_that_asks_for_the_height_learns_the_views_as_well() {
     let served = Served::start().await;
     let genesis = &served.world.genesis;
     let rules = TrustRoot::of(genesis).expect("a view");
-    let apis = Arc::new(crate::client::HttpTransport(vec![served.api()]));
+    let apis = Arc::new(consortium_engine_client::HttpTransport(vec![served.api()]));
     let options = Options::default();
-    let secret = crate::crypto::SecretKey::from_seed([5; 32]);
+    let secret = consortium_crypto::SecretKey::from_seed([5; 32]);
     let client = Client::new(apis, rules.clone(), &genesis.parameters, secret, options);
 
     // The transaction is never ordered, because the only member with a seat does not run.
-    let submitted = client.submit(b"x".as_slice().into(), api::Wait::Durable);
+    let submitted = client.submit(b"x".as_slice().into(), consortium_api::Wait::Durable);
     let learned = consortium_testing::until_async("the newest view", async || {
         let newest = rules.proved()?.newest().view.id();
         (newest == ViewId(served.views())).then_some(())

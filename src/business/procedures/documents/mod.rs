@@ -14,6 +14,7 @@
 //! The transfers of a store block their thread, so they need a runtime with several threads.
 
 pub mod acceptance;
+pub mod api;
 pub mod attach;
 pub mod erase;
 pub mod fields;

@@ -11,25 +11,25 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use consortium_api::Scopes;
+use consortium_api::access::show_time;
+use consortium_crypto::SecretKey;
 use consortium_datadir::access::AccessError;
 use consortium_datadir::access::files::{replace_private, replace_with_mode};
 use consortium_datadir::config::{CONFIG_FILE, Config, is_host_name};
 use consortium_datadir::member_dir;
 use consortium_datadir::shell_quoting::word;
+use consortium_engine_client::Keystore;
 use consortium_node::access::self_signed;
 use consortium_node::access::tokens::{self, Applied, State, Token};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-use crate::api::Scopes;
-use crate::api::access::show_time;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, pairs, say, table};
-use crate::cli::shell::runtime::on_runtime;
-use crate::cli::shell::{lists, packaged};
-use crate::client::Keystore;
-use crate::crypto::SecretKey;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, pairs, say, table};
+use crate::shell::runtime::on_runtime;
+use crate::shell::{lists, packaged};
 
 /// The files that `certificate create` writes, unless the settings name others.
 const CERTIFICATE_FILE: &str = "api.crt";
@@ -338,7 +338,7 @@ fn require_applied(applied: Applied) -> Result<(), Failure> {
             ErrorName::NotReloaded,
             "the change was saved, but the running member has not loaded it, so it is not in force",
             "check the member's log output for the reason. \
-             A program that embeds it with `api::serve` ignores tokens",
+             A program that embeds it with `consortium_api::serve` ignores tokens",
         )),
     }
 }

@@ -9,13 +9,13 @@ use consortium_api::statements::{Greeting, TOKEN_SECONDS_MAX};
 use consortium_datadir::member_dir::read_genesis;
 use serde::Serialize;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::key_access::{discovery, explain, key};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::packaged;
-use crate::cli::shell::signing::identity;
-use crate::cli::shell::target::{QUICK, Targets, local_genesis};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::key_access::{discovery, explain, key};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
+use crate::shell::packaged;
+use crate::shell::signing::identity;
+use crate::shell::target::{QUICK, Targets, local_genesis};
 
 /// The length of a line in a PEM file.
 const PEM_COLUMNS: usize = 64;

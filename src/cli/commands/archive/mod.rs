@@ -2,9 +2,9 @@
 //!
 //! The command only reads the member's directory, so the member can keep running. The copying is in
 //! `offline::Archiver`. This module adds the output, and the polling and retries of `--follow`.
-//! The same job also keeps the member's closed books, for which see `books`.
+//! The same job also keeps what the application has moved out of its state, for which see `keeper`.
 
-mod books;
+pub mod keeper;
 mod stamping;
 
 use std::num::NonZeroUsize;
@@ -12,21 +12,21 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use consortium_crypto::Digest;
 use consortium_datadir::{Config, member_dir};
 use consortium_health::{Reading, Task};
 use consortium_node::jobs::STAMP_DEADLINE;
 use consortium_offline::{ArchiveError, Archiver, Contents, MissingBlocks, Round};
+use consortium_storage::{Access, Objects, without_secrets};
 use serde::Serialize;
 
-use self::books::Keeping;
+use self::keeper::{Keeper, Keeping};
 use self::stamping::{StampArgs, StampReport, Stamping};
-use crate::cli::shared::job::Job;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, pairs, progress, say};
-use crate::cli::shell::signals::end_on_signal;
-use crate::crypto::Digest;
-use crate::storage::{Access, Objects, without_secrets};
+use crate::shared::job::Job;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, pairs, progress, say};
+use crate::shell::signals::end_on_signal;
 
 /// How often `--follow` checks the log for new blocks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ impl Retries {
     fn wait(
         &mut self,
         error: &ArchiveError,
-        keeping: &mut Keeping,
+        keeping: &mut Keeping<impl Keeper>,
         job: &Job,
     ) -> Result<(), Failure> {
         if self
@@ -91,7 +91,7 @@ impl Retries {
         }
 
         // The member notices a long outage by itself, and a short one needs no operator.
-        keeping.start()?;
+        keeping.keeper.start()?;
         keeping.report(job, error.is_refusal().then(|| error.to_string()))?;
         sleep(RETRY_DELAY);
         Ok(())
@@ -123,7 +123,7 @@ struct Monitor {
 }
 
 impl Monitor {
-    fn start(dir: &Path, url: &str, has_ended_stamps: bool) -> Self {
+    fn start<K: Keeper>(dir: &Path, url: &str, has_ended_stamps: bool) -> Self {
         // A directory is the same job from whichever working directory it is named.
         let name = match std::path::absolute(url) {
             Ok(path) if !url.contains(":/") => path.display().to_string(),
@@ -136,7 +136,7 @@ impl Monitor {
         // The member must still know where the archive ends if this run cannot reach the store.
         let last = dir.and_then(|dir| consortium_node::jobs::of_archive(dir, name));
         let last = last.unwrap_or_default();
-        let books_problem = last.problem.as_deref().and_then(books::problem_in);
+        let books_problem = last.problem.as_deref().and_then(K::problem_in);
         job.problem(books_problem.clone());
 
         let mut gauges = last.gauges;
@@ -218,7 +218,7 @@ impl Monitor {
     }
 }
 
-pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
+pub(crate) fn run<K: Keeper>(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
     let what = "'archive' needs the directory of the member to copy from";
     let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
     end_on_signal()?;
@@ -231,8 +231,14 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
     };
 
     let authority = args.stamps.authority()?;
-    let mut monitor = Monitor::start(dir, &args.url, args.stamps.is_off());
-    let mut keeping = Keeping::new(common, dir, args, monitor.books_problem.take());
+    let mut monitor = Monitor::start::<K>(dir, &args.url, args.stamps.is_off());
+    let mut keeping = Keeping::new(K::new(
+        common,
+        dir,
+        &args.url,
+        args.follow,
+        monitor.books_problem.take(),
+    ));
     let mut archiver = open(dir, args, &mut retries, &mut keeping, &monitor.job)?;
 
     let deadline = monitor.stamp_deadline_seconds;
@@ -269,7 +275,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                 continue;
             }
             Err(error) => {
-                if !keeping.known_archives().is_empty() {
+                if keeping.keeper.has_copies() {
                     keeping.run_before_exit(job)?;
                 }
                 job.fails_with(error.to_string());
@@ -319,9 +325,9 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
 
         // The keeper starts only now, because a repair may need the blocks of the first round.
         if args.follow {
-            keeping.start()?;
+            keeping.keeper.start()?;
         } else {
-            keeping.run(&monitor.job)?;
+            keeping.keeper.run(&monitor.job)?;
         }
         keeping.report(&monitor.job, None)?;
 
@@ -337,7 +343,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                     next,
                 ));
             }
-            keeping.verdict()?;
+            keeping.keeper.verdict()?;
             return output.document(&done, Done::table);
         }
 
@@ -385,7 +391,7 @@ fn open(
     dir: &Path,
     args: &ArchiveArgs,
     retries: &mut Retries,
-    keeping: &mut Keeping,
+    keeping: &mut Keeping<impl Keeper>,
     job: &Job,
 ) -> Result<Archiver, Failure> {
     loop {
@@ -409,7 +415,7 @@ fn open(
             }
             Err(error) => {
                 // A mistyped address must get no books, but a deleted bucket is a lost copy.
-                if keeping.has_used_own_archive() {
+                if keeping.keeper.has_used_own_archive() {
                     keeping.run_before_exit(job)?;
                 }
                 job.fails_with(error.to_string());
@@ -475,18 +481,19 @@ impl Done {
     }
 }
 
+/// Pauses the thread between two polls.
 #[expect(
     clippy::disallowed_methods,
     reason = "the command polls, and any signal ends it"
 )]
-fn sleep(duration: Duration) {
+pub fn sleep(duration: Duration) {
     std::thread::sleep(duration);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::committee::Height;
+    use consortium_committee::Height;
 
     fn round(height: u64, member_height: u64, bytes: u64) -> Round {
         Round {

@@ -8,17 +8,17 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use consortium_committee::Height;
 use consortium_node::jobs::{FINISHED_MAX, STAMP_DEADLINE};
 use consortium_offline::Archiver;
 use consortium_offline::stamps::{Authority, Newest, Pace, STAMP_INTERVAL, StampError, Stamper};
+use consortium_storage::{Access, Objects};
 use serde::Serialize;
 
-use crate::cli::shared::job::Job;
-use crate::cli::shared::time_stamps::{now_seconds, read_roots, write_time};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::output::say;
-use crate::committee::Height;
-use crate::storage::{Access, Objects};
+use crate::shared::job::Job;
+use crate::shared::time_stamps::{now_seconds, read_roots, write_time};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::output::say;
 
 /// How long a stamp that is due may take, including the reading of an hour's blocks.
 const WORK_TIME_MAX: Duration = Duration::from_mins(30);

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::shared::engines::EngineArgs;
-use crate::cli::shared::founding::Tables;
-use crate::cli::shell::options::WaitFor;
+use crate::shared::engines::EngineArgs;
+use crate::shared::founding::Tables;
+use crate::shell::options::WaitFor;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BenchArgs {

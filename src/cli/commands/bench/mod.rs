@@ -19,43 +19,53 @@ use consortium_bench::{
     BenchError, Flood, Keys, LedgerTarget, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step,
     SubmitTo, TempDir, limit_cache,
 };
-use consortium_business_procedures::rulebook::{Approval, Depth, Outcome, Plan, Records};
 use consortium_datadir::config::CONFIG_FILE;
-use consortium_procedures::home::Home;
-use consortium_procedures::votes;
-use consortium_workloads::PAYMENTS_RULEBOOK;
+use consortium_engine_client::Api;
+use futures_util::future::LocalBoxFuture;
 
 use self::args::{BenchArgs, BenchMode, KeyOrder, Receiver, Store};
 use self::tls::Link;
-use crate::cli::shared::plugins;
-use crate::cli::shared::reads::proved;
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, progress, say};
-use crate::cli::shell::signals::Signals;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::values::seconds;
-use crate::client::Api;
+use crate::shared::plugins;
+use crate::shared::reads::proved;
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, progress, say};
+use crate::shell::signals::Signals;
+use crate::shell::target::Targets;
+use crate::shell::values::seconds;
 
 /// The default number of writes in flight in a closed loop.
 const CLIENTS: u32 = 64;
 /// The largest ledger whose traffic can be delayed. Each connection needs four threads.
 const DELAYED_MEMBERS_MAX: u16 = 16;
 
+/// Prepares a new ledger for `--transfers`.
+pub(crate) type PrepareTransfers =
+    for<'a> fn(&'a Targets, &'a Cluster) -> LocalBoxFuture<'a, Result<(), Failure>>;
+
 /// The settings of one `bench` command.
 struct Bench<'a> {
+    prepare_transfers: PrepareTransfers,
     common: &'a Common,
     args: &'a BenchArgs,
     load: Load,
     profile: Option<Profile>,
 }
 
-pub(crate) fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
-    consortium_bench::block_on(measure(common, args))?
+pub(crate) fn run(
+    common: &Common,
+    args: &BenchArgs,
+    prepare_transfers: PrepareTransfers,
+) -> Result<(), Failure> {
+    consortium_bench::block_on(measure(common, args, prepare_transfers))?
 }
 
-async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
+async fn measure(
+    common: &Common,
+    args: &BenchArgs,
+    prepare_transfers: PrepareTransfers,
+) -> Result<(), Failure> {
     refuse_other_modes(args.mode)?;
 
     let is_running = common.lists_members() || common.dir.is_some();
@@ -114,6 +124,7 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
     };
 
     let bench = Bench {
+        prepare_transfers,
         common,
         args,
         load: Load {
@@ -228,27 +239,6 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
         other_program::ledger_format(program)?;
     }
 
-    Ok(())
-}
-
-/// Has the members of a new ledger approve the rulebook of `--transfers`.
-async fn adopt_payments_rulebook(targets: &Targets, cluster: &Cluster) -> Result<(), Failure> {
-    let records = Records::open(targets).await?;
-    let plan = Plan::of_text(&records, PAYMENTS_RULEBOOK, None, Depth::Quick).await?;
-
-    // The rulebook has no private fields, so nothing is stored there.
-    let home = Home::from_environment(None);
-    let mut proposal = None;
-    for member in cluster.all() {
-        let identity = votes::identity(&member.dir)?;
-        let approval = Approval::new(&records, &home, identity, &plan, proposal)?;
-
-        let mut ignore = |event: !| match event {};
-        match consortium_procedures::run(approval, &mut ignore).await? {
-            Outcome::Waiting { id, .. } | Outcome::Deferred { id, .. } => proposal = Some(id),
-            Outcome::InEffect { .. } => break,
-        }
-    }
     Ok(())
 }
 
@@ -374,7 +364,7 @@ impl Bench<'_> {
                 Ok(targets)
             };
             if self.args.transfers {
-                Box::pin(adopt_payments_rulebook(&connect()?, &cluster)).await?;
+                (self.prepare_transfers)(&connect()?, &cluster).await?;
             }
             self.ledger(connect).await
         });
@@ -555,7 +545,8 @@ fn check_report(report: &Report) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::{Command, parse};
+    use crate::args::Command;
+    use crate::tests::parse;
 
     fn args(line: &str) -> Option<BenchArgs> {
         let words = ["consortium", "bench"].into_iter().chain(line.split(' '));

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use consortium_bench::TempDir;
 use consortium_datadir::member_dir::read_genesis;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::shell::failure::{ErrorName, Failure};
 
 /// Returns the format of the ledgers that `program` creates.
 pub(super) fn ledger_format(program: &Path) -> Result<u8, Failure> {

@@ -4,7 +4,7 @@ use consortium_bench::report::{
     COMPARED, Compared, Delay, Figures, Latency, PerTransaction, Report, ThreadUsage, ratio,
 };
 
-use crate::cli::shell::output::{pairs, table};
+use crate::shell::output::{pairs, table};
 
 /// Threads that use less than this share of the processor time are merged into one row.
 const SHARE_MIN: f64 = 0.01;

@@ -7,10 +7,10 @@
 use consortium_bench::report::Report;
 use serde::Serialize;
 
-use crate::cli::commands::bench::{Bench, check_report};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::output::{Output, table};
-use crate::cli::shell::signals::Signals;
+use crate::commands::bench::{Bench, check_report};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::output::{Output, table};
+use crate::shell::signals::Signals;
 
 /// How the clients reach a new ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

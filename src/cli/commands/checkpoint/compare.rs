@@ -4,17 +4,17 @@
 //! inconclusive, the exit code is 1.
 
 use consortium_admin::snapshots::{Comparison, Listing, Mismatch, Remedy, Uncompared, compare};
+use consortium_api::Standing;
+use consortium_engine_client::AskError;
 use futures_util::future::{join, join_all};
 
-use crate::api::Standing;
-use crate::cli::commands::checkpoint::{ask, name_of};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, progress, say, short, table};
-use crate::cli::shell::target::{QUICK, Targets};
-use crate::cli::shell::terminal;
-use crate::client::AskError;
+use crate::commands::checkpoint::{ask, name_of};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, progress, say, short, table};
+use crate::shell::target::{QUICK, Targets};
+use crate::shell::terminal;
 
 pub(super) async fn run(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
@@ -143,7 +143,7 @@ mod tests {
     use consortium_admin::snapshots::Difference;
 
     use super::*;
-    use crate::cli::shell::failure::Exit;
+    use crate::shell::failure::Exit;
 
     #[test]
     fn only_a_proven_difference_is_a_violation() {

@@ -11,25 +11,25 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use consortium_admin::Cluster;
+use consortium_api::{CheckpointEntry, Checkpoints, NextSnapshot, Retained};
+use consortium_committee::{Height, MemberId};
 use consortium_datadir::member_dir::read_genesis;
+use consortium_engine_client::{Api, AskError};
+use consortium_membership::register::Operation;
 use consortium_offline::{SnapshotFault, SnapshotsVerdict, verify_snapshots};
 use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::api::{CheckpointEntry, Checkpoints, NextSnapshot, Retained};
-use crate::cli::shared::membership::submit_operation;
-use crate::cli::shared::verification::stored::{self, StoredLedger};
-use crate::cli::shared::verification::trusted_genesis;
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, pairs, say, short, table};
-use crate::cli::shell::runtime::on_runtime;
-use crate::cli::shell::target::{QUICK, Target, Targets};
-use crate::client::{Api, AskError};
-use crate::committee::{Height, MemberId};
-use crate::membership::register::Operation;
+use crate::shared::membership::submit_operation;
+use crate::shared::verification::stored::{self, StoredLedger};
+use crate::shared::verification::trusted_genesis;
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, pairs, say, short, table};
+use crate::shell::runtime::on_runtime;
+use crate::shell::target::{QUICK, Target, Targets};
 
 /// How often `checkpoint now` polls for the requested snapshot.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

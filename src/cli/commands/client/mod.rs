@@ -4,9 +4,8 @@
 //! key. If the key is on another machine, `client consent` creates the consent there and the secret
 //! never moves. See `docs/operate/members.md`.
 
-mod accept;
 mod consent;
-mod readers;
+
 mod replace;
 mod restore;
 mod rights;
@@ -15,34 +14,31 @@ mod scopes;
 use std::ops::Deref;
 
 use clap::Subcommand;
+use consortium_blocks::WriteLimit;
+use consortium_committee::Height;
+use consortium_crypto::PublicKey;
 use consortium_datadir::member_dir::read_genesis;
+use consortium_membership::register::{
+    Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Refusal, is_signer_name,
+};
 use consortium_procedures::client_rights::set_limit;
 use consortium_procedures::clients;
 use consortium_procedures::votes::check_format;
 use serde::Serialize;
 
-use self::accept::AcceptArgs;
 use self::consent::{ConsentArgs, ask_for_consent};
-use self::readers::ReadersArgs;
 use self::rights::RightsArgs;
 use self::scopes::May;
-use crate::blocks::WriteLimit;
-use crate::cli::shared::agreements::prospects::withdraw_orphans;
-use crate::cli::shared::confidential::blocked::blocked_by;
-use crate::cli::shared::membership::submit_operation::unreadable;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger, on_member};
-use crate::cli::shell::options::{Common, Signing};
-use crate::cli::shell::output::{Output, or_dash, pairs, say};
-use crate::cli::shell::target::Targets;
-use crate::committee::Height;
-use crate::crypto::PublicKey;
-use crate::membership::register::{
-    Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Refusal, is_signer_name,
-};
+use crate::shared::keys::{ConsentLine, Keys};
+use crate::shared::membership::submit_operation::unreadable;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger, on_member};
+use crate::shell::options::{Common, Signing};
+use crate::shell::output::{Output, or_dash, pairs, say};
+use crate::shell::target::Targets;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ClientCommand {
+pub(crate) enum ClientCommand<X: Subcommand> {
     /// Register a key as a client of the member in --dir. It then signs as MEMBER/NAME.
     #[command(
         after_help = "Example:  consortium client add billing --writes invoices/ --dir alice"
@@ -70,9 +66,8 @@ pub(crate) enum ClientCommand {
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// List or change the keys that read private fields for the member in --dir.
-    #[command(after_help = "Example:  consortium client readers --add billing --dir alice")]
-    Readers(ReadersArgs),
+    #[command(flatten)]
+    More(X),
     /// Give a client a new key, and keep its name, scopes, limit and access to private data.
     #[command(after_help = "Example:  consortium client replace billing --dir ledger/alice")]
     Replace {
@@ -85,9 +80,7 @@ pub(crate) enum ClientCommand {
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Accept a partner's new key for your private fields and confidential spaces.
-    #[command(after_help = "Example:  consortium client accept bob/shop KEY --dir ledger/alice")]
-    Accept(AcceptArgs),
+
     /// Revoke a client's name. Its key loses the rights that came with the name.
     #[command(after_help = "Example:  consortium client revoke billing --dir ledger/alice")]
     Revoke {
@@ -124,12 +117,15 @@ pub(crate) struct Changed {
     remains: Vec<String>,
 }
 
-pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), Failure> {
+pub(crate) async fn run<K: Keys>(
+    common: &Common,
+    command: &ClientCommand<K::ClientCommand>,
+) -> Result<(), Failure> {
     // A key without a name has no access yet, so its consent must not need a member.
     if let ClientCommand::Consent(args) = command
         && let Some(path) = &common.genesis
     {
-        return args.run_offline(common, &read_genesis(path)?);
+        return args.run_offline::<K::Line>(common, &read_genesis(path)?);
     }
 
     if let ClientCommand::Allow { rights, .. } = command
@@ -144,14 +140,13 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
 
     let targets = Targets::find(common)?;
     match command {
-        ClientCommand::Restore(args) => restore::run(common, &targets, args).await?,
-        ClientCommand::Accept(args) => args.run(common, &targets).await?,
-        ClientCommand::Readers(args) => args.run(common, &targets).await?,
+        ClientCommand::Restore(args) => restore::run::<K>(common, &targets, args).await?,
+        ClientCommand::More(command) => K::run_client(common, &targets, command).await?,
         ClientCommand::List => {
             let found = targets.signers().await?;
             scopes::print_list(common, &targets, &found).await?;
         }
-        ClientCommand::Consent(args) => args.run(common, &targets).await?,
+        ClientCommand::Consent(args) => args.run::<K::Line>(common, &targets).await?,
         ClientCommand::Allow {
             name,
             rights,
@@ -174,19 +169,18 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
             let member = Member::find(common, &targets, member.clone()).await?;
 
             let given = key.as_deref().unwrap_or(name);
-            let (line, is_here) = match consent::parse(given, &member.name, name)? {
+            let (line, is_here) = match consent::parse::<K::Line>(given, &member.name, name)? {
                 Some(line) => (line, false),
                 None => (
                     consent::of_local(&targets, given, &member, name).await?,
                     true,
                 ),
             };
-            let consent = line.consent;
+            let consent = line.consent();
 
             let is_repeatable = rights.is_given();
             let full_name = format!("{}/{name}", member.name);
-            let announce =
-                async || consent::announce(&targets, &line, &full_name, is_repeatable).await;
+            let announce = async || line.announce(&targets, &full_name, is_repeatable).await;
 
             match member.key_of(name) {
                 // An earlier attempt may have been interrupted before it set the scopes.
@@ -236,7 +230,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 None => None,
             };
 
-            member.revoke(&targets, name).await?.print(common)?;
+            member.revoke::<K>(&targets, name).await?.print(common)?;
 
             // The ledger would keep the limit for the name's next key, but its room for limits is
             // bounded.
@@ -253,7 +247,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
-            replace::run(common, &targets, member.0, name, consent.as_deref()).await?;
+            replace::run::<K>(common, &targets, member.0, name, consent.as_deref()).await?;
         }
     }
 
@@ -261,7 +255,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
 }
 
 /// The member that signs the change.
-pub(crate) struct Member(clients::Member);
+pub struct Member(clients::Member);
 
 impl Deref for Member {
     type Target = clients::Member;
@@ -272,7 +266,8 @@ impl Deref for Member {
 }
 
 impl Member {
-    async fn find(
+    /// Returns the member that `member` names, or else the one in `--dir`.
+    pub async fn find(
         common: &Common,
         targets: &Targets,
         member: Option<String>,
@@ -285,7 +280,7 @@ impl Member {
     }
 
     /// Revokes a client first, because that may be urgent, and then deals with the consequences.
-    async fn revoke(&self, targets: &Targets, name: &str) -> Result<Changed, Failure> {
+    async fn revoke<K: Keys>(&self, targets: &Targets, name: &str) -> Result<Changed, Failure> {
         let act = Act::StrikeClient(name.into());
         let mut changed = match self.submit(targets, &act, name).await {
             // An earlier attempt may have been interrupted before it dealt with the consequences.
@@ -294,15 +289,7 @@ impl Member {
         };
 
         if let Some(key) = &changed.key {
-            let follow_up = async {
-                withdraw_orphans(targets, &self.identity, key).await?;
-                blocked_by(targets, key).await
-            };
-            changed.remains = follow_up.await.unwrap_or_else(|Failure { what, .. }| {
-                vec![format!(
-                    "check the key's spaces and agreements, which could not be read: {what}"
-                )]
-            });
+            changed.remains = K::after_revocation(targets, self, key).await;
         }
 
         Ok(changed)
@@ -446,7 +433,8 @@ fn refused(name: &str, code: u16) -> Failure {
     )
 }
 
-fn check_name(name: &str) -> Result<(), Failure> {
+/// Fails if `name` cannot be the name of a client.
+pub fn check_name(name: &str) -> Result<(), Failure> {
     if is_signer_name(name) {
         Ok(())
     } else {

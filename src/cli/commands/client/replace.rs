@@ -2,61 +2,62 @@
 
 use std::fmt::Display;
 
-use consortium_business_procedures::handover::{self, HandedOver, Spaces};
-use consortium_business_procedures::repair::Event as RepairEvent;
 use consortium_procedures::clients::Member;
 use consortium_procedures::home::Home;
 use consortium_procedures::replace::{Error, Event, Outcome, ReplaceClient};
 use serde::Serialize;
 
-use crate::cli::commands::client::consent::{self, ask_for_consent};
-use crate::cli::commands::client::{Changed, scopes};
-use crate::cli::shared::confidential::accept::{self, Request};
-use crate::cli::shared::confidential::{advice, repair};
-use crate::cli::shared::membership;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger, on_member};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
+use crate::commands::client::consent::{self, ask_for_consent};
+use crate::commands::client::{Changed, scopes};
+use crate::shared::keys::{Aftermath, ConsentLine, Keys};
+use crate::shared::membership;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger, on_member, prefix_word};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
+use crate::shell::target::Targets;
+use crate::shell::{procedure, terminal};
 
 /// The output of `client replace`.
 #[derive(Serialize)]
 struct Replaced {
     #[serde(flatten)]
     changed: Changed,
-    accept: Request,
+    #[serde(flatten)]
+    aftermath: Aftermath,
 }
 
 /// Replaces the key of the client `name` with that in the consent `line`, or with a new local one.
-pub(super) async fn run(
+pub(super) async fn run<K: Keys>(
     common: &Common,
     targets: &Targets,
     member: Member,
     name: &str,
     line: Option<&str>,
 ) -> Result<(), Failure> {
+    K::check_ledger(targets)?;
+    let explain = |error| explain(error, K::failure);
     let full_name = member.full_name(name);
     let given = match line {
-        Some(line) => match consent::parse(line, &member.name, name)? {
+        Some(line) => match consent::parse::<K::Line>(line, &member.name, name)? {
             Some(given) => Some(given),
-            None => return Err(Error::<handover::Error>::NoConsent { name: full_name }.into()),
+            None => return Err(explain(Error::NoConsent { name: full_name })),
         },
         None => None,
     };
 
     let mut has_begun = false;
-    let report = &mut |event: Event<handover::Event>| {
+    let report = &mut |event: Event<K::Event>| {
         has_begun |= matches!(event, Event::Planned { .. });
-        note(event);
+        note::<K>(event);
     };
 
     let home = Home::from_environment(common.dir.as_deref());
-    let consent = given.as_ref().map(|given| given.consent);
-    let spaces = Spaces::new(&home).announcing(given);
+    let consent = given.as_ref().map(ConsentLine::consent);
+    let handover = K::handover(&home, given);
     let procedure =
-        ReplaceClient::new(targets, &home, spaces, member, name, consent, report).await?;
+        ReplaceClient::new(targets, &home, handover, member, name, consent, report).await;
+    let procedure = procedure.map_err(explain)?;
     let result = consortium_procedures::run(procedure, report).await;
     if result.is_err() && has_begun {
         say(
@@ -65,22 +66,27 @@ pub(super) async fn run(
         );
     }
 
-    print(common, full_name, &result?)
+    let outcome = result.map_err(|error| procedure::failure(error, explain))?;
+    print::<K>(common, full_name, &outcome)
 }
 
 /// Prints the result of a finished replacement, and what people must know and do now.
-fn print(common: &Common, name: String, outcome: &Outcome<HandedOver>) -> Result<(), Failure> {
-    let acceptance = &outcome.handed_over.acceptance;
+fn print<K: Keys>(
+    common: &Common,
+    name: String,
+    outcome: &Outcome<K::HandedOver>,
+) -> Result<(), Failure> {
+    let aftermath = K::aftermath(&outcome.handed_over);
     let replaced = Replaced {
         changed: Changed {
             operation: "replace_client",
             name,
-            key: Some(acceptance.new.key),
+            key: Some(outcome.key),
             height: outcome.height,
             writes: None,
-            remains: accept::remains(&outcome.handed_over),
+            remains: aftermath.remains.clone(),
         },
-        accept: Request::of(acceptance),
+        aftermath,
     };
 
     say(membership::REPLACED_KEY_WARNING);
@@ -88,11 +94,11 @@ fn print(common: &Common, name: String, outcome: &Outcome<HandedOver>) -> Result
     for step in &replaced.changed.remains {
         say(format!("next: {step}"));
     }
-    replaced.accept.print();
+    replaced.aftermath.messages.iter().for_each(say);
     Ok(())
 }
 
-fn note(event: Event<handover::Event>) {
+fn note<K: Keys>(event: Event<K::Event>) {
     match event {
         Event::Planned { is_resumed: false } => {}
         Event::Planned { is_resumed: true } => {
@@ -114,57 +120,56 @@ fn note(event: Event<handover::Event>) {
              restart the programs that use it, such as `share` and `apply`",
             path.display()
         )),
-        Event::UnreadableKey(error) => repair::note(&RepairEvent::UnreadableKey(error)),
-        Event::Handover(event) => repair::note_handover(event),
+        Event::UnreadableKey(error) => say(format!("note: {error}")),
+        Event::Handover(event) => K::note(event),
     }
 }
 
-impl<E: Display + Into<Self>> From<Error<E>> for Failure {
-    fn from(error: Error<E>) -> Self {
-        match error {
-            Error::NoConsent { ref name } => {
-                Self::usage(ErrorName::NoConsent, &error, ask_for_consent(name))
-            }
-            Error::NoClient { .. } => Self::refused(
-                ErrorName::NoClient,
-                error,
-                next![
-                    "check the name with ",
-                    on_ledger("client list"),
-                    ". If it was revoked, name a new key with ",
-                    on_member("client add NAME KEY"),
-                    ". To keep confidential spaces that it owns, add the old key instead, and \
+/// Adds advice to `error`. `of_handover` does that for the application's errors.
+pub(crate) fn explain<E: Display>(error: Error<E>, of_handover: fn(E) -> Failure) -> Failure {
+    match error {
+        Error::NoConsent { ref name } => {
+            Failure::usage(ErrorName::NoConsent, &error, ask_for_consent(name))
+        }
+        Error::NoClient { .. } => Failure::refused(
+            ErrorName::NoClient,
+            error,
+            next![
+                "check the name with ",
+                on_ledger("client list"),
+                ". If it was revoked, name a new key with ",
+                on_member("client add NAME KEY"),
+                ". To keep confidential spaces that it owns, add the old key instead, and \
                      repeat this command at once",
-                ],
+            ],
+        ),
+        Error::AlreadyNamed { .. } => Failure::refused(
+            ErrorName::KeyUsed,
+            terminal::line(&error.to_string()),
+            "for another key, give a new KEY to `consortium client consent MEMBER/NAME KEY`",
+        ),
+        Error::NeedsBothKeys { prefix } => Failure::refused(
+            ErrorName::NeedsBothKeys,
+            format!(
+                "nothing was changed, because passing on {} needs both keys",
+                prefix_word(&prefix)
             ),
-            Error::AlreadyNamed { .. } => Self::refused(
-                ErrorName::KeyUsed,
-                terminal::line(&error.to_string()),
-                "for another key, give a new KEY to `consortium client consent MEMBER/NAME KEY`",
-            ),
-            Error::NeedsBothKeys { prefix } => Self::refused(
-                ErrorName::NeedsBothKeys,
-                format!(
-                    "nothing was changed, because passing on {} needs both keys",
-                    advice::word(&prefix)
-                ),
-                "copy the old key's file into $CONSORTIUM_HOME, and repeat this command without a \
+            "copy the old key's file into $CONSORTIUM_HOME, and repeat this command without a \
                  consent. If that key is lost, first hand the space to another reader with \
                  `consortium space change PREFIX --owner READER`. To stop the key at once, run \
                  `consortium client revoke`",
-            ),
-            Error::NoOldKey { .. } => Self::refused(
-                ErrorName::KeyNotFound,
-                error,
-                "create a new key with `consortium client consent MEMBER/NAME NEW_KEY` on the \
+        ),
+        Error::NoOldKey { .. } => Failure::refused(
+            ErrorName::KeyNotFound,
+            error,
+            "create a new key with `consortium client consent MEMBER/NAME NEW_KEY` on the \
                  application's machine, and add the line that it prints to this command",
-            ),
-            Error::NoNewKey => Self::usage(ErrorName::KeyNotFound, error, "give its consent again"),
-            Error::Request(error) => error.into(),
-            Error::Clients(error) => error.into(),
-            Error::Scopes(error) => error.into(),
-            Error::Handover(error) => error.into(),
-            Error::File(error) => error.into(),
-        }
+        ),
+        Error::NoNewKey => Failure::usage(ErrorName::KeyNotFound, error, "give its consent again"),
+        Error::Request(error) => error.into(),
+        Error::Clients(error) => error.into(),
+        Error::Scopes(error) => error.into(),
+        Error::Handover(error) => of_handover(error),
+        Error::File(error) => error.into(),
     }
 }

@@ -3,22 +3,22 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use consortium_business_procedures::restore::share_private_fields;
+use consortium_crypto::SecretKey;
 use consortium_datadir::member_dir;
+use consortium_engine_client::Keystore;
+use consortium_membership::register::Consent;
 use consortium_procedures::home::Home;
 use consortium_procedures::restore::clients::{Error, List, Request, RestoreClients};
 use serde::Serialize;
 
-use crate::cli::commands::client::consent;
-use crate::cli::commands::client::scopes::{self, May};
-use crate::cli::commands::client::{Member, refused, rights};
-use crate::cli::shared::membership::submit_operation::unreadable;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say, table};
-use crate::cli::shell::target::Targets;
-use crate::client::Keystore;
-use crate::crypto::SecretKey;
+use crate::commands::client::scopes::{self, May};
+use crate::commands::client::{Member, consent, refused, rights};
+use crate::shared::keys::Keys;
+use crate::shared::membership::submit_operation::unreadable;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say, table};
+use crate::shell::target::Targets;
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
@@ -44,7 +44,7 @@ struct Restored {
     waiting: Vec<String>,
 }
 
-pub(super) async fn run(
+pub(super) async fn run<K: Keys>(
     common: &Common,
     targets: &Targets,
     args: &RestoreArgs,
@@ -60,7 +60,7 @@ pub(super) async fn run(
         let text = member_dir::read_text(file)?;
         consents.push((
             file.clone(),
-            consent::parse(text.trim(), &member.name, "NAME")?.map(|line| line.consent),
+            consent::parse::<Consent>(text.trim(), &member.name, "NAME")?,
         ));
     }
     let request = Request {
@@ -80,8 +80,7 @@ pub(super) async fn run(
     }
 
     let home = Home::from_environment(Some(dir));
-    let shared = share_private_fields(&outcome, targets, &home, &member.identity, &member.name);
-    shared.await?;
+    K::after_restore(targets, &home, &member, &outcome).await?;
 
     let done = Restored {
         restored: outcome.restored,

@@ -4,18 +4,18 @@
 //! scopes.
 
 use clap::Args;
+use consortium_blocks::WriteLimit;
+use consortium_crypto::PublicKey;
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::client_rights::{self, LimitError, Reads, Rights, Writes};
 
-use crate::blocks::WriteLimit;
-use crate::cli::commands::client::scopes::{self, May};
-use crate::cli::commands::client::{Member, refused};
-use crate::cli::shared::formats;
-use crate::cli::shared::membership::submit_operation::unreadable;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
-use crate::crypto::PublicKey;
+use crate::commands::client::scopes::{self, May};
+use crate::commands::client::{Member, refused};
+use crate::shared::formats;
+use crate::shared::membership::submit_operation::unreadable;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::output::say;
+use crate::shell::target::Targets;
 
 /// It differs from the variable of `token add --may`, whose scopes apply at one member only.
 const MAY_VARIABLE: &str = "CONSORTIUM_CLIENT_MAY";

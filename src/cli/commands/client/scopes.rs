@@ -1,16 +1,17 @@
 //! Parses and prints the scopes with which a named client may use every member's API.
 
 use consortium_api::{Scopes, Signers};
+use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::scopes::{self, Error, Spread, directory};
-pub(crate) use consortium_procedures::scopes::{limit_of, until_serving};
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, say, table};
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
-use crate::crypto::{PublicKey, SecretKey};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, say, table};
+use crate::shell::target::Targets;
+use crate::shell::terminal;
+
+pub(crate) use consortium_procedures::scopes::{limit_of, until_serving};
 
 /// The maximum length of the scopes as JSON, with which a grant stays within its size limit.
 const SCOPES_BYTES_MAX: usize = 2_500;

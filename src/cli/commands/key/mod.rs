@@ -6,12 +6,12 @@ use clap::{Args, ValueEnum};
 use consortium_datadir::{Config, member_dir};
 use consortium_procedures::founders::public;
 
-use crate::cli::shared::founders::generate;
-use crate::cli::shared::membership::submit_operation;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::runtime::on_runtime;
+use crate::shared::founders::generate;
+use crate::shared::membership::submit_operation;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
+use crate::shell::runtime::on_runtime;
 
 pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
     let next = match args.action {

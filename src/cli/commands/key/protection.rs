@@ -6,13 +6,13 @@ use consortium_datadir::Config;
 use consortium_datadir::access::files::replace_private;
 use consortium_datadir::keys::protection::{convert, member_key_files};
 use consortium_datadir::keys::succession;
+use consortium_engine_client::Keystore;
 use consortium_keyfiles::protected::COMMAND_VARIABLE;
+use consortium_storage::Store;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::client::Keystore;
-use crate::storage::Store;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
 
 /// Converts the client key called `key`, or else the keys of the member in `--dir`.
 pub(crate) fn run(common: &Common, key: Option<&str>, protect: bool) -> Result<(), Failure> {

@@ -11,13 +11,12 @@ mod snowball;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use consortium_committee::{Odds, Risk};
 use serde::Serialize;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, table};
-use crate::committee::{Odds, Risk};
-use crate::lab;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LabCommand {
@@ -34,19 +33,19 @@ pub(crate) enum LabCommand {
     #[command(after_help = snowball::HELP)]
     Snowball(snowball::SnowballArgs),
     /// Reproduce the SWIM and Lifeguard experiments on load, failure detection and loss.
-    #[command(after_help = overlays::help("swim", lab::swim::EXPERIMENTS))]
+    #[command(after_help = overlays::help("swim", consortium_lab::swim::EXPERIMENTS))]
     Swim(overlays::OverlayArgs),
     /// Reproduce the HyParView experiments on mass failures and the shape of the mesh.
-    #[command(after_help = overlays::help("hyparview", lab::hyparview::EXPERIMENTS))]
+    #[command(after_help = overlays::help("hyparview", consortium_lab::hyparview::EXPERIMENTS))]
     Hyparview(overlays::OverlayArgs),
     /// Reproduce the Plumtree experiments on redundancy, hops and latency of broadcasts.
-    #[command(after_help = overlays::help("plumtree", lab::plumtree::EXPERIMENTS))]
+    #[command(after_help = overlays::help("plumtree", consortium_lab::plumtree::EXPERIMENTS))]
     Plumtree(overlays::OverlayArgs),
     /// Reproduce the Brahms experiments on how far Byzantine members can bias samples.
-    #[command(after_help = overlays::help("brahms", lab::brahms::EXPERIMENTS))]
+    #[command(after_help = overlays::help("brahms", consortium_lab::brahms::EXPERIMENTS))]
     Brahms(overlays::OverlayArgs),
     /// Compare BASALT and Brahms when Byzantine members flood the network.
-    #[command(after_help = overlays::help("basalt", lab::basalt::EXPERIMENTS))]
+    #[command(after_help = overlays::help("basalt", consortium_lab::basalt::EXPERIMENTS))]
     Basalt(overlays::OverlayArgs),
 }
 
@@ -97,11 +96,19 @@ pub(crate) fn run(common: &Common, command: &LabCommand) -> Result<(), Failure> 
         LabCommand::Scale(args) => scale::run(common, args),
         LabCommand::Engines(args) => engines::run(common, args),
         LabCommand::Snowball(args) => snowball::run(common, args),
-        LabCommand::Swim(args) => overlays::run(common, args, lab::swim::EXPERIMENTS),
-        LabCommand::Hyparview(args) => overlays::run(common, args, lab::hyparview::EXPERIMENTS),
-        LabCommand::Plumtree(args) => overlays::run(common, args, lab::plumtree::EXPERIMENTS),
-        LabCommand::Brahms(args) => overlays::run(common, args, lab::brahms::EXPERIMENTS),
-        LabCommand::Basalt(args) => overlays::run(common, args, lab::basalt::EXPERIMENTS),
+        LabCommand::Swim(args) => overlays::run(common, args, consortium_lab::swim::EXPERIMENTS),
+        LabCommand::Hyparview(args) => {
+            overlays::run(common, args, consortium_lab::hyparview::EXPERIMENTS)
+        }
+        LabCommand::Plumtree(args) => {
+            overlays::run(common, args, consortium_lab::plumtree::EXPERIMENTS)
+        }
+        LabCommand::Brahms(args) => {
+            overlays::run(common, args, consortium_lab::brahms::EXPERIMENTS)
+        }
+        LabCommand::Basalt(args) => {
+            overlays::run(common, args, consortium_lab::basalt::EXPERIMENTS)
+        }
     }
 }
 

@@ -1,20 +1,20 @@
 //! `lab swim` and the other overlay experiments, which print our results next to the published
 //! ones.
 //!
-//! The experiments themselves are in `crate::lab`. A missed target is shown but does not fail the
+//! The experiments themselves are in `consortium_lab`. A missed target is shown but does not fail the
 //! command.
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
+use consortium_lab::{Chart, Experiment, Figure, Options};
 use serde::Serialize;
 
-use crate::cli::commands::lab::{csv, write};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, Output, table};
-use crate::cli::shell::output_files::{conflict, is_same_file};
-use crate::lab::{self, Chart, Experiment, Figure, Options};
+use crate::commands::lab::{csv, write};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Meter, Output, table};
+use crate::shell::output_files::{conflict, is_same_file};
 
 /// The options that all overlay experiments share.
 #[derive(Debug, Args)]
@@ -64,8 +64,12 @@ pub(super) fn run(
         trials_max: args.trials.unwrap_or(u64::MAX),
     };
 
-    let mut meter = Meter::new(common, "experiments", chosen.len() as u64 * lab::STEPS);
-    let findings = lab::run(&chosen, options, &mut |done| meter.set(done));
+    let mut meter = Meter::new(
+        common,
+        "experiments",
+        chosen.len() as u64 * consortium_lab::STEPS,
+    );
+    let findings = consortium_lab::run(&chosen, options, &mut |done| meter.set(done));
     meter.finish();
 
     let figures = &findings.figures;

@@ -5,14 +5,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
+use consortium_consensus::EngineChoice;
+use consortium_consensus::snowball::{Experiment, experiment};
 use serde::Serialize;
 
-use crate::cli::commands::lab::{csv, write};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, Output, table};
-use crate::consensus::EngineChoice;
-use crate::consensus::snowball::{Experiment, experiment};
+use crate::commands::lab::{csv, write};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Meter, Output, table};
 
 pub(super) const HELP: &str = "\
 The engine's error bound assumes that at most 10% of the members are Byzantine.

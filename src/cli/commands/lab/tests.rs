@@ -1,7 +1,9 @@
 //! Experiments give the figures that the documents name.
 
 use super::*;
-use crate::cli::args::{Command, parse};
+use crate::args::Command;
+
+use crate::tests::parse;
 
 fn parsed(line: &str) -> CommitteeArgs {
     let words = std::iter::once("consortium").chain(line.split(' '));

@@ -1,16 +1,17 @@
 //! The `ballot` commands, which list the proposals that members vote on, and cast the votes.
 
 use clap::{Args, Subcommand};
+use consortium_membership::register::Operation;
 
-use crate::cli::commands::member::{departure, show};
-use crate::cli::shared::membership::application_ballot::Preview;
-use crate::cli::shared::membership::submit_operation::{self, submit_operation};
-use crate::cli::shared::membership::{application_ballot, folders, lookup};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::target::Targets;
-use crate::membership::register::Operation;
+use crate::commands::member::governance::Governance;
+use crate::commands::member::{departure, show};
+use crate::shared::membership::submit_operation::{self, submit_operation};
+use crate::shared::membership::vote::{Preview, print_no_effect};
+use crate::shared::membership::{folders, lookup};
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
+use crate::shell::target::Targets;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BallotCommand {
@@ -39,7 +40,10 @@ pub(crate) struct ApproveArgs {
     preview: Preview,
 }
 
-pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), Failure> {
+pub(crate) async fn run<G: Governance>(
+    common: &Common,
+    command: &BallotCommand,
+) -> Result<(), Failure> {
     let targets = &Targets::find(common)?;
     match command {
         BallotCommand::List => {
@@ -54,7 +58,7 @@ pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), 
             }
             Ok(())
         }
-        BallotCommand::Approve(args) => approve(common, targets, args).await,
+        BallotCommand::Approve(args) => approve::<G>(common, targets, args).await,
         BallotCommand::Reject(args) => reject(common, targets, args).await,
     }
 }
@@ -62,20 +66,24 @@ pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), 
 /// Votes for a ballot. Ballots on application operations are handled separately, because the
 /// deciding vote also executes the operation. That vote returns the application's result instead of
 /// the ballot's state.
-async fn approve(common: &Common, targets: &Targets, args: &ApproveArgs) -> Result<(), Failure> {
+async fn approve<G: Governance>(
+    common: &Common,
+    targets: &Targets,
+    args: &ApproveArgs,
+) -> Result<(), Failure> {
     let ballot = lookup::ballot(targets, &args.vote.id).await?;
     if ballot.kind == "application" {
-        return application_ballot::approve(common, targets, &ballot, args.preview).await;
+        return G::approve(common, targets, &ballot, args.preview).await;
     }
     if args.preview.dry_run {
-        return application_ballot::print_effect(common, None);
+        return print_no_effect(common);
     }
 
     let approval = Operation::Approve(ballot.id);
     if ballot.kind == "exclude"
         && let Some(id) = ballot.member
     {
-        departure::warn_of_removal(targets, &targets.membership(false).await?, id).await?;
+        departure::warn_of_removal::<G>(targets, &targets.membership(false).await?, id).await?;
         let result = submit_operation::submit(targets, &folders(common)?, &approval).await?;
         return departure::wait(targets, id, result).await.print(common);
     }

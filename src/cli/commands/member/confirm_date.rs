@@ -4,15 +4,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use consortium_blocks::time;
 use consortium_datadir::member_dir;
+use consortium_machine::Time;
 use consortium_node::clock::trusted_time::{self, CLOCK_FILE};
 
-use crate::blocks::time;
-use crate::cli::shared::membership::folders;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::machine::Time;
+use crate::shared::membership::folders;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
 
 /// A date means midnight in UTC, from which today in any time zone is less than two days away.
 const DIFFERENCE_MAX: Duration = Duration::from_hours(48);

@@ -2,35 +2,30 @@
 
 use std::time::Duration;
 
-use consortium_business_procedures::book_copies::{ShortBook, short_without};
+use consortium_api::Membership;
+use consortium_committee::MemberId;
 use consortium_datadir::keys;
+use consortium_membership::Status;
+use consortium_membership::register::{Deed, Motion, Operation};
 use consortium_procedures::members::{entry, has_vote, obstacle};
 use consortium_procedures::votes::{propose, unless_overtaken};
 use tokio::time::{sleep, timeout};
 
-use crate::api::Membership;
-use crate::cli::commands::member::gone;
-use crate::cli::shared::closing::subject;
-use crate::cli::shared::confidential::blocked::warn_of_departure;
-use crate::cli::shared::effects::confirm;
-use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
-use crate::cli::shared::membership::{folders, lookup, own_folder, small};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
-use crate::committee::MemberId;
-use crate::membership::Status;
-use crate::membership::register::{Deed, Motion, Operation};
+use crate::commands::member::gone;
+use crate::commands::member::governance::{Departure, Governance};
+use crate::shared::membership::submit_operation::{OperationResult, submit};
+use crate::shared::membership::{folders, lookup, own_folder, small};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::target::Targets;
+use crate::shell::terminal;
 
 /// The pause between two looks at the list. A view change takes a few times as long.
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// The number of closed books that a warning names.
-const NAMED_BOOKS_MAX: usize = 10;
 
-pub(super) async fn leave(
+pub(super) async fn leave<G: Governance>(
     common: &Common,
     targets: &Targets,
     is_forced: bool,
@@ -43,7 +38,7 @@ pub(super) async fn leave(
     let is_leaving =
         own.is_some_and(|member| !has_vote(member) && member.status != Status::Invited.name());
     let result = if is_leaving || is_former(&list, me) {
-        warn_of_departure(targets, me).await;
+        G::on_departure(targets, me, Departure::Decided).await?;
         OperationResult::in_effect(Operation::Leave.name(), list.height)
     } else {
         if let Some(why) = obstacle(targets, Some(me)).await {
@@ -60,12 +55,7 @@ pub(super) async fn leave(
         }
 
         warn_of_size(&list, me);
-        warn_of_departure(targets, me).await;
-        let short = warn_of_books(targets, me).await;
-        if !is_forced {
-            check_last_copies(&short)?;
-            ask_without_copies(&short)?;
-        }
+        G::on_departure(targets, me, Departure::Leaving { is_forced }).await?;
         submit(targets, &[dir], &Operation::Leave).await?
     };
 
@@ -77,7 +67,7 @@ pub(super) async fn leave(
 }
 
 /// Votes to remove the member that `text` names. `is_gone` attaches evidence of its absence.
-pub(super) async fn remove(
+pub(super) async fn remove<G: Governance>(
     common: &Common,
     targets: &Targets,
     text: &str,
@@ -101,10 +91,10 @@ pub(super) async fn remove(
     let is_excluded =
         entry(&list, id).is_some_and(|member| member.status == Status::Excluded.name());
     let result = if is_excluded || is_former(&list, id) {
-        warn_of_departure(targets, id).await;
+        G::on_departure(targets, id, Departure::Decided).await?;
         OperationResult::in_effect(operation.name(), list.height)
     } else {
-        warn_of_removal(targets, &list, id).await?;
+        warn_of_removal::<G>(targets, &list, id).await?;
         if is_gone {
             gone::remove(common, targets, id).await?
         } else {
@@ -135,7 +125,7 @@ fn is_former(list: &Membership, id: MemberId) -> bool {
 }
 
 /// Tells a voter what the removal of the member `id` needs, and what it leaves behind.
-pub(super) async fn warn_of_removal(
+pub(super) async fn warn_of_removal<G: Governance>(
     targets: &Targets,
     list: &Membership,
     id: MemberId,
@@ -155,78 +145,7 @@ pub(super) async fn warn_of_removal(
     }
 
     warn_of_size(list, id);
-    warn_of_departure(targets, id).await;
-    ask_without_copies(&warn_of_books(targets, id).await)
-}
-
-/// Names and returns the closed books that would have too few copies without the member `id`. A
-/// check that fails is only noted, because a faulty member must not be able to prevent its removal.
-async fn warn_of_books(targets: &Targets, id: MemberId) -> Vec<ShortBook> {
-    let short = match timeout(targets.limit, short_without(targets, id)).await {
-        Ok(short) => short.map_err(|error| Failure::from(error).what),
-        Err(_) => Err("the members did not answer in time".into()),
-    };
-    let short = match short {
-        Ok(short) if short.is_empty() => return short,
-        Ok(short) => short,
-        Err(what) => {
-            say(format!("note: cannot check the closed books: {what}"));
-            return Vec::new();
-        }
-    };
-
-    for book in short.iter().take(NAMED_BOOKS_MAX) {
-        let copies = match book.copies {
-            0 => "no copy".to_owned(),
-            count => format!("only {count} of the {} needed copies", book.copies_needed),
-        };
-        say(format!(
-            "warning: without this member, the closed book of {} will have {copies}",
-            subject::of(&book.prefix)
-        ));
-    }
-    if short.len() > NAMED_BOOKS_MAX {
-        let count = short.len();
-        say(format!(
-            "warning: {count} books in all will have too few copies"
-        ));
-    }
-
-    say(
-        "note: other members should first make their copies with `consortium archive URL --dir \
-         MEMBER_DIR`. Until they have, keep the departing member's archive, because they may need \
-         its directory `books`",
-    );
-    short
-}
-
-/// Fails if the member would take the last copy of a book with it.
-fn check_last_copies(short: &[ShortBook]) -> Result<(), Failure> {
-    let Some(book) = short.iter().find(|book| book.is_last_copy) else {
-        return Ok(());
-    };
-
-    Err(Failure::refused(
-        ErrorName::LastCopy,
-        format!(
-            "nothing was changed, because this member has the last copy of the closed book of {}",
-            subject::of(&book.prefix)
-        ),
-        "repeat this command when another member has made its copy, or add --force and hand your \
-         archive over to them",
-    ))
-}
-
-/// Fails if a person at the terminal does not want to continue with the `short` books.
-fn ask_without_copies(short: &[ShortBook]) -> Result<(), Failure> {
-    if short.is_empty() || confirm("Continue without those copies?") {
-        return Ok(());
-    }
-    Err(Failure::refused(
-        ErrorName::NotConfirmed,
-        "nothing was changed",
-        "repeat this command when the other members have made their copies",
-    ))
+    G::on_departure(targets, id, Departure::Removal).await
 }
 
 fn warn_of_size(list: &Membership, id: MemberId) {

@@ -5,19 +5,19 @@
 
 use std::path::Path;
 
+use consortium_blocks::{Clients, Founder, Genesis};
+use consortium_crypto::Digest;
 use consortium_datadir::shell_quoting::word;
 use consortium_datadir::{keys, member_dir};
 use consortium_procedures::setup::install_genesis;
 use serde::Serialize;
 
-use crate::blocks::{Clients, Founder, Genesis};
-use crate::cli::shared::founders::{CreatedMember, created_members};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_member};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, pairs, say};
-use crate::cli::shell::packaged;
-use crate::crypto::Digest;
+use crate::shared::founders::{CreatedMember, created_members};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_member};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, pairs, say};
+use crate::shell::packaged;
 
 /// The output of a founder's `member join`.
 #[derive(Serialize)]

@@ -6,22 +6,22 @@
 //! Accusations that the ledger would reject are filtered out first, so that one faulty member
 //! cannot spoil the evidence.
 
+use consortium_api::{Membership, OverlayMember, OverlayStatus};
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Verifier};
+use consortium_engine_client::Api;
+use consortium_membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation};
+use consortium_membership::{Accusation, Liveness};
 use consortium_procedures::members::{has_vote, median};
 use consortium_procedures::votes::{check_format, propose};
 
-use crate::api::{Membership, OverlayMember, OverlayStatus};
-use crate::cli::shared::membership::folders;
-use crate::cli::shared::membership::submit_operation::OperationResult;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
-use crate::client::Api;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, Verifier};
-use crate::membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation};
-use crate::membership::{Accusation, Liveness};
+use crate::shared::membership::folders;
+use crate::shared::membership::submit_operation::OperationResult;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::target::Targets;
 
 /// The advice that ends every error in this module. It suggests a vote without evidence.
 const WITHOUT: &str = "or omit --gone to propose the removal without evidence that the member is \

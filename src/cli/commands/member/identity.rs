@@ -2,25 +2,29 @@
 
 use std::fmt::Display;
 
-use consortium_business_procedures::handover::{self, Spaces};
 use consortium_datadir::keys::IDENTITY_FILE;
+use consortium_procedures::handover::Handover;
 use consortium_procedures::home::Home;
 use consortium_procedures::identity::{
     Error, Event, Hindrance, Outcome, Reach, ReplaceIdentity, Wait,
 };
 use consortium_procedures::{Ledger, Observer};
 
-use crate::cli::shared::confidential::{accept, repair};
-use crate::cli::shared::membership::submit_operation::OperationResult;
-use crate::cli::shared::membership::{self, own_folder};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger, on_member};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
+use crate::shared::keys::Keys;
+use crate::shared::membership::submit_operation::OperationResult;
+use crate::shared::membership::{self, own_folder};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger, on_member};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::target::Targets;
+use crate::shell::{procedure, terminal};
 
-pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Result<(), Failure> {
+pub(super) async fn run<K: Keys>(
+    common: &Common,
+    targets: &Targets,
+    address: &str,
+) -> Result<(), Failure> {
     if !address.is_empty() {
         let what = "without NEW_DIR, the member keeps its address";
         return Err(Failure::usage(
@@ -30,12 +34,15 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
         ));
     }
 
+    K::check_ledger(targets)?;
     let dir = &own_folder(common)?;
     let connect = |reach| connect(common, reach).map_err(|failure| failure.what);
     let home = Home::from_environment(Some(dir));
-    let procedure = ReplaceIdentity::new(targets, &connect, Spaces::new(&home), dir)?;
+    let procedure = ReplaceIdentity::new(targets, &connect, K::handover(&home, None), dir)?;
 
-    match consortium_procedures::run(procedure, &mut Notes).await? {
+    let outcome = consortium_procedures::run(procedure, &mut Notes(K::note)).await;
+    let explain = |error| explain(error, K::failure);
+    match outcome.map_err(|error| procedure::failure(error, explain))? {
         Outcome::Unfinished { announced_at } => {
             let result = OperationResult::accepted("identity", announced_at.unwrap_or_default());
             let step = "the member switches to its new key when the next view (epoch) starts. Keep \
@@ -46,7 +53,7 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
             id,
             height,
             retired,
-            handed_over: spaces,
+            handed_over,
         } => {
             say(format!(
                 "note: this member now has the member id {id}, which is derived from its new \
@@ -59,9 +66,10 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
             say(membership::REPLACED_KEY_WARNING);
 
             let mut result = OperationResult::accepted("identity", height);
-            result.remains = accept::remains(&spaces);
+            let aftermath = K::aftermath(&handed_over);
+            result.remains = aftermath.remains;
             result.print(common)?;
-            accept::Request::of(&spaces.acceptance).print();
+            aftermath.messages.iter().for_each(say);
             Ok(())
         }
     }
@@ -78,58 +86,22 @@ fn connect(common: &Common, reach: Reach) -> Result<Ledger, Failure> {
     Ok(Ledger::clone(&*Targets::find(&common)?))
 }
 
-struct Notes;
+/// Prints the events. It has the function that prints those of the handover.
+struct Notes<E>(fn(E));
 
-impl Observer<ReplaceIdentity<'_, Spaces<'_>>> for Notes {
-    fn on_event(&mut self, event: Event<handover::Event>) {
+impl<H: Handover> Observer<ReplaceIdentity<'_, H>> for Notes<H::Event> {
+    fn on_event(&mut self, event: Event<H::Event>) {
         match event {
             Event::Resuming => {
                 say("note: finishing an earlier replacement. For another key, repeat this command");
             }
-            Event::Handover(event) => repair::note_handover(event),
+            Event::Handover(event) => self.0(event),
         }
     }
 
     fn on_timeout(&mut self, wait: &Wait) {
         if *wait == Wait::ConsensusKey {
             say("note: this member gets a new consensus key when the next view (epoch) starts");
-        }
-    }
-}
-
-impl<E: Display + Into<Self>> From<Error<E>> for Failure {
-    fn from(error: Error<E>) -> Self {
-        match error {
-            Error::NotRunning => Self::refused(
-                ErrorName::MemberNotRunning,
-                error,
-                next![
-                    "start its service or run ",
-                    on_member("start"),
-                    ", and repeat this command"
-                ],
-            ),
-            Error::NotLoaded => Self::refused(
-                ErrorName::NotReloaded,
-                error,
-                "run this command as the member's user, and look for the reason in its log output",
-            ),
-            Error::NotRenewed { source } => {
-                say("note: the identity was replaced, and only `consortium key rotate` remains");
-                source.into()
-            }
-            Error::NoRandomness { source } => Self::no_randomness(source),
-            Error::NotConnected { .. } => {
-                Self::refused(ErrorName::MembersDown, error, "repeat this command")
-            }
-            Error::Handover(error) => error.into(),
-            Error::Hindered(error) => error.into(),
-            Error::Request(error) => error.into(),
-            Error::Vote(error) => error.into(),
-            Error::Dir(error) => error.into(),
-            Error::File(error) => error.into(),
-            Error::Key(error) => error.into(),
-            Error::Config(error) => error.into(),
         }
     }
 }
@@ -151,5 +123,41 @@ impl From<Hindrance> for Failure {
             ),
         };
         Self::refused(name, terminal::line(&error.to_string()), next)
+    }
+}
+
+/// Adds advice to `error`. `of_handover` does that for the application's errors.
+pub(crate) fn explain<E: Display>(error: Error<E>, of_handover: fn(E) -> Failure) -> Failure {
+    match error {
+        Error::NotRunning => Failure::refused(
+            ErrorName::MemberNotRunning,
+            error,
+            next![
+                "start its service or run ",
+                on_member("start"),
+                ", and repeat this command"
+            ],
+        ),
+        Error::NotLoaded => Failure::refused(
+            ErrorName::NotReloaded,
+            error,
+            "run this command as the member's user, and look for the reason in its log output",
+        ),
+        Error::NotRenewed { source } => {
+            say("note: the identity was replaced, and only `consortium key rotate` remains");
+            source.into()
+        }
+        Error::NoRandomness { source } => Failure::no_randomness(source),
+        Error::NotConnected { .. } => {
+            Failure::refused(ErrorName::MembersDown, error, "repeat this command")
+        }
+        Error::Handover(error) => of_handover(error),
+        Error::Hindered(error) => error.into(),
+        Error::Request(error) => error.into(),
+        Error::Vote(error) => error.into(),
+        Error::Dir(error) => error.into(),
+        Error::File(error) => error.into(),
+        Error::Key(error) => error.into(),
+        Error::Config(error) => error.into(),
     }
 }

@@ -3,6 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use consortium_api::Membership;
+use consortium_blocks::Clients;
+use consortium_committee::MemberId;
+use consortium_crypto::PublicKey;
 use consortium_datadir::shell_quoting::word;
 use consortium_datadir::{Config, member_dir};
 use consortium_procedures::address::{reachable_from, reachable_in};
@@ -11,18 +15,14 @@ use consortium_procedures::join::{
 };
 use consortium_procedures::setup::install_genesis;
 
-use crate::api::Membership;
-use crate::blocks::Clients;
-use crate::cli::shared::membership::submit_operation::OperationResult;
-use crate::cli::shared::membership::{PinOption, folders, note_listener, own_folder, start_step};
-use crate::cli::shared::{formats, founders};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::{lists, packaged, procedure, signing};
-use crate::committee::MemberId;
-use crate::crypto::PublicKey;
+use crate::shared::membership::submit_operation::OperationResult;
+use crate::shared::membership::{PinOption, folders, note_listener, own_folder, start_step};
+use crate::shared::{formats, founders};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::target::Targets;
+use crate::shell::{lists, packaged, procedure, signing};
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use crate::api::{OverlayMember, OverlayStatus};
-use crate::cli::shell::output::table;
-use crate::cli::shell::target::{QUICK, Targets};
-use crate::cli::shell::terminal::printable;
-use crate::client::Api;
+use consortium_api::{OverlayMember, OverlayStatus};
+use consortium_engine_client::Api;
+
+use crate::shell::output::table;
+use crate::shell::target::{QUICK, Targets};
+use crate::shell::terminal::printable;
 
 /// Fetches one member's overlay status. Returns `None` if no member responds, or if the overlay
 /// only broadcasts and so has nothing to add.

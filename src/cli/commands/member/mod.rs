@@ -9,12 +9,13 @@ mod confirm_date;
 mod departure;
 pub(crate) mod founder;
 mod gone;
+pub mod governance;
 mod identity;
 mod join;
 mod liveness;
-mod pending;
+pub mod pending;
 mod relocation;
-mod show;
+pub mod show;
 mod takeover;
 
 use std::num::NonZeroU64;
@@ -22,23 +23,24 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
+use consortium_api::{AuditEntry, Ballots, Membership};
+use consortium_blocks::{Clients, ViewRules};
+use consortium_crypto::PublicKey;
+use consortium_membership::register::{Marks, Motion, Operation};
 use consortium_procedures::address::reachable;
 use consortium_procedures::upgrade::require_format;
 
+use self::governance::Governance;
 use self::show::{Listed, Log};
-use crate::api::{AuditEntry, Ballots, Membership};
-use crate::blocks::{Clients, ViewRules};
-use crate::cli::shared::membership::submit_operation::{submit, submit_operation};
-use crate::cli::shared::membership::{folders, lookup, own_folder};
-use crate::cli::shared::reads::archive::Archive;
-use crate::cli::shared::reads::source::ArchiveOption;
-use crate::cli::shared::{evidence, formats};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::target::Targets;
-use crate::crypto::PublicKey;
-use crate::membership::register::{Marks, Motion, Operation};
+use crate::shared::keys::Keys;
+use crate::shared::membership::submit_operation::{submit, submit_operation};
+use crate::shared::membership::{folders, lookup, own_folder};
+use crate::shared::reads::archive::{Archive, ArchiveOption};
+use crate::shared::{evidence, formats};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
+use crate::shell::target::Targets;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
@@ -245,7 +247,10 @@ impl ParametersArgs {
     }
 }
 
-pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), Failure> {
+pub(crate) async fn run<E: Governance + Keys>(
+    common: &Common,
+    command: &MemberCommand,
+) -> Result<(), Failure> {
     // A newcomer may need its identity key to connect, so that key is created first.
     if let MemberCommand::Join(args) = command {
         return join::run(common, args).await;
@@ -266,7 +271,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         MemberCommand::List { history } => return list(common, targets, *history).await,
         MemberCommand::Log { member, .. } => return log(common, targets, member.as_deref()).await,
         MemberCommand::Pending { member } => {
-            return pending::run(common, targets, member.as_deref()).await;
+            return pending::run(common, targets, member.as_deref(), E::pending).await;
         }
         MemberCommand::Identity {
             heir: Some(dir),
@@ -275,11 +280,11 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             return takeover::prepare(common, targets, dir, address).await;
         }
         MemberCommand::Identity { address, .. } => {
-            return identity::run(common, targets, address).await;
+            return identity::run::<E>(common, targets, address).await;
         }
         MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
         MemberCommand::Remove { id, gone } => {
-            return departure::remove(common, targets, id, *gone).await;
+            return departure::remove::<E>(common, targets, id, *gone).await;
         }
         MemberCommand::Invite { identity, invited } => {
             return join::invite(common, targets, identity, invited.name.clone(), None).await;
@@ -295,7 +300,9 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         MemberCommand::Weight { id, weight } => {
             Operation::Move(Motion::Weight(member(id).await?, *weight))
         }
-        MemberCommand::Leave { force } => return departure::leave(common, targets, *force).await,
+        MemberCommand::Leave { force } => {
+            return departure::leave::<E>(common, targets, *force).await;
+        }
         MemberCommand::Address { address } => {
             return relocation::run(common, targets, &reachable(address)?).await;
         }

@@ -1,69 +1,76 @@
 //! `member pending`, which shows what waits for a member, each with the command that decides it.
-//!
-//! The items are collected by `consortium_business_procedures::pending`.
 
 use std::collections::BTreeSet;
 
-use consortium_business_procedures::pending::{self, Item, Matter, Source};
-use consortium_business_procedures::rulebook::{Error, Plan, Proposed};
+use consortium_api::{NamedMember, OpenBallot};
+use consortium_blocks::LedgerRules;
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
 use consortium_datadir::member_dir;
+use consortium_procedures::pending;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::api::NamedMember;
-use crate::blocks::time;
-use crate::cli::commands::member::show::{deadline, names};
-use crate::cli::shared::confidential::{advice, blocked};
-use crate::cli::shared::effects;
-use crate::cli::shared::membership::{folders, lookup};
-use crate::cli::shared::rulebook::{plan_json, plan_text};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, say, table};
-use crate::cli::shell::signing::identity;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
-use crate::committee::MemberId;
-use crate::crypto::Digest;
-use consortium_records::CLOSING_WAIT_SECONDS;
+use crate::commands::member::show::{deadline, names};
+use crate::shared::membership::{folders, lookup};
+
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, say, table};
+use crate::shell::signing::identity;
+use crate::shell::target::Targets;
+use crate::shell::terminal;
 
 /// The output of `member pending`.
 #[derive(Serialize)]
-struct Pending {
-    pending: Vec<Decision>,
+pub struct Pending {
+    /// The decisions.
+    pub pending: Vec<Decision>,
     /// What could not be read, so that `pending` may be incomplete.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    unavailable: Vec<Unavailable>,
+    pub unavailable: Vec<Unavailable>,
 }
 
 /// Something that a member has been asked to decide.
 #[derive(Default, Serialize)]
-struct Decision {
+pub struct Decision {
     /// One of `ballot`, `upgrade`, `agreement`, `blocked_agreement`, `space`, `owner_request`,
     /// `closing_request`, `closing`, `rulebook` and `readers`.
-    kind: &'static str,
-    id: Option<Digest>,
-    since: Option<String>,
-    expires: Option<String>,
-    proposer: Option<String>,
+    pub kind: &'static str,
+    /// The id by which a command refers to it.
+    pub id: Option<Digest>,
+    /// When it was proposed.
+    pub since: Option<String>,
+    /// When it can no longer be decided.
+    pub expires: Option<String>,
+    /// The name of its proposer.
+    pub proposer: Option<String>,
     /// Those of the selected members that have not decided.
-    waiting_for: Vec<NamedMember>,
-    description: String,
+    pub waiting_for: Vec<NamedMember>,
+    /// What is to be decided.
+    pub description: String,
     /// What agreeing would freeze or remove.
-    effect: Option<String>,
+    pub effect: Option<String>,
     /// How to decide, with the command.
-    next_step: String,
+    pub next_step: String,
     /// What a rulebook would change.
     #[serde(skip_serializing_if = "Option::is_none")]
-    plan: Option<Value>,
+    pub plan: Option<Value>,
+    /// The same for people.
     #[serde(skip)]
-    plan_text: Option<String>,
+    pub plan_text: Option<String>,
 }
 
+/// A kind of decision that could not be read.
 #[derive(Serialize)]
-struct Unavailable {
-    source: &'static str,
-    error: String,
+pub struct Unavailable {
+    /// What could not be read.
+    pub source: &'static str,
+    /// The reason.
+    pub error: String,
+    /// The same with advice.
+    #[serde(skip)]
+    pub failure: Failure,
 }
 
 /// Lists what waits for `member`, or else for the members in `--dir` or at the given addresses.
@@ -71,29 +78,21 @@ pub(crate) async fn run(
     common: &Common,
     targets: &Targets,
     member: Option<&str>,
+    collect: impl AsyncFn(&Targets, &BTreeSet<MemberId>) -> Result<Pending, Failure>,
 ) -> Result<(), Failure> {
     let own = match member {
         Some(text) => [lookup::member(targets, text).await?].into(),
         None => own_ids(common, targets).await?,
     };
-    let found = pending::collect(targets, &own).await?;
-
-    let unavailable = found.failures.iter().map(|(source, error)| Unavailable {
-        source: source_name(*source),
-        error: error.to_string(),
-    });
-    let pending = Pending {
-        pending: found.items.into_iter().map(Decision::of).collect(),
-        unavailable: unavailable.collect(),
-    };
+    let pending = collect(targets, &own).await?;
     Output::new(common).document(&pending, Pending::text)?;
     for decision in &pending.pending {
         say(terminal::line(&format!("next: {}", decision.next_step)));
     }
 
     // A script must not take an incomplete list for a complete one.
-    match found.failures.into_iter().next() {
-        Some((_, error)) => Err(error.into()),
+    match pending.unavailable.into_iter().next() {
+        Some(unavailable) => Err(unavailable.failure),
         None => Ok(()),
     }
 }
@@ -114,199 +113,37 @@ async fn own_ids(common: &Common, targets: &Targets) -> Result<BTreeSet<MemberId
     Ok(statuses.iter().map(|status| status.member.id).collect())
 }
 
-fn source_name(source: Source) -> &'static str {
-    match source {
-        Source::Ballots => "ballots and requests of joint owners",
-        Source::Upgrades => "upgrades",
-        Source::Names => "agreements, spaces and closings",
-        Source::Agreements => "agreements",
-        Source::BlockedSpaces => "blocked spaces",
-        Source::Closings => "closings",
-        Source::Rulebooks => "rulebooks",
-    }
-}
-
 impl Decision {
-    fn of(item: Item) -> Self {
+    /// Describes an open ballot.
+    pub fn of_ballot(ballot: OpenBallot) -> Self {
         Self {
-            waiting_for: item.waiting_for,
-            effect: item.effect.as_ref().map(effects::summary),
-            ..Self::about(item.matter)
-        }
-    }
-
-    fn about(matter: Matter) -> Self {
-        match matter {
-            Matter::Ballot(ballot) => Self {
-                kind: "ballot",
-                id: Some(ballot.id),
-                expires: deadline(&ballot),
-                since: ballot.opened_time,
-                proposer: ballot.proposer.map(|member| member.name),
-                description: ballot.description,
-                next_step: format!(
-                    "vote with `consortium ballot approve {}`, or with `ballot reject`",
-                    ballot.id
-                ),
-                ..Self::default()
-            },
-            Matter::Upgrade { to, consenting } => Self {
-                kind: "upgrade",
-                proposer: Some(names(&consenting)),
-                description: format!("upgrade the ledger to {to}"),
-                next_step: format!(
-                    "consent with `consortium upgrade consent --format {} --revision {}`",
-                    to.format(),
-                    to.revision()
-                ),
-                ..Self::default()
-            },
-            Matter::Agreement {
-                id,
-                proposer,
-                deadline_us,
-                summary,
-                obstacle: Some(obstacle),
-            } => Self {
-                kind: "blocked_agreement",
-                id: Some(id),
-                since: Some(time::write(proposer.time_us)),
-                expires: Some(time::write(deadline_us)),
-                proposer: proposer.signer,
-                description: format!("cannot execute, because {obstacle}: {summary}"),
-                next_step: format!(
-                    "withdraw it with `consortium agreement reject {id}`, and propose it again if \
-                     you still want it. If the ledger was restored, first try `consortium client \
-                     restore`"
-                ),
-                ..Self::default()
-            },
-            Matter::Agreement {
-                id,
-                proposer,
-                deadline_us,
-                summary,
-                obstacle: None,
-            } => Self {
-                kind: "agreement",
-                id: Some(id),
-                since: Some(time::write(proposer.time_us)),
-                expires: Some(time::write(deadline_us)),
-                proposer: proposer.signer,
-                description: format!("until {}: {summary}", time::write(deadline_us)),
-                next_step: format!(
-                    "answer with `consortium agreement accept {id}`, or with `agreement reject`"
-                ),
-                ..Self::default()
-            },
-            Matter::BlockedSpace(space) => Self {
-                kind: "space",
-                description: blocked::problem(&space),
-                next_step: blocked::remedy(&space),
-                ..Self::default()
-            },
-            Matter::OwnerRequest { prefix, asked_by } => Self {
-                kind: "owner_request",
-                proposer: Some(asked_by.join(",")),
-                description: format!(
-                    "change, close or remove the jointly owned space {}",
-                    advice::word(&prefix)
-                ),
-                next_step: format!(
-                    "ask {} which `consortium space` command it ran for {}, and run the same one \
-                     if you agree",
-                    asked_by.join(" or "),
-                    advice::word(&prefix)
-                ),
-                ..Self::default()
-            },
-            Matter::ClosingRequest(request) => Self {
-                kind: "closing_request",
-                since: Some(time::write(request.requested_by.time_us)),
-                expires: Some(time::write(request.expires_us)),
-                proposer: request.requested_by.signer,
-                description: format!(
-                    "close {}, which needs the agreement of {}",
-                    advice::word(&request.prefix),
-                    request.awaited.join(",")
-                ),
-                next_step: format!(
-                    "{}. If it needs your agreement, you can decline with `consortium space close \
-                     {} --cancel`",
-                    agree_to_closing(&request.prefix),
-                    advice::word(&request.prefix)
-                ),
-                ..Self::default()
-            },
-            Matter::Closing(closing) => Self {
-                kind: "closing",
-                since: Some(time::write(closing.closed_by.time_us)),
-                expires: closing.ready_us.map(|ready_us| {
-                    time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000))
-                }),
-                proposer: closing.closed_by.signer,
-                description: format!(
-                    "drop the frozen records under {} once they are copied",
-                    advice::word(&closing.prefix)
-                ),
-                next_step: agree_to_closing(&closing.prefix),
-                ..Self::default()
-            },
-            Matter::Companions(records) => Self {
-                kind: "closing",
-                description: format!(
-                    "close the documents and private fields of {}",
-                    advice::word(&records.prefix)
-                ),
-                next_step: agree_to_closing(&records.prefix),
-                ..Self::default()
-            },
-            Matter::Rulebook { proposed, plan } => Self::of_rulebook(*proposed, plan),
-            Matter::UngrantedReaders {
-                prefix,
-                readers,
-                version,
-            } => Self {
-                kind: "readers",
-                description: format!(
-                    "give {} access to {}, as the rulebook says",
-                    Vec::from_iter(readers.iter().map(ToString::to_string)).join(","),
-                    advice::word(&prefix)
-                ),
-                next_step: format!(
-                    "run `consortium rulebook approve FILE` again with the text in effect, which \
-                     `consortium rulebook show {version}` prints"
-                ),
-                ..Self::default()
-            },
-        }
-    }
-
-    fn of_rulebook(proposed: Proposed, plan: Option<Result<Box<Plan>, Error>>) -> Self {
-        let id = proposed.open.id;
-        let mut decision = Self {
-            kind: "rulebook",
-            id: Some(id),
-            since: Some(time::write(proposed.proposed_us)),
-            expires: Some(time::write(proposed.open.deadline_us)),
-            proposer: Some(proposed.open.proposer),
-            description: "adopt a new version of the rulebook".to_owned(),
+            kind: "ballot",
+            id: Some(ballot.id),
+            expires: deadline(&ballot),
+            since: ballot.opened_time,
+            proposer: ballot.proposer.map(|member| member.name),
+            description: ballot.description,
             next_step: format!(
-                "answer with `consortium rulebook approve {id}`, or with `rulebook reject`. \
-                 `rulebook show` with that id prints its text"
+                "vote with `consortium ballot approve {}`, or with `ballot reject`",
+                ballot.id
             ),
             ..Self::default()
-        };
-
-        match plan {
-            Some(Ok(plan)) => {
-                decision.plan = Some(plan_json(&plan));
-                decision.plan_text = Some(format!("Rulebook {id}\n{}", plan_text(&plan)));
-            }
-            Some(Err(error)) => decision.description += &format!(", but {error}"),
-            None => decision.description += ", whose plan `rulebook plan` shows",
         }
-        decision
+    }
+
+    /// Describes the upgrade `to` which the `consenting` members have agreed.
+    pub fn of_upgrade(to: LedgerRules, consenting: &[NamedMember]) -> Self {
+        Self {
+            kind: "upgrade",
+            proposer: Some(names(consenting)),
+            description: format!("upgrade the ledger to {to}"),
+            next_step: format!(
+                "consent with `consortium upgrade consent --format {} --revision {}`",
+                to.format(),
+                to.revision()
+            ),
+            ..Self::default()
+        }
     }
 
     fn cells(&self) -> Vec<String> {
@@ -324,13 +161,6 @@ impl Decision {
             what,
         ]
     }
-}
-
-fn agree_to_closing(prefix: &[u8]) -> String {
-    format!(
-        "consent with `consortium space close {}`",
-        advice::word(prefix)
-    )
 }
 
 impl Pending {
@@ -357,9 +187,31 @@ impl Pending {
         let plans = self.pending.iter().flat_map(|decision| &decision.plan_text);
         lines.extend(plans.map(|plan| format!("\n{plan}")));
 
-        for Unavailable { source, error } in &self.unavailable {
+        for Unavailable { source, error, .. } in &self.unavailable {
             lines.push(terminal::line(&format!("cannot list {source}: {error}")));
         }
         lines.join("\n")
     }
+}
+
+/// Returns the decisions that every ledger has.
+pub(super) async fn ballots_and_upgrades(
+    targets: &Targets,
+    own: &BTreeSet<MemberId>,
+) -> Result<Pending, Failure> {
+    let ballots = pending::ballots(&targets.ballots(false).await?, own).into_iter();
+    let ballots = ballots.map(|awaited| Decision {
+        waiting_for: awaited.waiting_for,
+        ..Decision::of_ballot(awaited.ballot)
+    });
+    let upgrades = pending::upgrades(targets, own).await?.into_iter();
+    let upgrades = upgrades.map(|awaited| Decision {
+        waiting_for: awaited.waiting_for,
+        ..Decision::of_upgrade(awaited.to, &awaited.consenting)
+    });
+
+    Ok(Pending {
+        pending: ballots.chain(upgrades).collect(),
+        unavailable: Vec::new(),
+    })
 }

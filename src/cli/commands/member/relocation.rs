@@ -3,21 +3,21 @@
 //! A member usually announces its address before it moves, so an address at which nothing responds
 //! is accepted, and the move is reported as unfinished.
 
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::Operation;
 use consortium_net::{Refusal, probe};
 use consortium_procedures::address::reachable_in;
 use consortium_procedures::members::{address_of, entry};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cli::shared::membership::own_folder;
-use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::signing::identity;
-use crate::cli::shell::target::{QUICK, Targets};
-use crate::committee::MemberId;
-use crate::crypto::{Digest, SecretKey};
-use crate::membership::register::Operation;
+use crate::shared::membership::own_folder;
+use crate::shared::membership::submit_operation::{OperationResult, submit};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::signing::identity;
+use crate::shell::target::{QUICK, Targets};
 
 pub(crate) async fn run(common: &Common, targets: &Targets, address: &str) -> Result<(), Failure> {
     let dir = own_folder(common)?;

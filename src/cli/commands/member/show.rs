@@ -1,13 +1,13 @@
 //! Formats the members, the ballots and the audit trail. Ids that other commands take are shown in
 //! full.
 
+use consortium_api::{AuditEntry, Ballots, Membership, NamedMember, OpenBallot, OverlayStatus};
+use consortium_committee::Height;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::api::{AuditEntry, Ballots, Membership, NamedMember, OpenBallot, OverlayStatus};
-use crate::cli::commands::member::liveness;
-use crate::cli::shell::output::{or_dash, table};
-use crate::committee::Height;
+use crate::commands::member::liveness;
+use crate::shell::output::{or_dash, table};
 
 /// A cell names this many members, and only counts the others.
 const NAMES_MAX: usize = 5;

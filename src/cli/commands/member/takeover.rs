@@ -2,18 +2,17 @@
 //!
 //! The command only prepares the directory. `start` moves the seat.
 
-use std::fmt::Display;
 use std::path::Path;
 
 use consortium_datadir::shell_quoting::word;
-use consortium_procedures::takeover::{self, Error, Event, PrepareError};
+use consortium_procedures::takeover::{self, Event, PrepareError};
 
-use crate::cli::shared::membership::own_folder;
-use crate::cli::shared::membership::submit_operation::OperationResult;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
+use crate::shared::membership::own_folder;
+use crate::shared::membership::submit_operation::OperationResult;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::target::Targets;
 
 /// Prepares `dir` to take over from the member in `--dir`.
 pub(crate) async fn prepare(
@@ -63,30 +62,6 @@ impl From<PrepareError> for Failure {
             PrepareError::File(error) => error.into(),
             PrepareError::Key(error) => error.into(),
             PrepareError::Config(error) => error.into(),
-        }
-    }
-}
-
-impl<E: Display + Into<Self>> From<Error<E>> for Failure {
-    fn from(error: Error<E>) -> Self {
-        match error {
-            Error::Unprepared { .. } => Self::refused(
-                ErrorName::ReplacementUnfinished,
-                error,
-                "repeat `consortium member identity NEW_DIR`",
-            ),
-            Error::Refused { .. } => Self::refused(
-                ErrorName::IdentityNotAccepted,
-                error,
-                "keep the old member running, and check its entry with `consortium member list`",
-            ),
-            Error::Scopes(error) => error.into(),
-            Error::Handover(error) => error.into(),
-            Error::Request(error) => error.into(),
-            Error::Vote(error) => error.into(),
-            Error::Dir(error) => error.into(),
-            Error::File(error) => error.into(),
-            Error::Key(error) => error.into(),
         }
     }
 }

@@ -4,18 +4,18 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Subcommand;
+use consortium_api::{UserEventEntry, UserEventOrder};
+use consortium_blocks::time;
 use consortium_datadir::keys;
+use consortium_engine_client::Api;
 use consortium_overlays::UserEvent;
 
-use crate::api::{UserEventEntry, UserEventOrder};
-use crate::blocks::time;
-use crate::cli::commands::overlay::folders;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::Output;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal::printable;
-use crate::client::Api;
+use crate::commands::overlay::folders;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::Output;
+use crate::shell::target::Targets;
+use crate::shell::terminal::printable;
 
 /// How often `--follow` polls.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);

@@ -8,22 +8,22 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use consortium_api::{OverlayMember, OverlayStatus};
 use consortium_datadir::NodeError;
 use consortium_datadir::keys::{self, keyring_file};
+use consortium_engine_client::Api;
+use consortium_net::keyring::{Key, KeyId, Keyring, KeyringError};
 use consortium_util::text_file;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-use crate::api::{OverlayMember, OverlayStatus};
-use crate::cli::commands::overlay::folders;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_member};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, say, table};
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal::printable;
-use crate::client::Api;
-use crate::net::keyring::{Key, KeyId, Keyring, KeyringError};
+use crate::commands::overlay::folders;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_member};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, say, table};
+use crate::shell::target::Targets;
+use crate::shell::terminal::printable;
 
 /// How long to wait for other members to reload their keyrings and gossip the result.
 const REPORTED_WITHIN: Duration = Duration::from_secs(8);

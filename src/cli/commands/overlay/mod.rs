@@ -16,8 +16,8 @@ use consortium_datadir::member_dir;
 use self::event::EventCommand;
 use self::keyring::KeyringCommand;
 use self::tags::TagsArgs;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OverlayCommand {

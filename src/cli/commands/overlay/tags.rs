@@ -7,11 +7,11 @@ use consortium_datadir::NodeError;
 use consortium_node::overlay::files::{read_tags, write_tags};
 use consortium_overlays::Tags;
 
-use crate::cli::commands::overlay::folders;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::lists;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
+use crate::commands::overlay::folders;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::lists;
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct TagsArgs {

@@ -7,19 +7,19 @@
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
+use consortium_blocks::Clients;
 use consortium_datadir::config::Config;
 use consortium_datadir::member_dir::selftest::{Samples, Verdict};
 use consortium_datadir::member_dir::{CheckedTiming, MemberInfo, folder_access};
 use consortium_node::access::Exposure;
 use serde::Serialize;
 
-use crate::blocks::Clients;
-use crate::cli::commands::process::exposure::ExposureReport;
-use crate::cli::commands::process::start;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, pairs};
-use crate::cli::shell::runtime::on_runtime;
+use crate::commands::process::exposure::ExposureReport;
+use crate::commands::process::start;
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::{Output, pairs};
+use crate::shell::runtime::on_runtime;
 
 pub(crate) fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     let output = Output::new(common);

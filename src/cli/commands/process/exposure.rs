@@ -1,10 +1,9 @@
 //! The part of `config check` that says who can reach and use the member's API.
 
+use consortium_api::access::show_time;
 use consortium_node::access::Exposure;
 use consortium_node::access::tokens::State;
 use serde::Serialize;
-
-use crate::api::access::show_time;
 
 /// What `config check` reports about the API.
 #[derive(Serialize)]

@@ -6,15 +6,16 @@ use clap::Args;
 use consortium_datadir::member_dir;
 use consortium_procedures::rejoin::{Error, Event, Options, Outcome, QuorumError, Rejoin};
 
-use crate::cli::commands::process::start::{self, StartArgs};
-use crate::cli::shared::membership::submit_operation::OperationResult;
-use crate::cli::shared::membership::{PinOption, note_listener, own_folder, start_step};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::runtime::on_runtime;
-use crate::cli::shell::target::Targets;
+use crate::commands::process::start::{self, StartArgs};
+use crate::shared::keys::Keys;
+use crate::shared::membership::submit_operation::OperationResult;
+use crate::shared::membership::{PinOption, note_listener, own_folder, start_step};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::runtime::on_runtime;
+use crate::shell::target::Targets;
 
 /// The advice if the ledger does not know the identity key in the member's directory.
 const UNKNOWN_IDENTITY: &str = "if the member has replaced its identity key since this backup, \
@@ -39,7 +40,7 @@ pub(crate) struct RejoinArgs {
 
 /// Replaces the consensus key if necessary, and asks the ledger to use the new key in the next
 /// committee. With `--start`, it then runs the member.
-pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
+pub(crate) fn run<K: Keys>(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
     on_runtime(ask(common, args))?;
     if !args.start {
         return Ok(());
@@ -50,7 +51,7 @@ pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
         pin: None,
         until_input_ends: false,
     };
-    start::run(common, &start)
+    start::run::<K>(common, &start)
 }
 
 async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {

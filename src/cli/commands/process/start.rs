@@ -4,6 +4,7 @@
 //! until a signal arrives, it fails, or its parent exits. A member that has fallen too far behind
 //! is restarted within the process, so that it bootstraps from a checkpoint.
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Read};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,29 +14,29 @@ use std::time::Duration;
 
 use clap::Args;
 use consortium_admin::{Cluster, LocalAccess};
-use consortium_business_procedures::handover::Spaces;
+use consortium_api::access::Gate;
+use consortium_bootstrap::Pin;
 use consortium_datadir::{Config, NodeError, member_dir};
 use consortium_node::access::{self, Exposure};
 use consortium_node::{HttpServer, Launch, Node, Options};
 use consortium_procedures::home::Home;
 use consortium_procedures::takeover::{self, Claim, Prepared};
+use consortium_storage::Store;
 use futures_util::future::{FutureExt, Shared};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::api::access::Gate;
-use crate::bootstrap::Pin;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::logging;
-use crate::cli::shell::next_step::{NextStep, next, on_member};
-use crate::cli::shell::options::{Common, Progress};
-use crate::cli::shell::output::{Meter, say};
-use crate::cli::shell::runtime::runtime;
-use crate::cli::shell::signals::Signals;
-use crate::cli::shell::target::Targets;
-use crate::storage::Store;
+use crate::shared::keys::Keys;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{NextStep, next, on_member};
+use crate::shell::options::{Common, Progress};
+use crate::shell::output::{Meter, say};
+use crate::shell::runtime::runtime;
+use crate::shell::signals::Signals;
+use crate::shell::target::Targets;
+use crate::shell::{logging, procedure};
 
 #[derive(Debug, Args)]
 pub(crate) struct StartArgs {
@@ -57,7 +58,7 @@ const P2P: &str = "listen_p2p";
 /// The interval between attempts to bind the ports and to lock the data directory.
 const PAUSE: Duration = Duration::from_millis(20);
 
-pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
+pub(crate) fn run<K: Keys>(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     let next = "add --dir, as in `consortium start --dir ledger/member-0`";
     let dir = common.need_dir("'start' needs the member's directory", next)?;
     prepare(common, dir)?;
@@ -87,7 +88,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     }
     let mut ended = Ok(Next::Again);
     while matches!(ended, Ok(Next::Again)) {
-        ended = load(common, dir).and_then(|options| runner.run_once(dir, options));
+        ended = load(common, dir).and_then(|options| runner.run_once::<K>(dir, options));
     }
     if is_alone {
         record_pid(dir, |pid| pid.filter(|pid| *pid != me));
@@ -157,7 +158,7 @@ struct Runner<'a> {
 
 impl Runner<'_> {
     /// Runs the member once, from opening its ports to its shutdown.
-    fn run_once(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
+    fn run_once<K: Keys>(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
         options.config.pin = self.pin.or(options.config.pin);
         let settings = Config::load(dir)?;
         let (mut exposure, gate) = match self.api.take() {
@@ -177,7 +178,7 @@ impl Runner<'_> {
             None => access::start(dir, &settings)?,
         };
         let launch = Launch::with_gate(&options, Arc::clone(&gate))?;
-        self.runtime.block_on(claim(self.common, &options))?;
+        self.runtime.block_on(claim::<K>(self.common, &options))?;
         self.api = Some((exposure, gate));
 
         let node = self.runtime.block_on(async {
@@ -423,21 +424,47 @@ async fn stop_requested(signals: &mut Signals, parent: Option<Shared<oneshot::Re
 }
 
 /// Moves the seat to the member that is starting with `options`, if it was prepared for that.
-pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Failure> {
+pub(crate) async fn claim<K: Keys>(common: &Common, options: &Options) -> Result<(), Failure> {
     if !takeover::is_pending(&options.dir) {
         return Ok(());
     }
 
     consortium_node::check_member(options)?;
-    let prepared = Prepared::load(&options.dir)?;
+    let prepared =
+        Prepared::load(&options.dir).map_err(|error| explain_claim(error, |never| never))?;
     let targets = Targets::find(&Common {
         dir: Some(prepared.old_dir().into()),
         ..common.clone()
     })?;
 
     let home = Home::from_environment(None);
-    let claim = Claim::new(&targets, Spaces::new(&home), prepared).await?;
-    Ok(consortium_procedures::run(claim, &mut drop).await?)
+    let explain = |error| explain_claim(error, K::failure);
+    let claim = Claim::new(&targets, K::handover(&home, None), prepared).await;
+    let claimed = consortium_procedures::run(claim.map_err(explain)?, &mut drop).await;
+    claimed.map_err(|error| procedure::failure(error, explain))
+}
+
+/// Adds advice to `error`. `of_handover` does that for the application's errors.
+fn explain_claim<E: Display>(error: takeover::Error<E>, of_handover: fn(E) -> Failure) -> Failure {
+    match error {
+        takeover::Error::Unprepared { .. } => Failure::refused(
+            ErrorName::ReplacementUnfinished,
+            error,
+            "repeat `consortium member identity NEW_DIR`",
+        ),
+        takeover::Error::Refused { .. } => Failure::refused(
+            ErrorName::IdentityNotAccepted,
+            error,
+            "keep the old member running, and check its entry with `consortium member list`",
+        ),
+        takeover::Error::Scopes(error) => error.into(),
+        takeover::Error::Handover(error) => of_handover(error),
+        takeover::Error::Request(error) => error.into(),
+        takeover::Error::Vote(error) => error.into(),
+        takeover::Error::Dir(error) => error.into(),
+        takeover::Error::File(error) => error.into(),
+        takeover::Error::Key(error) => error.into(),
+    }
 }
 
 #[cfg(test)]

@@ -4,18 +4,18 @@
 
 use std::process::ExitCode;
 
+use consortium_api::{Finding, Health, HealthLevel, Standing};
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use crate::api::{Finding, Health, HealthLevel, Standing};
-use crate::cli::commands::status;
-use crate::cli::commands::status::ledger_health::{margin, representative};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::fill_member_note;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::Output;
-use crate::cli::shell::target::{Target, Targets};
-use crate::cli::shell::terminal;
+use crate::commands::status;
+use crate::commands::status::ledger_health::{margin, representative};
+use crate::shell::failure::Failure;
+use crate::shell::next_step::fill_member_note;
+use crate::shell::options::Common;
+use crate::shell::output::Output;
+use crate::shell::target::{Target, Targets};
+use crate::shell::terminal;
 
 /// The result of the check.
 #[derive(Serialize)]
@@ -140,8 +140,8 @@ mod tests {
     use HealthLevel::{Critical, Unknown, Warning};
 
     use super::*;
-    use crate::committee::MemberId;
-    use crate::crypto::Digest;
+    use consortium_committee::MemberId;
+    use consortium_crypto::Digest;
 
     fn reports(level: HealthLevel) -> Result<Health, NoReport> {
         let mut health = Health::new(MemberId(Digest::ZERO), "alice".into(), String::new());

@@ -1,7 +1,8 @@
 //! Shows the whole ledger as one member sees it, for an operator who can reach only that member.
 
-use crate::api::{CommitteeHealth, Health, MemberHealth, MemberState};
-use crate::cli::shell::output::{short, table};
+use consortium_api::{CommitteeHealth, Health, MemberHealth, MemberState};
+
+use crate::shell::output::{short, table};
 
 /// Picks the report that represents the ledger. It is the median by severity, so a minority of
 /// lying or partitioned members can neither raise an alarm nor hide one.

@@ -17,28 +17,28 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use consortium_api::{
+    Bootstrap, Clocks, Condition, Finding, Health, Role, SeatEntry, Standing, Starting, Status,
+    ViewStatus,
+};
+use consortium_committee::{Height, MemberId, Regency, Sizes, ViewId};
+use consortium_crypto::Digest;
+use consortium_engine_client::{Api, AskError, StatusDetails};
 use consortium_procedures::members::{highest, median, representative};
 use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use self::startup::{mebibytes, progress};
-use crate::api::{
-    Bootstrap, Clocks, Condition, Finding, Health, Role, SeatEntry, Standing, Starting, Status,
-    ViewStatus,
-};
-use crate::cli::shared::error_probability;
-use crate::cli::shared::job::{self, standing};
-use crate::cli::shared::pending::Count;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::fill_member_note;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{or_dash, short, table};
-use crate::cli::shell::target::{Target, Targets};
-use crate::cli::shell::terminal;
-use crate::client::{AskError, StatusDetails};
-use crate::committee::{Height, MemberId, Regency, Sizes, ViewId};
-use crate::crypto::Digest;
+use crate::shared::error_probability;
+use crate::shared::job::{self, standing};
+use crate::shared::pending::Count;
+use crate::shell::failure::Failure;
+use crate::shell::next_step::fill_member_note;
+use crate::shell::options::Common;
+use crate::shell::output::{or_dash, short, table};
+use crate::shell::target::{Target, Targets};
+use crate::shell::terminal;
 
 /// The timeout per member, chosen so that the whole command takes less than half a second.
 const STATUS_LIMIT: Duration = Duration::from_millis(450);
@@ -187,7 +187,11 @@ struct Participation {
     databases: Vec<standing::ProcessStatus>,
 }
 
-pub(crate) async fn run(common: &Common, args: &StatusArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(
+    common: &Common,
+    args: &StatusArgs,
+    count_agreements: impl AsyncFn(&Api, &Health, Duration) -> Option<usize>,
+) -> Result<ExitCode, Failure> {
     if let Some(id) = &args.retire {
         return job::retire(common, id).map(|()| ExitCode::SUCCESS);
     }
@@ -195,10 +199,15 @@ pub(crate) async fn run(common: &Common, args: &StatusArgs) -> Result<ExitCode, 
         return check::run(common).await;
     }
 
-    show(common).await.map(|()| ExitCode::SUCCESS)
+    show(common, count_agreements)
+        .await
+        .map(|()| ExitCode::SUCCESS)
 }
 
-async fn show(common: &Common) -> Result<(), Failure> {
+async fn show(
+    common: &Common,
+    count_agreements: impl AsyncFn(&Api, &Health, Duration) -> Option<usize>,
+) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
 
     let health_step = targets.members.len().div_ceil(HEALTH_REPORTS_MAX);
@@ -220,7 +229,7 @@ async fn show(common: &Common) -> Result<(), Failure> {
 
             let health = member.api.health(limit).await;
             let count = match &health {
-                Ok(health) => Count::of(&member.api, health, deadline).await,
+                Ok(health) => Count::of(&member.api, health, deadline, &count_agreements).await,
                 Err(_) => None,
             };
             (Some(health), count)

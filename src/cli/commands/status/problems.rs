@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use consortium_api::Finding;
+
 use super::{Report, Row};
-use crate::api::Finding;
 
 /// Returns the problems of a member that does not report any itself, if its directory is known.
 pub(super) fn in_directory(dir: Option<&Path>) -> Vec<Finding> {

@@ -1,6 +1,6 @@
 //! Formats the progress of a member that is starting.
 
-use crate::api::{Bootstrap, BootstrapStage};
+use consortium_api::{Bootstrap, BootstrapStage};
 
 pub(super) fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))

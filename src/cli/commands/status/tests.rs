@@ -1,9 +1,10 @@
 //! What is said of a ledger when its members do not agree on its condition.
 
+use consortium_api::{MemberName, Order, Retained, Tip};
+use consortium_crypto::Domain;
+use consortium_engine_client::Api;
+
 use super::*;
-use crate::api::{MemberName, Order, Retained, Tip};
-use crate::client::Api;
-use crate::crypto::Domain;
 
 /// What a member of four says of its view; `cut off` where it reaches nobody.
 fn says(number: u8, condition: Condition) -> Result<Standing, AskError> {
@@ -170,7 +171,7 @@ fn problems_are_shown_once_whether_or_not_a_member_sends_findings() {
     assert_eq!(lines, ["it has halted", "the disk is full"]);
 
     for summary in ["it has halted", "the disk is full"] {
-        let level = crate::api::HealthLevel::Warning;
+        let level = consortium_api::HealthLevel::Warning;
         let finding = Finding::new("kind".into(), level, summary.into(), "Act".into());
         health.findings.push(finding);
     }

@@ -4,11 +4,11 @@
 //! `put greeting hello world` works as expected.
 
 use bytes::Bytes;
+use consortium_blocks::lookalike;
 use serde_json::Value;
 
-use crate::blocks::lookalike;
-use crate::cli::shared::operations::{operation_of, operation_of_json};
-use crate::cli::shell::failure::{ErrorName, Failure};
+use crate::shared::operations::{operation_of, operation_of_json};
+use crate::shell::failure::{ErrorName, Failure};
 
 /// The characters that separate words.
 const SEPARATORS: [char; 2] = [' ', '\t'];

@@ -15,24 +15,21 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use bytes::Bytes;
+use consortium_api::{Outcome, Submitted, Wait};
+use consortium_application::kv;
+use consortium_blocks::{Chance, WithChance, saved_text};
+use consortium_engine_client::{Client, Keystore};
 use futures_util::StreamExt;
 use futures_util::stream::{FuturesOrdered, unfold};
 use tokio::sync::mpsc;
 
-use crate::api::{Outcome, Wait};
-use crate::blocks::{Chance, WithChance, saved_text};
-use crate::cli::commands::submit::check::{LineCheck, keys_of};
-use crate::cli::commands::submit::line::operation_of_line;
-use crate::cli::commands::submit::retry::{self, has_succeeded};
-use crate::cli::commands::submit::row;
-use crate::cli::shared::outcome::Kind;
-use crate::cli::shared::rejection::{at_key, rejection};
-use crate::cli::shared::writer::{Answer, Writer};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::Output;
-use crate::client::entries::Checked;
-use crate::client::{Client, Keystore};
+use crate::commands::submit::line::operation_of_line;
+use crate::commands::submit::retry::{self, has_succeeded};
+use crate::commands::submit::{Answer, row, send};
+use crate::shared::outcome::{Kind, rejection};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::Output;
 
 /// The maximum number of lines in flight.
 const IN_FLIGHT_MAX: usize = 4_096;
@@ -40,52 +37,146 @@ const IN_FLIGHT_MAX: usize = 4_096;
 const CHUNKS_MAX: usize = 256;
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The client and the options that apply to every line.
-pub(crate) struct Sender {
-    pub(crate) client: Client,
-    pub(crate) writer: Writer,
-    pub(crate) wait: Wait,
+/// The options that apply to every line.
+pub struct LineOptions {
+    pub(super) wait: Wait,
     /// The error probability to print with each result, if finality is probabilistic.
-    pub(crate) chance: Option<Chance>,
+    pub(super) chance: Option<Chance>,
     /// The name of the application that parses JSON lines.
-    pub(crate) application: String,
+    pub(super) application: String,
     /// The `--id` prefix. Line n gets the id `PREFIX:n`, so the same input can safely be submitted
     /// again.
-    pub(crate) named: Option<(Keystore, String)>,
+    pub(super) named: Option<(Keystore, String)>,
 }
 
-impl Sender {
+impl LineOptions {
     fn id_of_line(&self, number: u64) -> Option<String> {
         let (_, prefix) = self.named.as_ref()?;
         Some(format!("{prefix}:{number}"))
     }
 
-    async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Answer, Failure>) {
+    async fn send<S: Sender>(
+        &self,
+        sender: &S,
+        line: Line<S>,
+        wait: Wait,
+    ) -> (Line<S>, Result<Answer, Failure>) {
         let id = self.id_of_line(line.number);
         let keystore = self.named.as_ref().map(|(keystore, _)| keystore);
         let named = keystore.zip(id.as_deref());
-        let result = self.writer.submit_new(&line.checked, named, wait).await;
+
+        let result = sender.send(&line.prepared.checked, named, wait).await;
         (line, result)
     }
 }
 
-/// A parsed input line.
-struct Line {
-    number: u64,
-    checked: Checked,
+/// Checks and submits the lines.
+pub trait Sender {
+    /// An operation that may be sent.
+    type Checked;
+    /// What the check of a line needs to know about the earlier ones.
+    type Memory: Default;
+
+    /// Checks the operation of the next line.
+    async fn check(
+        &self,
+        memory: &mut Self::Memory,
+        line: Unchecked<'_>,
+    ) -> Result<Prepared<Self::Checked>, Failure>;
+
+    /// Submits an operation, with the idempotency id in `named` if there is one.
+    async fn send(
+        &self,
+        checked: &Self::Checked,
+        named: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Answer, Failure>;
+
+    /// Explains an unsuccessful `outcome`. The explanation is reused for the same outcome.
+    async fn explain(&self, operation: &[u8], outcome: &Outcome) -> Failure {
+        rejection(operation, outcome)
+    }
+
+    /// Adds to the explanation of a rejection what is particular to one transaction.
+    async fn locate(&self, failure: Failure, _operation: &[u8], _submitted: &Submitted) -> Failure {
+        failure
+    }
+}
+
+/// A line that has been read.
+pub struct Unchecked<'a> {
+    /// Its encoded operation.
+    pub operation: &'a Bytes,
+    /// Its idempotency id.
+    pub id: Option<&'a str>,
+    /// When it was read, unless all lines were read at the start.
+    pub read_at: Option<Instant>,
+    /// Whether earlier lines are in flight.
+    pub is_busy: bool,
+}
+
+/// A line that has passed its check.
+pub struct Prepared<C> {
+    /// What to send.
+    pub checked: C,
     /// The keys that no other line in flight may name. Lines with ids are separate requests, so a
-    /// later one could otherwise overtake one that the ledger has postponed. A line with a
-    /// confidential value can be overtaken while it is sealed again.
-    keys: Vec<Bytes>,
+    /// later one could otherwise overtake one that the ledger has postponed.
+    pub keys: Vec<Bytes>,
+    /// Whether it must wait for all earlier lines, and later lines for its result.
+    pub is_alone: bool,
+}
+
+impl Sender for Client {
+    type Checked = Bytes;
+    type Memory = ();
+
+    async fn check(&self, (): &mut (), line: Unchecked<'_>) -> Result<Prepared<Bytes>, Failure> {
+        Ok(Prepared {
+            checked: line.operation.clone(),
+            keys: line
+                .id
+                .map(|_| keys_in_kv(line.operation))
+                .unwrap_or_default(),
+            is_alone: false,
+        })
+    }
+
+    async fn send(
+        &self,
+        operation: &Bytes,
+        named: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Answer, Failure> {
+        send(self, operation.clone(), named, wait).await
+    }
+}
+
+/// Returns the key of `operation`, if it is one of `kv`.
+pub fn keys_in_kv(operation: &[u8]) -> Vec<Bytes> {
+    let key = kv::Operation::from_bytes(operation)
+        .ok()
+        .and_then(|operation| operation.key());
+    Vec::from_iter(key.map(Bytes::copy_from_slice))
+}
+
+/// A parsed and checked input line.
+struct Line<S: Sender> {
+    number: u64,
+    operation: Bytes,
+    prepared: Prepared<S::Checked>,
 }
 
 /// Submits every line of standard input and prints one result per line.
-pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode, Failure> {
+pub async fn submit<S: Sender>(
+    common: &Common,
+    options: &LineOptions,
+    sender: &S,
+) -> Result<ExitCode, Failure> {
     let output = Output::new(common);
     let is_busy = &Cell::new(false);
-    let input = (Input::open(&sender.application)?, LineCheck::default());
+    let input = (Input::open(&options.application)?, S::Memory::default());
     let lines = unfold(input, async |(mut source, mut check)| {
-        let line = next_line(sender, &mut source, &mut check, is_busy).await;
+        let line = next_line(options, sender, &mut source, &mut check, is_busy).await;
         Some((line.transpose()?, (source, check)))
     });
     let mut lines = pin!(lines.fuse());
@@ -94,8 +185,8 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     let mut code = ExitCode::SUCCESS;
     let mut failure = None;
     let mut rejections = Rejections::default();
-    // Some lines must be sent alone, for example one that creates a key prefix with erasable
-    // values. Such a line waits for all earlier lines, and later lines wait for its result.
+    // Some lines must be sent alone, for example one that changes how later ones are checked.
+    // Such a line waits for all earlier lines, and later lines wait for its result.
     let mut waiting = None;
     let mut is_alone = false;
     // The next line is held back while a line in flight names one of its keys.
@@ -109,16 +200,17 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                 && failure.is_none()
             {
                 is_alone = true;
-                in_flight.push_back(sender.send(line, Wait::Durable));
+                in_flight.push_back(options.send(sender, line, Wait::Durable));
             }
         }
 
-        let is_free = |line: &mut Line| !line.keys.iter().any(|key| busy_keys.contains(key));
+        let is_free =
+            |line: &mut Line<S>| !line.prepared.keys.iter().any(|key| busy_keys.contains(key));
         if let Some(line) = next.take_if(is_free)
             && failure.is_none()
         {
-            busy_keys.extend(line.keys.iter().cloned());
-            in_flight.push_back(sender.send(line, sender.wait));
+            busy_keys.extend(line.prepared.keys.iter().cloned());
+            in_flight.push_back(options.send(sender, line, options.wait));
         }
 
         let is_held = is_alone || waiting.is_some() || next.is_some();
@@ -127,23 +219,23 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
         tokio::select! {
             biased;
             Some(result) = in_flight.next(), if !in_flight.is_empty() => {
-                let (line, result): (Line, Result<Answer, Failure>) = result;
-                for key in &line.keys {
+                let (line, result): (Line<S>, Result<Answer, Failure>) = result;
+                for key in &line.prepared.keys {
                     busy_keys.remove(key);
                 }
-                let operation = line.checked.operation();
+                let operation = &line.operation;
                 match result {
                     Ok(answer) => {
                         let submitted = &answer.submitted;
-                        let text = || row(Kind::of(operation), submitted, sender.chance);
-                        let json = WithChance::new(&answer, sender.chance);
+                        let text = || row(Kind::of(operation), submitted, options.chance);
+                        let json = WithChance::new(&answer, options.chance);
                         output.line(&json, |_| text() + &answer.list_keys("  key "))?;
                         if let Some(outcome) = submitted.result.clone()
                             && outcome.code != 0
                         {
-                            let rejected = rejections.explain(sender, &line, outcome).await;
-                            let key = sender.client.failed_key(operation, submitted).await;
-                            code = at_line(line.number, at_key(rejected, key)).report(common);
+                            let rejected = rejections.explain(sender, operation, outcome).await;
+                            let rejected = sender.locate(rejected, operation, submitted).await;
+                            code = at_line(line.number, rejected).report(common);
                         }
                     }
                     Err(error) if has_succeeded(&error) => {
@@ -164,8 +256,8 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
             }
             line = lines.next(), if failure.is_none() && has_room && !lines.is_done() => {
                 match line {
-                    Some(Ok((line, true))) => waiting = Some(line),
-                    Some(Ok((line, false))) => next = Some(line),
+                    Some(Ok(line)) if line.prepared.is_alone => waiting = Some(line),
+                    Some(Ok(line)) => next = Some(line),
                     Some(Err(error)) => failure = Some(error),
                     None => {}
                 }
@@ -175,39 +267,32 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     }
 }
 
-/// Reads and checks the next line, and also returns whether it must be sent alone.
-async fn next_line(
-    sender: &Sender,
+/// Reads and checks the next line.
+async fn next_line<S: Sender>(
+    options: &LineOptions,
+    sender: &S,
     source: &mut Input,
-    check: &mut LineCheck,
+    memory: &mut S::Memory,
     is_busy: &Cell<bool>,
-) -> Result<Option<(Line, bool)>, Failure> {
-    let Some((number, operation)) = source.next(&sender.application).await? else {
+) -> Result<Option<Line<S>>, Failure> {
+    let Some((number, operation)) = source.next(&options.application).await? else {
         return Ok(None);
     };
 
-    let checked = check.line(
-        &sender.client,
-        &sender.writer,
-        &operation,
-        source.read_at(),
-        is_busy.get(),
-    );
-    let id = sender.id_of_line(number);
-    let checked = sender.writer.unless_executed(id.as_deref(), checked.await);
-    let (checked, is_alone) = checked.await.map_err(|error| at_line(number, error))?;
-
-    let keys = if sender.named.is_some() {
-        keys_of(&operation)
-    } else {
-        checked.confidential_keys().to_vec()
+    let id = options.id_of_line(number);
+    let line = Unchecked {
+        operation: &operation,
+        id: id.as_deref(),
+        read_at: source.read_at(),
+        is_busy: is_busy.get(),
     };
-    let line = Line {
+    let prepared = sender.check(memory, line).await;
+    let prepared = prepared.map_err(|error| at_line(number, error))?;
+    Ok(Some(Line {
         number,
-        checked,
-        keys,
-    };
-    Ok(Some((line, is_alone)))
+        operation,
+        prepared,
+    }))
 }
 
 /// A cache of the explanations for recent rejections. Building an explanation can take a query to
@@ -220,12 +305,17 @@ struct Rejections {
 impl Rejections {
     const REMEMBERED_MAX: usize = 64;
 
-    async fn explain(&mut self, sender: &Sender, line: &Line, outcome: Outcome) -> Failure {
+    async fn explain(
+        &mut self,
+        sender: &impl Sender,
+        operation: &[u8],
+        outcome: Outcome,
+    ) -> Failure {
         if let Some((_, failure)) = self.recent.iter().find(|(known, _)| *known == outcome) {
             return failure.clone();
         }
 
-        let failure = rejection(&sender.client, line.checked.operation(), &outcome).await;
+        let failure = sender.explain(operation, &outcome).await;
         self.recent.push_front((outcome, failure.clone()));
         self.recent.truncate(Self::REMEMBERED_MAX);
         failure

@@ -5,12 +5,12 @@
 
 use serde_json::json;
 
-use crate::cli::shell::failure::{Failure, FirstAttempt};
-use crate::cli::shell::output::Output;
+use crate::shell::failure::{Failure, FirstAttempt};
+use crate::shell::output::Output;
 
 /// Returns whether `failure` only means that the write needs no repetition. The client reports that
 /// only after it has uploaded any forgettable values again.
-pub(crate) fn has_succeeded(failure: &Failure) -> bool {
+pub fn has_succeeded(failure: &Failure) -> bool {
     failure.first_attempt == Some(FirstAttempt::Succeeded)
 }
 

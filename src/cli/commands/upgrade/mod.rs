@@ -3,19 +3,19 @@
 mod report;
 
 use clap::Subcommand;
+use consortium_blocks::{GENESIS_VERSION, LedgerRules};
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::upgrade;
 use consortium_procedures::upgrade::consent::{self, Consent};
 use consortium_procedures::upgrade::switch::{self, Switch};
 
-use crate::blocks::{GENESIS_VERSION, LedgerRules};
-use crate::cli::shared::founding::newest_revision;
-use crate::cli::shared::membership::folders;
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::next_step::{next, on_ledger, on_member};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::target::Targets;
+use crate::shared::founding::newest_revision;
+use crate::shared::membership::folders;
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::next_step::{next, on_ledger, on_member};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, say};
+use crate::shell::target::Targets;
 
 /// The advice for a member that cannot consent with the program that it runs.
 const INSTALL_FIRST: &str = "install the new release on that member and start it, then repeat this \

@@ -2,7 +2,7 @@
 
 use consortium_procedures::upgrade::{Entry, Report};
 
-use crate::cli::shell::output::{or_dash, pairs, table};
+use crate::shell::output::{or_dash, pairs, table};
 
 /// Explains why no switch can be submitted.
 pub(super) fn why_not(report: &Report) -> String {

@@ -1,5 +1,5 @@
 //! `verify --proof` with further proofs or with an archive, which looks for a fork between them.
-//! The proofs of records also add to the evidence for the first one's private rules.
+//! An application may also combine the proofs into evidence for the first one.
 //!
 //! Invariants:
 //! - The report is `ok`, and says what a proof shows, only if both sides have the same history,
@@ -9,20 +9,20 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use consortium_blocks::Genesis;
+use consortium_crypto::{Digest, Domain};
 use consortium_offline::ReadArchiveError;
 use consortium_offline::forks::{self, Comparison, Fork, ForkKind, History, Unknown};
+use consortium_storage::{Access, Objects, without_secrets};
 use consortium_util::fs::create_file;
 
-use crate::blocks::Genesis;
-use crate::cli::shared::verification::comparison::{ComparisonReport, ForkReport, Outcome};
-use crate::cli::shared::verification::proof::{DISTRUST, of_opened_proof};
-use crate::cli::shared::verification::stored::archive_failure;
-use crate::cli::shared::verification::{Found, Report, record};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::output::say;
-use crate::cli::shell::packaged;
-use crate::crypto::{Digest, Domain};
-use crate::storage::{Access, Objects, without_secrets};
+use crate::shared::verification::comparison::{ComparisonReport, ForkReport, Outcome};
+use crate::shared::verification::proof::{DISTRUST, Proofs};
+use crate::shared::verification::stored::archive_failure;
+use crate::shared::verification::{Found, Report};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::output::say;
+use crate::shell::packaged;
 
 const AFTER_FORK: &str = "signatures cannot show which side is the true one, and the keys may \
     have been stolen. Keep both sides, and send the evidence to the other organisations, which can \
@@ -38,11 +38,14 @@ struct Valid<'a> {
 }
 
 /// Verifies two or more proofs, and compares their histories. The report is about the first.
-pub(super) fn with_proofs(paths: &[PathBuf], genesis: &Genesis) -> Result<Report, Failure> {
+pub(super) fn with_proofs<P: Proofs>(
+    paths: &[PathBuf],
+    genesis: &Genesis,
+) -> Result<Report, Failure> {
     let mut reports = Vec::new();
     let mut files = Vec::new();
     for path in paths {
-        let (report, file) = verified(path, genesis)?;
+        let (report, file) = verified::<P>(path, genesis)?;
         let Some(file) = file else {
             return Ok(report);
         };
@@ -65,7 +68,7 @@ pub(super) fn with_proofs(paths: &[PathBuf], genesis: &Genesis) -> Result<Report
     }
 
     let others = Vec::from_iter(files[1..].iter().map(|file| &file.bytes[..]));
-    let is_combined = record::combine(&mut report, &files[0].bytes, &others, genesis)?;
+    let is_combined = P::combine(&mut report, &files[0].bytes, &others, genesis)?;
 
     // The states within one file are not linked either.
     if is_combined && matches!(comparison, Comparison::Unknown(_)) {
@@ -83,8 +86,12 @@ pub(super) fn with_proofs(paths: &[PathBuf], genesis: &Genesis) -> Result<Report
 }
 
 /// Verifies a proof, and compares its header with the one in the archive at `url`.
-pub(super) fn with_archive(path: &Path, url: &str, genesis: &Genesis) -> Result<Report, Failure> {
-    let (report, file) = verified(path, genesis)?;
+pub(super) fn with_archive<P: Proofs>(
+    path: &Path,
+    url: &str,
+    genesis: &Genesis,
+) -> Result<Report, Failure> {
+    let (report, file) = verified::<P>(path, genesis)?;
     let Some(Valid { history, .. }) = file else {
         return Ok(report);
     };
@@ -108,7 +115,7 @@ pub(super) fn with_archive(path: &Path, url: &str, genesis: &Genesis) -> Result<
 }
 
 /// Verifies the proof at `path`, and returns the file too if it is valid.
-fn verified<'a>(
+fn verified<'a, P: Proofs>(
     path: &'a Path,
     genesis: &'a Genesis,
 ) -> Result<(Report, Option<Valid<'a>>), Failure> {
@@ -116,7 +123,7 @@ fn verified<'a>(
         file: File::open(path).map_err(|error| Failure::file(path, &error))?,
         bytes: Vec::new(),
     };
-    let report = of_opened_proof(path, &mut file, genesis)?;
+    let report = P::read(path, &mut file, genesis)?;
     if !report.ok {
         return Ok((report, None));
     }

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use consortium_blocks::evidence::Evidence;
+use consortium_blocks::{Genesis, Step};
+use consortium_committee::{Height, Regency, ViewId};
 use consortium_offline::forks::{Committees, ForkEvidence};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::blocks::evidence::Evidence;
-use crate::blocks::{Genesis, Step};
-use crate::cli::shared::evidence::{EvidenceFile, read};
-use crate::cli::shared::verification::Found;
-use crate::cli::shared::verification::comparison::AccusedReport;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, table};
-use crate::cli::shell::terminal;
-use crate::committee::{Height, Regency, ViewId};
+use crate::shared::evidence::{EvidenceFile, read};
+use crate::shared::verification::Found;
+use crate::shared::verification::comparison::AccusedReport;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, table};
+use crate::shell::terminal;
 
 #[derive(Default, Serialize)]
 struct Verdict {

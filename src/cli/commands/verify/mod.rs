@@ -9,27 +9,27 @@
 //! - The advice for a fault comes from the check that found it, and never from the options, which
 //!   may name a healthy directory or archive as well. Enforced by `Found`.
 
-mod books;
 mod compare;
 pub(crate) mod evidence;
 pub(crate) mod views;
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use consortium_blocks::{Genesis, Predecessor, time};
 use consortium_datadir::member_dir::read_genesis;
 
-use crate::blocks::{Genesis, Predecessor, time};
-use crate::cli::shared::reads::gaps::Partial;
-use crate::cli::shared::verification::proof::of_proof;
-use crate::cli::shared::verification::stamps::StampOptions;
-use crate::cli::shared::verification::stored::{self, StoredLedger};
-use crate::cli::shared::verification::{Found, Link, Report, trusted_genesis};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::runtime::on_runtime;
+use crate::shared::reads::partial::Partial;
+use crate::shared::verification::proof::Proofs;
+use crate::shared::verification::stamps::StampOptions;
+use crate::shared::verification::stored::StoredLedger;
+use crate::shared::verification::{Found, Link, Report, trusted_genesis};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::Output;
+use crate::shell::runtime::on_runtime;
 
 /// Advice for an earlier ledger that is not the one that the successor names. Its data may be all
 /// that is left of that ledger, so the advice never discards any.
@@ -41,7 +41,37 @@ const DATED_EARLY: &str = "run `consortium block 1`. If that block is not later 
     ledger either, reads at a height can miss inherited records. In that case correct the clocks, \
     write a block, and restore this ledger again";
 
-pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
+/// Options of `verify`, with the checks that an application adds. `()` has none.
+pub trait Checks: Args {
+    /// The forms of proof that are known.
+    type Proofs: Proofs;
+
+    /// Returns whether the options are about one proof, so that several would be ambiguous.
+    fn needs_one_proof(&self) -> bool {
+        false
+    }
+
+    /// Checks the options against the `report` of something that has passed its checks.
+    fn check(&self, _report: &mut Report) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Verifies the archive at `url` against `genesis`, which was read from `genesis_file`.
+    fn of_archive(
+        common: &Common,
+        url: &str,
+        genesis: &Genesis,
+        genesis_file: &Path,
+    ) -> Result<Report, Failure> {
+        StoredLedger::Archive { url, genesis_file }.verify(common, genesis)
+    }
+}
+
+impl Checks for () {
+    type Proofs = ();
+}
+
+pub(crate) fn run<X: Checks>(common: &Common, args: &VerifyArgs<X>) -> Result<(), Failure> {
     let genesis_file = trusted_genesis(common)?;
     let genesis = read_genesis(genesis_file)?;
     if let Some(evidence) = &args.evidence {
@@ -54,10 +84,13 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     let start = Instant::now();
     let mut report = match (&args.proof[..], &common.dir, &args.archive) {
         // The directory may come from the environment, so it yields to the other options.
-        ([proof], _, None) => of_proof(proof, &genesis)?,
-        ([proof], _, Some(url)) => compare::with_archive(proof, url, &genesis)?,
-        ([_, _, ..], _, None) if args.file.is_none() => {
-            compare::with_proofs(&args.proof, &genesis)?
+        ([proof], _, None) => {
+            let file = File::open(proof).map_err(|error| Failure::file(proof, &error))?;
+            X::Proofs::read(proof, file, &genesis)?
+        }
+        ([proof], _, Some(url)) => compare::with_archive::<X::Proofs>(proof, url, &genesis)?,
+        ([_, _, ..], _, None) if !args.more.needs_one_proof() => {
+            compare::with_proofs::<X::Proofs>(&args.proof, &genesis)?
         }
         ([_, _, ..], ..) => {
             return Err(Failure::usage(
@@ -67,7 +100,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
             ));
         }
         ([], Some(dir), None) => StoredLedger::Member(dir).verify(common, &genesis)?,
-        ([], _, Some(url)) => of_archive(common, url, &genesis, genesis_file)?,
+        ([], _, Some(url)) => X::of_archive(common, url, &genesis, genesis_file)?,
         ([], None, None) if args.predecessor.is_some() => of_genesis(&genesis),
         _ => {
             return Err(Failure::usage(
@@ -82,10 +115,8 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     if let Some(url) = &args.archive {
         args.stamps.check(url, &genesis, &mut report)?;
     }
-    if let Some(path) = &args.file
-        && report.ok
-    {
-        report.check_document(path)?;
+    if report.ok {
+        args.more.check(&mut report)?;
     }
     check_predecessor(common, args, &genesis, &mut report)?;
 
@@ -111,38 +142,9 @@ fn require_values(report: &Report, partial: Partial) -> Result<(), Failure> {
     )
 }
 
-/// Verifies the blocks and the closed books in an archive, which may have only one of the two.
-fn of_archive(
-    common: &Common,
-    url: &str,
-    genesis: &Genesis,
-    genesis_file: &Path,
-) -> Result<Report, Failure> {
-    let books = books::verify_books(common, url, genesis)?;
-    let mut report = if books.count > 0 && !stored::expects_blocks(url, genesis)? {
-        say("note: this archive has closed books, but no blocks");
-        of_genesis(genesis)
-    } else {
-        StoredLedger::Archive { url, genesis_file }.verify(common, genesis)?
-    };
-
-    if books.missing_values > 0 {
-        *report.missing_values.get_or_insert(0) += books.missing_values;
-    }
-
-    report.faults.extend(books.faults);
-    if let Some(closings) = report.closings.take() {
-        books::report_absent(url, genesis, &closings, &mut report)?;
-    }
-
-    report.ok &= report.faults.is_empty();
-    report.closed_books = Some(books.count).filter(|count| *count > 0);
-    Ok(report)
-}
-
 /// Returns an initial report that covers only the genesis file. It is used when the command checks
 /// nothing except which earlier ledger this one was restored from.
-fn of_genesis(genesis: &Genesis) -> Report {
+pub fn of_genesis(genesis: &Genesis) -> Report {
     let header = genesis.header();
     Report {
         ok: true,
@@ -157,7 +159,7 @@ fn of_genesis(genesis: &Genesis) -> Report {
 /// `--predecessor` options allow. Any fault is added to `report`.
 pub(crate) fn check_predecessor(
     common: &Common,
-    args: &VerifyArgs,
+    args: &VerifyArgs<impl Args>,
     genesis: &Genesis,
     report: &mut Report,
 ) -> Result<(), Failure> {
@@ -237,7 +239,7 @@ pub(crate) fn check_predecessor(
 
 /// Returns the directory or archive of the earlier ledger, if the user gave one.
 fn predecessor_source<'a>(
-    args: &'a VerifyArgs,
+    args: &'a VerifyArgs<impl Args>,
     genesis_file: &'a Path,
 ) -> Option<StoredLedger<'a>> {
     let archive = args.predecessor_archive.as_deref();
@@ -271,14 +273,12 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct VerifyArgs {
+pub(crate) struct VerifyArgs<X: Args> {
     /// Verify this proof file. Repeat it to add records that rules read, or to check for a fork.
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Vec<PathBuf>,
-    /// Also check that this file is a document that the proof shows.
-    #[arg(long, value_name = "FILE", requires = "proof")]
-    #[arg(conflicts_with_all = ["evidence", "views"], env = "CONSORTIUM_VERIFY_FILE")]
-    pub(crate) file: Option<PathBuf>,
+    #[command(flatten)]
+    more: X,
     /// Verify the evidence of a fork, or that from `faults -o json`, also as hexadecimal.
     #[arg(long, value_name = "FILE", conflicts_with = "proof")]
     pub(crate) evidence: Option<PathBuf>,

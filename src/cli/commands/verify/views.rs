@@ -6,20 +6,22 @@
 
 use std::time::Instant;
 
-use crate::blocks::{Genesis, ViewChain};
-use crate::cli::commands::verify::{VerifyArgs, check_predecessor};
-use crate::cli::shared::verification::{Found, Report, SeatReport, ViewReport};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::Output;
-use crate::cli::shell::target::Targets;
-use crate::client::{AskError, HttpTransport, walk_views};
-use crate::committee::{Height, MemberId};
+use clap::Args;
+use consortium_blocks::{Genesis, ViewChain};
+use consortium_committee::{Height, MemberId};
+use consortium_engine_client::{AskError, HttpTransport, walk_views};
+
+use crate::commands::verify::{VerifyArgs, check_predecessor};
+use crate::shared::verification::{Found, Report, SeatReport, ViewReport};
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::output::Output;
+use crate::shell::target::Targets;
 
 /// Verifies the view chain of the selected members and prints the newest view.
 pub(crate) async fn verify(
     common: &Common,
-    args: &VerifyArgs,
+    args: &VerifyArgs<impl Args>,
     genesis: &Genesis,
 ) -> Result<(), Failure> {
     let mut report = walked(&Targets::find(common)?, genesis).await?;

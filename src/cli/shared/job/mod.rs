@@ -4,29 +4,28 @@
 //! Reports continue while the work hangs, and `consortium_health` decides what they say. A job that
 //! fails before it has ever worked is not remembered, so a mistyped command raises no alarm.
 
-pub(crate) mod remote;
-pub(crate) mod standing;
+pub mod standing;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, SystemTime};
+use std::{io, thread};
 
 use consortium_api::{JobReport, JobState};
 use consortium_health::{Health, Limits};
 use consortium_node::jobs;
 use serde_json::{Map, Value};
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
-use crate::cli::shell::packaged;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::say;
+use crate::shell::packaged;
 
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// The interval between two reports.
+pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// A job of this process. Dropping it reports that the job has stopped.
-pub(crate) struct Job(Arc<Mutex<State>>);
+pub struct Job(Arc<Mutex<State>>);
 
 struct State {
     dir: Option<PathBuf>,
@@ -44,7 +43,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 
 impl Job {
     /// Creates a job of the member in `dir`. It reports nothing until [`Self::start`].
-    pub(crate) fn new(dir: Option<&Path>, command: &str, name: &str) -> Self {
+    pub fn new(dir: Option<&Path>, command: &str, name: &str) -> Self {
         let mut report = JobReport::default();
         report.command = command.into();
         report.name = name.into();
@@ -61,7 +60,7 @@ impl Job {
     }
 
     /// Starts a thread that updates the job's file until the job ends.
-    pub(crate) fn start(&self) {
+    pub fn start(&self) {
         lock(&self.0).report.state = JobState::Running;
 
         let shared = Arc::clone(&self.0);
@@ -79,23 +78,23 @@ impl Job {
     }
 
     /// Returns the place where the job's tasks record their readings.
-    pub(crate) fn health(&self) -> Health {
+    pub fn health(&self) -> Health {
         lock(&self.0).health.clone()
     }
 
     /// Makes the member miss the job if it stops, because its work has begun.
-    pub(crate) fn remember(&self) {
+    pub fn remember(&self) {
         lock(&self.0).is_remembered = true;
     }
 
     /// Sets the member's metric `consortium_COMMAND_NAME`. The member turns a name that ends in
     /// `_timestamp_seconds` into one that ends in `_age_seconds`.
-    pub(crate) fn gauge(&self, name: &str, value: u64) {
+    pub fn gauge(&self, name: &str, value: u64) {
         lock(&self.0).report.gauges.insert(name.into(), value);
     }
 
     /// Reports a problem that needs the operator, or that it is over. It must not quote secrets.
-    pub(crate) fn problem(&self, problem: Option<String>) {
+    pub fn problem(&self, problem: Option<String>) {
         lock(&self.0).report.problem = problem;
     }
 
@@ -109,12 +108,12 @@ impl Job {
     }
 
     /// Reports that a single run has succeeded.
-    pub(crate) fn finish(&self) {
+    pub fn finish(&self) {
         lock(&self.0).end(JobState::Finished);
     }
 
     /// Reports that the job has stopped, unless it has already ended or never started.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         let mut state = lock(&self.0);
         match state.report.state {
             JobState::Running if state.is_established() => state.end(JobState::Stopped),
@@ -122,28 +121,31 @@ impl Job {
             JobState::Finished | JobState::Retired | JobState::Stopped | _ => {}
         }
     }
-}
 
-#[cfg(feature = "postgres")]
-impl Job {
+    /// Returns the current report, unless the job may still turn out to be a mistake.
+    pub fn established_report(&self) -> Option<JobReport> {
+        let state = lock(&self.0);
+        state.is_established().then(|| state.current())
+    }
+
     /// Names the members whose data cannot be processed.
-    pub(crate) fn paused(&self, members: Vec<String>) {
+    pub fn paused(&self, members: Vec<String>) {
         lock(&self.0).report.paused = members;
     }
 
     /// Sets the fields that only `status` on the member's machine shows.
-    pub(crate) fn details(&self, details: Map<String, Value>) {
+    pub fn details(&self, details: Map<String, Value>) {
         lock(&self.0).details = details;
     }
 
     /// Returns a function that gives the current report.
-    pub(crate) fn reader(&self) -> impl Fn() -> JobReport + Clone + Send + Sync + use<> {
+    pub fn reader(&self) -> impl Fn() -> JobReport + Clone + Send + Sync + use<> {
         let shared = Arc::clone(&self.0);
         move || lock(&shared).current()
     }
 
     /// Makes the member forget the job.
-    pub(crate) fn retire(&self) {
+    pub fn retire(&self) {
         self.remember();
         lock(&self.0).end(JobState::Retired);
     }

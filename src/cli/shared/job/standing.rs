@@ -10,34 +10,43 @@ use serde::{Deserialize, Serialize};
 
 /// The status of one `share` or `apply` process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ProcessStatus {
+pub struct ProcessStatus {
     /// `share` or `apply`.
-    pub(crate) verb: String,
-    pub(crate) database: String,
-    pub(crate) running: bool,
+    pub verb: String,
+    /// The address of the database.
+    pub database: String,
+    /// Whether the process is running.
+    pub running: bool,
     /// What the process is waiting for, or the error that stopped it.
-    pub(crate) trouble: Option<String>,
-    pub(crate) lag_rows: u64,
-    pub(crate) lag_bytes: u64,
-    pub(crate) lag_seconds: f64,
+    pub trouble: Option<String>,
+    /// The number of rows by which it is behind.
+    pub lag_rows: u64,
+    /// The number of bytes by which it is behind.
+    pub lag_bytes: u64,
+    /// The time by which it is behind.
+    pub lag_seconds: f64,
     /// The selected tables that `share` is not sharing, or not in full. For `apply`, what needs
     /// the operator in the schema `ledger`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) problems: Vec<String>,
+    pub problems: Vec<String>,
+    /// The number of tables that are being compared with the ledger.
     #[serde(default)]
-    pub(crate) comparing_tables: u64,
+    pub comparing_tables: u64,
+    /// The number of rows that such comparisons have repaired.
     #[serde(default)]
-    pub(crate) repaired_rows: u64,
+    pub repaired_rows: u64,
     /// The members whose changes `apply` cannot apply, each with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) paused: BTreeMap<String, String>,
+    pub paused: BTreeMap<String, String>,
+    /// The number of tables that are no longer shared.
     #[serde(default)]
-    pub(crate) ended_tables: u64,
+    pub ended_tables: u64,
     /// Whether the lag has not been measured recently.
     #[serde(default)]
-    pub(crate) is_lag_unknown: bool,
+    pub is_lag_unknown: bool,
+    /// Its report to the member.
     #[serde(default, skip_serializing)]
-    pub(crate) job: Option<JobReport>,
+    pub job: Option<JobReport>,
 }
 
 /// Reads all status files of the member in `dir`.

@@ -6,15 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::{BallotEntry, Ballots, Membership, NamedMember};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::output::say;
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
-use crate::cli::shell::values::starts_id;
-use crate::committee::MemberId;
-use crate::crypto::Digest;
+use consortium_api::{BallotEntry, Ballots, Membership, NamedMember};
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
+
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{next, on_ledger};
+use crate::shell::output::say;
+use crate::shell::target::Targets;
+use crate::shell::terminal;
+use crate::shell::values::starts_id;
 
 /// The members that an argument fits, with their names.
 pub(crate) type Matches = BTreeMap<MemberId, String>;
@@ -168,7 +169,7 @@ fn choose_ballot<'a>(text: &str, list: &'a Membership) -> Result<&'a BallotEntry
 }
 
 /// Returns the names by which applications know the voting members.
-pub(crate) async fn signers(targets: &Targets) -> Result<Matches, Failure> {
+pub async fn signers(targets: &Targets) -> Result<Matches, Failure> {
     let list = targets.signers().await?;
 
     let members = list
@@ -185,9 +186,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::blocks::ViewRules;
-    use crate::cli::shell::failure::Exit;
-    use crate::crypto::SecretKey;
+    use crate::shell::failure::Exit;
+    use consortium_blocks::ViewRules;
+    use consortium_crypto::SecretKey;
 
     fn id(start: &str) -> String {
         format!("{start:0<64}")

@@ -1,21 +1,21 @@
 //! Finds the members on whose behalf a command acts.
 
-pub(crate) mod application_ballot;
-pub(crate) mod lookup;
+pub mod lookup;
 pub(crate) mod small;
 pub(crate) mod submit_operation;
+pub mod vote;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consortium_admin::Cluster;
+use consortium_bootstrap::Pin;
 use consortium_datadir::shell_quoting::word;
 use consortium_procedures::setup::OtherListener;
 
-use crate::bootstrap::Pin;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::say;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::say;
 
 pub(crate) fn start_step(dir: &Path) -> String {
     format!(
@@ -47,7 +47,7 @@ pub(crate) fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
 
 /// Returns the directories of the members that will vote. This is the member in `--dir`, or every
 /// member if `--dir` is a `dev` ledger.
-pub(crate) fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
+pub fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     Ok(match Cluster::read(dir)? {
         Some(cluster) => cluster

@@ -1,6 +1,6 @@
 //! Warns of what a ledger with fewer than four members cannot survive.
 
-use crate::cli::shell::output::say;
+use crate::shell::output::say;
 
 /// Prints a warning if a ledger with this many members tolerates no failure.
 pub(crate) fn warn(members: usize) {

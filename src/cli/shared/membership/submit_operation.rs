@@ -2,20 +2,20 @@
 
 use std::path::PathBuf;
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_membership::register::{Done, LimitRefusal, Operation, Refusal};
 use consortium_procedures::votes::{self, Change, Decision, VoteError};
 use serde::Serialize;
 
-use crate::cli::shared::membership::own_folder;
-use crate::cli::shared::outcome::{Kind, describe};
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{NextStep, Piece, next, on_ledger, on_member};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Output, or_dash, pairs, say};
-use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::membership::register::{Done, LimitRefusal, Operation, Refusal};
+use crate::shared::membership::own_folder;
+use crate::shared::outcome::{Kind, describe};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{NextStep, Piece, next, on_ledger, on_member};
+use crate::shell::options::Common;
+use crate::shell::output::{Output, or_dash, pairs, say};
+use crate::shell::target::Targets;
+use crate::shell::terminal;
 
 /// The result of a membership operation.
 #[derive(Serialize)]

@@ -1,28 +1,41 @@
 //! Executes the blocks of an archive for the option `--archive`, and shows the progress.
 
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
+use consortium_admin::Cluster;
+use consortium_api::{Ballots, Event, EventFilter, Membership, Outcome};
+use consortium_application::{QueryError, ordered_json, ordered_keys};
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Chance, Genesis, Header, time};
+use consortium_datadir::books::BookError;
+use consortium_datadir::member_dir::{genesis_file, has_settings, read_genesis};
+use consortium_engine_client::check_proof;
+use consortium_membership::register::describe::{operation_json, operation_keys};
 use consortium_offline::{ArchiveQueryError, ArchiveReader, ArchivedTransaction, ReadArchiveError};
 use tokio::task::block_in_place;
 
-use crate::api::{Ballots, Event, EventFilter, Membership, Outcome};
-use crate::application::{ordered_json, ordered_keys};
-use crate::blocks::proof::Proof;
-use crate::blocks::{Chance, Genesis, Header, time};
-use crate::cli::shared::error_probability;
-use crate::cli::shared::reads::source::{self, ReadSource};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, say};
-use crate::client::check_proof;
-use crate::membership::register::describe::{operation_json, operation_keys};
-use consortium_records::{self as records, Query};
+use crate::shared::error_probability;
+use crate::shared::verification::stored;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Meter, say};
+
+/// The option with which a command reads an archive.
+#[derive(Clone, Debug, Default, Args)]
+pub struct ArchiveOption {
+    /// Read this archive instead of asking the members. Needs --genesis or --dir.
+    // `CONSORTIUM_ARCHIVE` is often set for `verify` and `restore`, and must not make reads stale.
+    #[arg(long, value_name = "URL", env = "CONSORTIUM_READ_ARCHIVE")]
+    pub archive: Option<String>,
+}
 
 /// An archive that is being read.
-pub(crate) struct Archive {
-    pub(crate) genesis: Genesis,
-    archive: Arc<consortium_offline::Archive>,
-    /// It is `None` only while this is dropped or turned into a source.
+pub struct Archive {
+    /// The genesis file against which it is verified.
+    pub genesis: Genesis,
+
+    /// It is `None` only while this is dropped or turned into its reader.
     reader: Option<ArchiveReader>,
     meter: Option<Meter>,
 }
@@ -44,17 +57,17 @@ fn incomplete() -> Failure {
 
 impl Archive {
     /// Opens the archive at `url`, before its first block.
-    pub(crate) fn open(common: &Common, url: &str) -> Result<Self, Failure> {
+    pub fn open(common: &Common, url: &str) -> Result<Self, Failure> {
         Self::before(common, url, |_| 0)
     }
 
     /// Opens the archive at the nearest checkpoint before the transaction that `sequence` chooses.
-    pub(crate) fn before(
+    pub fn before(
         common: &Common,
         url: &str,
         sequence: impl FnOnce(&ArchiveReader) -> u64,
     ) -> Result<Self, Failure> {
-        let archive = source::open_archive(common, url)?;
+        let archive = open_archive(common, url)?;
         let reader = block_in_place(|| {
             let mut reader = archive.blocks()?;
 
@@ -73,12 +86,11 @@ impl Archive {
             meter: Meter::on_terminal(common, "bytes of the archive", reader.progress().1),
             reader: Some(reader),
             genesis: archive.genesis().clone(),
-            archive: Arc::new(archive),
         })
     }
 
     /// Opens the archive at `url`, and executes the blocks after its newest checkpoint.
-    pub(crate) fn at_end(common: &Common, url: &str) -> Result<Self, Failure> {
+    pub fn at_end(common: &Common, url: &str) -> Result<Self, Failure> {
         let mut archive = Self::before(common, url, |_| u64::MAX)?;
         while archive.advance()? {}
         archive.hide_progress();
@@ -93,7 +105,8 @@ impl Archive {
         Ok(archive)
     }
 
-    fn reader(&self) -> &ArchiveReader {
+    /// Returns the reader, which is after the last executed block.
+    pub fn reader(&self) -> &ArchiveReader {
         self.reader
             .as_ref()
             .expect("the reader must exist until it is dropped")
@@ -105,17 +118,15 @@ impl Archive {
             .expect("the reader must exist until it is dropped")
     }
 
-    /// Returns the source that answers queries from the newest certified state so far.
-    pub(crate) fn into_source(mut self) -> ReadSource {
-        let chance = self.chance();
-        if let Some(reader) = self.reader.take() {
-            self.archive.answer_from(reader);
-        }
-        ReadSource::Archive(Arc::clone(&self.archive), chance)
+    /// Returns the reader, which must not be dropped in asynchronous code.
+    pub fn into_reader(mut self) -> ArchiveReader {
+        self.reader
+            .take()
+            .expect("the reader must exist until it is dropped")
     }
 
     /// Executes the next block, and returns whether there was one.
-    pub(crate) fn advance(&mut self) -> Result<bool, Failure> {
+    pub fn advance(&mut self) -> Result<bool, Failure> {
         let is_more = block_in_place(|| self.reader_mut().advance()).map_err(failure)?;
         self.reader_mut().take_warnings().into_iter().for_each(say);
 
@@ -151,32 +162,15 @@ impl Archive {
     }
 
     /// Returns the header of the last executed block.
-    pub(crate) fn header(&self) -> &Header {
+    pub fn header(&self) -> &Header {
         self.reader().header()
     }
 
     /// Returns whether the last executed block has its own certificate.
-    pub(crate) fn is_certified(&self) -> bool {
+    pub fn is_certified(&self) -> bool {
         self.reader()
             .state()
             .is_some_and(|state| state.header == *self.header())
-    }
-
-    /// Runs a query of `records` after the last executed block, if its header has a state root.
-    pub(crate) fn peek(&self, query: &Query) -> Result<Option<records::Answer>, Failure> {
-        let Some(root) = self.header().state else {
-            return Ok(None);
-        };
-
-        let proof = self
-            .reader()
-            .application()
-            .reader()
-            .query(&source::encode(query)?);
-        let proof = proof.map_err(ArchiveQueryError::from)?;
-        let answer = records::check_answer(&root, &proof.into());
-        let (_, answer) = answer.expect("our own proof must match the header that we computed");
-        Ok(Some(answer))
     }
 
     /// Says where the archive ends, because nothing in it shows whether its end has been cut off.
@@ -195,31 +189,27 @@ impl Archive {
     }
 
     /// Removes the progress bar, so that it does not mix with the output.
-    pub(crate) fn hide_progress(&mut self) {
+    pub fn hide_progress(&mut self) {
         self.meter = None;
     }
 
     /// Returns the number of transactions that have been executed so far.
-    pub(crate) fn executed(&self) -> u64 {
+    pub fn executed(&self) -> u64 {
         self.reader().header().receipts.size
     }
 
     /// Returns the error probability of finality, if it is probabilistic.
-    pub(crate) fn chance(&self) -> Option<Chance> {
+    pub fn chance(&self) -> Option<Chance> {
         error_probability::for_members(&self.genesis, self.reader().members_count()).ok()?
     }
 
     /// Returns the transactions of the last block.
-    pub(crate) fn transactions(&self) -> Result<Vec<ArchivedTransaction>, Failure> {
+    pub fn transactions(&self) -> Result<Vec<ArchivedTransaction>, Failure> {
         self.reader().transactions().map_err(failure)
     }
 
     /// Returns the event for a transaction of the last block, if it matches `filter`.
-    pub(crate) fn event(
-        &self,
-        transaction: &ArchivedTransaction,
-        filter: &EventFilter,
-    ) -> Option<Event> {
+    pub fn event(&self, transaction: &ArchivedTransaction, filter: &EventFilter) -> Option<Event> {
         let application = self.reader().application();
         let header = self.reader().header();
         let keys = operation_keys(&transaction.operation, |bytes| {
@@ -250,10 +240,112 @@ impl Archive {
     }
 
     /// Returns the verified proof of a transaction of the last block.
-    pub(crate) fn prove(&mut self, transaction: &ArchivedTransaction) -> Result<Proof, Failure> {
+    pub fn prove(&mut self, transaction: &ArchivedTransaction) -> Result<Proof, Failure> {
         let proof = block_in_place(|| self.reader_mut().prove(transaction));
         let proof = proof.map_err(failure)?.ok_or_else(incomplete)?;
         check_proof(&proof, &self.genesis)?;
         Ok(proof)
+    }
+}
+
+/// Returns the genesis file against which an archive is read. It is the one that the command would
+/// use with the members, because the archive's own copy cannot be trusted.
+pub(crate) fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
+    if let Some(file) = &common.genesis {
+        return Ok(file.clone());
+    }
+
+    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
+    let beside = dir.join("genesis.json");
+    match Cluster::read(dir)? {
+        Some(cluster) if cluster.genesis.exists() => Ok(cluster.genesis),
+        // The path in `cluster.json` is stale if the directory was moved.
+        Some(_) => Ok(beside),
+        None if has_settings(dir) => Ok(genesis_file(dir)?),
+        None if common.dir.is_some() && beside.exists() => Ok(beside),
+        None => Err(Failure::usage(
+            ErrorName::NeedsGenesis,
+            "--genesis is required, because it is the root of trust",
+            "add --genesis FILE with a copy of the ledger's genesis.json that you trust, or --dir \
+             with the directory of one of its members",
+        )),
+    }
+}
+
+/// Opens the archive at `url`, without reading any of it.
+pub fn open_archive(common: &Common, url: &str) -> Result<consortium_offline::Archive, Failure> {
+    let file = genesis_for_archive(common)?;
+    let genesis = read_genesis(&file)?;
+    Ok(block_in_place(|| {
+        consortium_offline::Archive::open(url, genesis, &file)
+    })?)
+}
+
+const ADD_BLOCKS: &str = "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`";
+
+const READ_EVENTS: &str =
+    "read its transactions with `consortium tail --genesis FILE --archive URL`";
+
+impl From<ArchiveQueryError> for Failure {
+    fn from(error: ArchiveQueryError) -> Self {
+        match error {
+            ArchiveQueryError::Genesis(error) => Self::from(*error),
+            ArchiveQueryError::Objects(error) => error.into(),
+            ArchiveQueryError::Book(error) => error.into(),
+            ArchiveQueryError::Unproved(error) => error.into(),
+            ArchiveQueryError::Blocks(ReadArchiveError::Unreadable(error)) => {
+                stored::archive_failure(error)
+            }
+            ArchiveQueryError::Blocks(ReadArchiveError::Invalid { .. }) => Self::violation(
+                ErrorName::InvalidArchive,
+                format!("the archive is invalid: {error}"),
+                "list all of its faults with `consortium verify --genesis FILE --archive URL`",
+            ),
+            ArchiveQueryError::Anchor { .. } => {
+                Self::violation(ErrorName::InvalidArchive, error, REPAIR)
+            }
+            ArchiveQueryError::Uncertified | ArchiveQueryError::AboveArchive { .. } => {
+                Self::refused(ErrorName::AboveArchive, error, ADD_BLOCKS)
+            }
+            ArchiveQueryError::AboveBook { certified, .. } => {
+                let next = format!("closed keys never change, so use the height {certified}");
+                Self::refused(ErrorName::AboveArchive, error, next)
+            }
+            ArchiveQueryError::Unanswered(QueryError::Malformed { .. }) => Self::usage(
+                ErrorName::InvalidKey,
+                error,
+                "a key must have 1 to 1024 bytes",
+            ),
+            ArchiveQueryError::NoQueries { .. } | ArchiveQueryError::Unanswered(_) => {
+                Self::refused(ErrorName::Unsupported, error, READ_EVENTS)
+            }
+        }
+    }
+}
+
+/// The advice for a book with a missing or damaged object.
+pub const REPAIR: &str = "copy the directory `books` from another member's archive, or \
+    repeat `consortium space close PREFIX --archive URL` while a member can still serve the keys";
+
+impl From<BookError> for Failure {
+    fn from(error: BookError) -> Self {
+        match error {
+            BookError::Objects(error) => error.into(),
+            BookError::Invalid { .. } => Self::violation(
+                ErrorName::InvalidArchive,
+                format!("the archive is invalid: {error}"),
+                REPAIR,
+            ),
+            BookError::Absent => Self::refused(
+                ErrorName::NoBook,
+                error,
+                "use one of the archives that `consortium space show PREFIX` lists",
+            ),
+            BookError::Unanswered(_) => Self::refused(
+                ErrorName::OutsideBook,
+                error,
+                "closed books have only the keys under their prefix, so ask the members instead",
+            ),
+        }
     }
 }

@@ -1,12 +1,13 @@
 //! Reports the errors of the commands that read state with a proof.
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::target::Targets;
-use crate::client::AskError;
+use consortium_engine_client::AskError;
+
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::target::Targets;
 
 /// Converts the error of a verified read into a failure. If a proof was invalid, the exit code
 /// is 4.
-pub(crate) fn failure(targets: &Targets, error: &AskError) -> Failure {
+pub fn failure(targets: &Targets, error: &AskError) -> Failure {
     match error {
         AskError::Malformed(reason) if targets.genesis.is_some() => Failure::violation(
             ErrorName::VerificationFailed,

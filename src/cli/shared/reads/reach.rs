@@ -4,22 +4,23 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::api::Status;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::target::{QUICK, Targets};
-use crate::client::{Api, AskError};
-use crate::crypto::Digest;
+use consortium_api::Status;
+use consortium_crypto::Digest;
+use consortium_engine_client::{Api, AskError};
+
+use crate::shell::failure::Failure;
+use crate::shell::target::{QUICK, Targets};
 
 /// The chain id and the range of available events.
-pub(crate) struct Reach {
+pub struct Reach {
     pub(crate) chain: Digest,
     /// The sequence numbers that members retain.
-    pub(crate) kept: Range<u64>,
+    pub kept: Range<u64>,
 }
 
 /// Returns the chain id and the range of available events. It queries all members, so that a single
 /// one that lies cannot decide the range. Fails unless a quorum confirms that its end is current.
-pub(crate) async fn reach(targets: &Targets) -> Result<Reach, Failure> {
+pub async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     reach_by(targets, async |api, limit| {
         // A member reports its status without a quorum, but answers no read of the state.
         api.upgrade(limit).await?;
@@ -54,6 +55,6 @@ async fn reach_by(
 
 /// Returns the sequence numbers of the transactions that the members retain, for a follower that
 /// also gets all later ones.
-pub(crate) async fn retained(targets: &Targets) -> Result<Range<u64>, Failure> {
+pub async fn retained(targets: &Targets) -> Result<Range<u64>, Failure> {
     Ok(last_known_reach(targets).await?.kept)
 }

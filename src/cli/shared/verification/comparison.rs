@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::PublicKey;
 use consortium_offline::forks::{Accused, Fork};
 use serde::Serialize;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::committee::{Height, MemberId, ViewId};
-use crate::crypto::PublicKey;
+use crate::shell::failure::{ErrorName, Failure};
 
 /// A member whose consensus key has signed evidence.
 #[derive(Clone, Debug, Serialize)]

@@ -1,40 +1,35 @@
 //! The report on a proof or on a stored ledger that has been verified.
 
-pub(crate) mod attachment;
 pub(crate) mod comparison;
-mod disclosure;
-mod document;
-mod pages;
-pub(crate) mod proof;
-pub(crate) mod record;
+pub mod proof;
 pub(crate) mod stamps;
-mod statement;
-pub(crate) mod stored;
-mod terms;
+pub mod statement;
+pub mod stored;
 
 use std::path::Path;
 
+use consortium_api::Encoding;
+use consortium_blocks::{Chance, Genesis, Predecessor};
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_engine_client::ClientError;
 use consortium_offline::{MissingBlocks, ReplayedClosings};
 use serde::Serialize;
 
 use self::comparison::ComparisonReport;
 use self::proof::ProofReport;
-use crate::api::Encoding;
-use crate::blocks::{Chance, Genesis, Predecessor};
-use crate::cli::shared::error_probability;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::NextStep;
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{pairs, say, short};
-use crate::cli::shell::terminal;
-use crate::client::ClientError;
-use crate::committee::{Height, MemberId, ViewId};
-use crate::crypto::{Digest, PublicKey};
+use crate::shared::error_probability;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::NextStep;
+use crate::shell::options::Common;
+use crate::shell::output::{pairs, say, short};
+use crate::shell::terminal;
 
 /// The output of `verify`.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Report {
-    pub(crate) ok: bool,
+pub struct Report {
+    /// Whether every check has passed.
+    pub ok: bool,
     /// Whether finality rests on a certificate or is probabilistic.
     pub(crate) finality: String,
     /// The error probability in the last verified view, if finality is probabilistic.
@@ -45,11 +40,12 @@ pub(crate) struct Report {
     pub(crate) assumes: Option<&'static str>,
     /// The number of members in the last verified view, or `None` to use the number of founders.
     #[serde(skip)]
-    pub(crate) members: Option<usize>,
-    pub(crate) height: Height,
+    pub members: Option<usize>,
+    /// The height of the last verified block.
+    pub height: Height,
     /// The time of the certified block in a proof file.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) time: Option<String>,
+    pub time: Option<String>,
     pub(crate) digest: Digest,
     pub(crate) state_digest: Option<Digest>,
     pub(crate) blocks: u64,
@@ -63,40 +59,42 @@ pub(crate) struct Report {
     pub(crate) seconds: f64,
     /// The blocks that an archive lacks, and that its checkpoints make up for.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) gaps: Option<Vec<MissingBlocks>>,
+    pub gaps: Option<Vec<MissingBlocks>>,
     /// The number of closed prefixes in an archive, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) closed_books: Option<u64>,
+    pub closed_books: Option<u64>,
     /// The closings after an archive's last block.
     #[serde(skip)]
-    pub(crate) closings: Option<ReplayedClosings>,
+    pub closings: Option<ReplayedClosings>,
     /// The books that an archive lacks, although that is not a fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) absent_books: Vec<BookElsewhere>,
+    pub absent_books: Vec<BookElsewhere>,
     /// The number of forgettable values that an archive lacks, and that have not been erased.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) missing_values: Option<u64>,
+    pub missing_values: Option<u64>,
     /// By when a proof's block existed, if the proof was checked against an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) time_stamp: Option<stamps::ProofStamp>,
     /// The time stamps in an archive, if it has any or they were demanded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) time_stamps: Option<stamps::ArchiveStamps>,
-    pub(crate) faults: Vec<Found>,
+    /// The checks that have failed.
+    pub faults: Vec<Found>,
     /// A description of the statement that a proof file proves.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) statement: Option<String>,
+    pub statement: Option<String>,
     /// The value that the proof's attachment discloses, and how it is written.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) disclosed: Option<String>,
+    pub disclosed: Option<String>,
+    /// How `disclosed` is written.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) disclosed_encoding: Option<Encoding>,
+    pub disclosed_encoding: Option<Encoding>,
     /// Which document the file in `--file` is, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) file: Option<String>,
+    pub file: Option<String>,
     /// The values that a proof file shows to have been written.
     #[serde(skip)]
-    pub(crate) values: Vec<document::ProvedValue>,
+    pub values: Vec<proof::ProvedValue>,
     /// The facts that a proof file proves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proof: Option<ProofReport>,
@@ -113,17 +111,22 @@ pub(crate) struct Report {
 
 /// A closed prefix whose book must be read from another archive.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct BookElsewhere {
-    pub(crate) prefix: String,
-    pub(crate) encoding: Encoding,
-    pub(crate) keepers: Vec<Keeper>,
+pub struct BookElsewhere {
+    /// The closed prefix.
+    pub prefix: String,
+    /// How `prefix` is written.
+    pub encoding: Encoding,
+    /// The members that have a copy.
+    pub keepers: Vec<Keeper>,
 }
 
 /// A member that has confirmed a copy of a book.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Keeper {
-    pub(crate) member: String,
-    pub(crate) location: String,
+pub struct Keeper {
+    /// Its name.
+    pub member: String,
+    /// The address of its archive.
+    pub location: String,
 }
 
 /// Identifies the earlier ledger and block that this ledger was restored from, and says how
@@ -156,18 +159,21 @@ pub(crate) struct SeatReport {
 
 /// A failed check.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Found {
-    pub(crate) file: String,
-    pub(crate) height: Option<Height>,
-    pub(crate) what: String,
+pub struct Found {
+    /// The file or object that has failed.
+    pub file: String,
+    /// The height of the block that is affected.
+    pub height: Option<Height>,
+    /// What is wrong.
+    pub what: String,
     /// What to do about the thing that has failed this check.
     #[serde(skip)]
-    pub(crate) next: NextStep,
+    pub next: NextStep,
 }
 
 impl Found {
     /// Describes the proof file at `path`, which has failed with `error`.
-    fn invalid_proof(path: &Path, error: &ClientError) -> Self {
+    pub(crate) fn invalid_proof(path: &Path, error: &ClientError) -> Self {
         let next = "do not trust this file; check that --genesis belongs to its ledger, and ask \
                     the sender for an unmodified proof";
         Self {
@@ -192,7 +198,7 @@ pub(crate) fn trusted_genesis(common: &Common) -> Result<&Path, Failure> {
 
 impl Report {
     /// Returns success, or the first fault as an error.
-    pub(crate) fn verdict(&self) -> Result<(), Failure> {
+    pub fn verdict(&self) -> Result<(), Failure> {
         if self.ok {
             return Ok(());
         }
@@ -325,16 +331,8 @@ impl Report {
             rows.push(("fault", format!("{}: {}", found.file, found.what)));
         }
 
-        if let Some(
-            ProofReport::Page { table, .. }
-            | ProofReport::Pages { table, .. }
-            | ProofReport::Disclosure { table, .. },
-        ) = &self.proof
-        {
-            return format!("{}\n\n{table}", pairs(&rows));
-        }
-        if let Some(ProofReport::Record(record)) = &self.proof {
-            return format!("{}\n\n{}", pairs(&rows), record.table);
+        if let Some(ProofReport::Application(proof)) = &self.proof {
+            return format!("{}\n\n{}", pairs(&rows), proof.table);
         }
         pairs(&rows)
     }

@@ -1,31 +1,25 @@
 //! Reads and checks a proof file, and reports the facts that it proves.
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
+use bytes::Bytes;
+use consortium_api::{Encoding, Outcome};
+use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
+use consortium_blocks::{Genesis, saved_text, time};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_engine_client::{ClientError, ProofFile, Shown, check_proof};
 use serde::Serialize;
 use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
-use crate::api::{Encoding, Outcome};
-use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
-use crate::blocks::{Genesis, saved_text, time};
-use crate::cli::shared::operation_words::Explainer;
-use crate::cli::shared::outcome::describe_ordered;
-use crate::cli::shared::page_tables;
-use crate::cli::shared::private_fields::answer_json;
-use crate::cli::shared::verification::document::ProvedValue;
-use crate::cli::shared::verification::{
-    Found, Report, attachment, disclosure, pages, record, statement,
-};
-use crate::cli::shell::documents::{self, Document, kind_of};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::terminal;
-use crate::client::confidential::{DisclosureFile, RecordFile, is_private};
-use crate::client::{PagesFile, ProofFile, Shown, check_proof};
-use crate::committee::Height;
-use crate::crypto::Digest;
-use consortium_records::check_answer;
+use crate::shared::operation_words::{Explainer, KeyUse};
+use crate::shared::outcome::describe_ordered;
+use crate::shared::verification::{Found, Report, statement};
+use crate::shell::documents::{self, Document, kind_of};
+use crate::shell::failure::Failure;
+use crate::shell::terminal;
 
 /// The facts that a proof file proves.
 #[derive(Clone, Debug, Serialize)]
@@ -36,7 +30,7 @@ pub(crate) enum ProofReport {
         /// The signer's name, if the signer is a founder. A proof cannot establish the names of
         /// other keys.
         signer: Option<String>,
-        #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
+        #[serde(flatten, with = "consortium_api::exact_numbers::sequence")]
         sequence: u64,
         height: Height,
         /// The time of the transaction's block. It is `None` if the proof contains only the header
@@ -58,48 +52,58 @@ pub(crate) enum ProofReport {
         encoding: Encoding,
         state_root: Digest,
     },
-    Page {
-        query: String,
-        #[serde(flatten)]
-        page: serde_json::Map<String, serde_json::Value>,
-        #[serde(skip)]
-        table: String,
-    },
-    Pages {
-        /// Whether no answer leaves out a closed prefix.
-        complete: bool,
-        answers: Vec<pages::AnswerReport>,
-        /// The rulebook that governed a write, if that is what the file proves.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        governing: Option<serde_json::Value>,
-        #[serde(skip)]
-        table: String,
-    },
-    Disclosure {
-        key: String,
-        key_encoding: Encoding,
-        /// Whether the key's name is hidden, and therefore only its signer's claim.
-        name_claimed: bool,
-        value: String,
-        encoding: Encoding,
-        version: u64,
-        height: u64,
-        time: String,
-        client: String,
-        signer: Option<String>,
-        #[serde(skip)]
-        table: String,
-    },
-    Record(Box<record::RecordReport>),
+    #[serde(untagged)]
+    Application(ApplicationProof),
 }
 
-pub(crate) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
-    let file = File::open(path).map_err(|error| Failure::file(path, &error))?;
-    of_opened_proof(path, file, genesis)
+/// What a proof in a form of the application proves.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub struct ApplicationProof {
+    json: Box<RawValue>,
+    #[serde(skip)]
+    rows: Vec<(&'static str, String)>,
+    #[serde(skip)]
+    pub(super) table: String,
 }
 
-/// Like [`of_proof`], for a `file` that was opened from `path`.
-pub(crate) fn of_opened_proof(
+/// Checks the forms of proof that an application adds. `()` knows only those of the engine.
+pub trait Proofs: Sized {
+    /// Checks the `file` that was opened from `path`.
+    fn read(path: &Path, file: impl Read, genesis: &Genesis) -> Result<Report, Failure> {
+        of_opened_proof::<Self>(path, file, genesis)
+    }
+
+    /// Fills `report` if the file, which starts with `bytes`, has a form of the application.
+    fn check_own(
+        _report: &mut Report,
+        _bytes: &[u8],
+        _file: &Result<ProofFile, ClientError>,
+        _genesis: &Genesis,
+    ) -> Option<Result<(), ClientError>> {
+        None
+    }
+
+    /// Fills `report` from a valid proof of a transaction or of the state.
+    fn fill(report: &mut Report, file: &ProofFile, proof: &Proof, shown: Shown, genesis: &Genesis) {
+        report.fill(file, proof, shown, genesis);
+    }
+
+    /// Adds what the `others` show to the `report` of the `first` file. Returns whether they do.
+    fn combine(
+        _report: &mut Report,
+        _first: &[u8],
+        _others: &[&[u8]],
+        _genesis: &Genesis,
+    ) -> Result<bool, ClientError> {
+        Ok(false)
+    }
+}
+
+impl Proofs for () {}
+
+/// Checks the `file` that was opened from `path`, and diagnoses it if it is invalid.
+pub fn of_opened_proof<P: Proofs>(
     path: &Path,
     file: impl Read,
     genesis: &Genesis,
@@ -107,57 +111,41 @@ pub(crate) fn of_opened_proof(
     // The start of the file is kept, so that an invalid one can be diagnosed.
     let mut bytes = Vec::new();
     let mut rest = BufReader::new(file);
-    let attachment = attachment::detach(&mut rest, &mut bytes).and_then(|attachment| {
-        let most = PROOF_BYTES_MAX as u64 + 1;
-        rest.by_ref().take(most).read_to_end(&mut bytes)?;
-        Ok(attachment)
-    });
-    let attachment = attachment.map_err(|error| Failure::file(path, &error))?;
+    let read = rest
+        .by_ref()
+        .take(PROOF_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes);
+    read.map_err(|error| Failure::file(path, &error))?;
 
-    let mut report = check(path, &bytes, rest, genesis);
+    let mut report = check::<P>(path, &bytes, rest, genesis);
     if let Some(fault) = report.faults.first_mut() {
         if bytes.starts_with(ZIP_SIGNATURE) {
             fault.what = "the file is a ZIP archive and not a proof".into();
             fault.next = "unpack it, and verify the proof file that it contains".into();
-        } else if let Some(what) = damage_in_transit(path, &bytes, genesis) {
+        } else if let Some(what) = damage_in_transit::<P>(path, &bytes, genesis) {
             fault.what = what.into();
             fault.next = AS_WRITTEN.into();
         }
     }
-    if let Some(attachment) = attachment
-        && report.ok
-    {
-        report.open_attachment(path.display().to_string(), &attachment);
-    }
+
     Ok(report)
 }
 
 /// Checks the file at `path`, which consists of `bytes` and `rest`.
-fn check(path: &Path, bytes: &[u8], rest: impl BufRead, genesis: &Genesis) -> Report {
+fn check<P: Proofs>(path: &Path, bytes: &[u8], rest: impl BufRead, genesis: &Genesis) -> Report {
     let file = ProofFile::read(bytes.chain(rest), genesis);
     let mut report = Report {
         finality: "certificate".into(),
         ..Report::default()
     };
 
-    let record = str::from_utf8(bytes).ok();
-    let record = record.filter(|text| RecordFile::is_named_in(text));
-    let is_named = |is_named_in: fn(&str) -> bool| match &file {
-        Ok(file) => is_named_in(file.short_text()),
-        Err(_) => is_named_in(&String::from_utf8_lossy(bytes)),
-    };
-
-    let checked = if let Some(text) = record {
-        file.and_then(|file| record::fill(&mut report, text, &file, genesis))
-    } else if is_named(DisclosureFile::is_named_in) {
-        file.and_then(|file| disclosure::fill(&mut report, &file, genesis))
-    } else if is_named(PagesFile::is_named_in) {
-        file.and_then(|file| pages::fill(&mut report, &file, genesis))
+    let checked = if let Some(checked) = P::check_own(&mut report, bytes, &file, genesis) {
+        checked
     } else {
         match file.and_then(|file| Ok((file.check()?, file))) {
             Ok(((proof, shown), file)) => {
                 report.members = Some(proof.members_count(genesis));
-                report.fill(&file, &proof, shown, genesis);
+                P::fill(&mut report, &file, &proof, shown, genesis);
                 Ok(())
             }
             Err(error) => {
@@ -182,7 +170,8 @@ fn check(path: &Path, bytes: &[u8], rest: impl BufRead, genesis: &Genesis) -> Re
 
 const ZIP_SIGNATURE: &[u8] = b"PK\x03\x04";
 
-pub(crate) const DISTRUST: &str = "do not trust this file; get a new proof from a member";
+/// The advice for a proof that is invalid.
+pub const DISTRUST: &str = "do not trust this file; get a new proof from a member";
 const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
                           not save it from an editor";
 
@@ -191,7 +180,11 @@ const REWRITTEN: &str = "another program rewrote the file: its content is valid,
 
 /// Recognizes a proof of any kind that is invalid because it was truncated, or because its encoding
 /// or line ends were changed. Returns the reason.
-fn damage_in_transit(path: &Path, bytes: &[u8], genesis: &Genesis) -> Option<&'static str> {
+fn damage_in_transit<P: Proofs>(
+    path: &Path,
+    bytes: &[u8],
+    genesis: &Genesis,
+) -> Option<&'static str> {
     // Of a longer file, `bytes` is only the start.
     if bytes.len() > PROOF_BYTES_MAX {
         return None;
@@ -208,7 +201,7 @@ fn damage_in_transit(path: &Path, bytes: &[u8], genesis: &Genesis) -> Option<&'s
     // A proof ends with exactly one line break, which editors and shells add or remove.
     let text = format!("{}\n", text.trim_end());
     let restored = text.as_bytes();
-    (restored != bytes && check(path, restored, io::empty(), genesis).ok).then_some(REWRITTEN)
+    (restored != bytes && check::<P>(path, restored, io::empty(), genesis).ok).then_some(REWRITTEN)
 }
 
 /// Diagnoses an invalid proof file, and returns the reason and advice. It recognizes three harmless
@@ -246,18 +239,36 @@ fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'s
 }
 
 impl Report {
+    /// Sets the `facts` that a proof of the application shows. `rows` are added to the report's
+    /// table, and `table` follows it.
+    pub fn set_proof(
+        &mut self,
+        facts: &impl Serialize,
+        rows: Vec<(&'static str, String)>,
+        table: String,
+    ) {
+        // A `Value` would sort the fields. The text is indented like a field of the report.
+        let json = serde_json::to_string_pretty(facts).expect("a report should serialize to JSON");
+        let json = RawValue::from_string(json.replace('\n', "\n  ")).expect("it is still JSON");
+        self.proof = Some(ProofReport::Application(ApplicationProof {
+            json,
+            rows,
+            table,
+        }));
+    }
+
+    /// Marks a proof as invalid because of `fault`, and leaves out what it claims to show.
+    pub fn reject(&mut self, fault: Found) {
+        self.ok = false;
+        self.statement = None;
+        self.proof = None;
+        self.faults.push(fault);
+    }
+
     /// Adds to the statement that a successor ledger did not itself certify who wrote what it
     /// inherited.
     fn note_predecessor(&mut self, genesis: &Genesis) {
-        let has_signers = matches!(
-            self.proof,
-            Some(
-                ProofReport::Page { .. }
-                    | ProofReport::Pages { .. }
-                    | ProofReport::Disclosure { .. }
-                    | ProofReport::Record(_)
-            )
-        );
+        let has_signers = matches!(self.proof, Some(ProofReport::Application(_)));
         if let Some(statement) = &mut self.statement
             && has_signers
             && genesis.successor_of.is_some()
@@ -267,13 +278,8 @@ impl Report {
         }
     }
 
-    pub(crate) fn fill(
-        &mut self,
-        file: &ProofFile,
-        proof: &Proof,
-        shown: Shown,
-        genesis: &Genesis,
-    ) {
+    /// Reports the valid `proof` in `file`, which shows a transaction or a value.
+    pub fn fill(&mut self, file: &ProofFile, proof: &Proof, shown: Shown, genesis: &Genesis) {
         let (header, certificate, steps) = match proof {
             Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),
             Proof::State(proof) => (&proof.header, &proof.certificate, &proof.views),
@@ -287,7 +293,7 @@ impl Report {
         self.views = header.view.0 + 1;
         self.signatures = certificate.signatures.len() as u64 + file.signatures();
 
-        let is_map_absence = consortium_client::is_map_absence(proof, &shown, genesis);
+        let is_map_absence = consortium_engine_client::is_map_absence(proof, &shown, genesis);
         self.proof = Some(match shown {
             Shown::Transaction(proved) => {
                 self.signatures += 1;
@@ -327,21 +333,6 @@ impl Report {
             Shown::State {
                 key, value, root, ..
             } => {
-                // `get` proves an absence with a query, which is reported like any other absence.
-                if let Proof::State(StateProof { map, .. }) = proof
-                    && let Ok((query, answer)) = check_answer(&root, map)
-                    && (key.is_empty() || is_private(&key) || !answer.entries.is_empty())
-                {
-                    let (statement, table) = statement::page(&query, &answer, header);
-                    self.statement = Some(statement);
-                    self.values = ProvedValue::of_answer(&answer, header.timestamp_us);
-                    let page = answer_json(&answer, &query);
-                    // Scripts read this field, so it quotes less than the statement does.
-                    let query = page_tables::question(&query, header.timestamp_us, terminal::bytes);
-                    self.proof = Some(ProofReport::Page { query, page, table });
-                    return;
-                }
-
                 let mut statement = statement::value(&key, value.as_deref(), header);
                 if is_map_absence {
                     statement += " This kind of proof does not exclude that the key was closed \
@@ -410,19 +401,7 @@ impl ProofReport {
                 rows.push(("key", terminal::bytes(&bytes(key_encoding, key))));
                 rows.push(("value", value.unwrap_or_else(|| "(absent)".into())));
             }
-            Self::Disclosure { .. } => {}
-            Self::Record(record) => rows.extend(record.rows()),
-            Self::Pages {
-                complete, answers, ..
-            } => {
-                rows.extend(answers.iter().map(|answer| ("query", answer.query.clone())));
-                rows.push(("complete", complete.to_string()));
-            }
-            Self::Page { query, page, .. } => {
-                let is_whole = page.get("next").is_none_or(serde_json::Value::is_null);
-                rows.push(("query", query.clone()));
-                rows.push(("more_pages", (!is_whole).to_string()));
-            }
+            Self::Application(proof) => rows.extend(proof.rows.iter().cloned()),
         }
         rows
     }
@@ -440,4 +419,35 @@ fn key_rows(explainer: &Explainer, operation: &serde_json::Value) -> Vec<(&'stat
         }
     }
     rows
+}
+
+/// A value that a proof shows to have been written.
+#[derive(Clone, Debug)]
+pub struct ProvedValue {
+    /// The key.
+    pub key: Bytes,
+    /// Its value.
+    pub value: Bytes,
+    /// The number of that version, if the proof shows it.
+    pub version: Option<u64>,
+}
+
+impl ProvedValue {
+    /// Copies `key` and `value`.
+    pub fn new(key: &[u8], value: &[u8], version: Option<u64>) -> Self {
+        Self {
+            key: Bytes::copy_from_slice(key),
+            value: Bytes::copy_from_slice(value),
+            version,
+        }
+    }
+
+    /// Returns the writes of a successful transaction. Those of a proposal may never have executed.
+    pub(crate) fn of_transaction(keys: &[KeyUse]) -> Vec<Self> {
+        let writes = keys
+            .iter()
+            .filter(|used| matches!(&*used.action, "put" | "cas" | "set"));
+        let proved = |used: &KeyUse| Some(Self::new(&used.key, used.value.as_ref()?, None));
+        writes.filter_map(proved).collect()
+    }
 }

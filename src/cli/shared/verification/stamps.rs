@@ -7,17 +7,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use consortium_blocks::{Genesis, Link};
+use consortium_committee::Height;
 use consortium_offline::stamps::{Coverage, Covering, Policy, audit_stamps, covering_stamp};
+use consortium_storage::{Access, Objects, without_secrets};
 use serde::Serialize;
 
-use crate::blocks::{Genesis, Link};
-use crate::cli::shared::time_stamps::{now_seconds, read_roots, write_time};
-use crate::cli::shared::verification::proof::ProofReport;
-use crate::cli::shared::verification::{Found, Report};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::output::say;
-use crate::committee::Height;
-use crate::storage::{Access, Objects, without_secrets};
+use crate::shared::time_stamps::{now_seconds, read_roots, write_time};
+use crate::shared::verification::proof::ProofReport;
+use crate::shared::verification::{Found, Report};
+use crate::shell::failure::Failure;
+use crate::shell::output::say;
 
 /// The default of `--timestamp-within`. It allows for an outage that lasts over a holiday, and is
 /// well below the usual lifetime of a committee's keys.

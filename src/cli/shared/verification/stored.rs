@@ -6,41 +6,44 @@
 use std::fmt;
 use std::path::Path;
 
+use consortium_blocks::Genesis;
+use consortium_committee::Height;
+use consortium_datadir::Config;
+use consortium_datadir::member_dir;
 use consortium_datadir::member_dir::folder_access::{self, Purpose};
-use consortium_datadir::{Config, member_dir};
 use consortium_offline::{
     Legacy, VerifyArchive, VerifyDir, VerifyError, audit_archive, newest_legacy,
 };
+use consortium_storage::{Access, Objects, without_secrets};
 
-use crate::blocks::Genesis;
-use crate::cli::shared::verification::{Found, Report};
-use crate::cli::shell::advice::REPLACE_DATA;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{NextStep, next};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{progress, say};
-use crate::cli::shell::system_errors;
-use crate::committee::Height;
-use crate::storage::{Access, Objects, without_secrets};
+use crate::shared::verification::{Found, Report};
+use crate::shell::advice::REPLACE_DATA;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{NextStep, next};
+use crate::shell::options::Common;
+use crate::shell::output::{progress, say};
+use crate::shell::system_errors;
 
 /// The label of the progress bar for a member's directory.
 const LOG: &str = "bytes of the log";
 
 /// A stored copy of a ledger.
 #[derive(Clone, Copy)]
-pub(crate) enum StoredLedger<'a> {
+pub enum StoredLedger<'a> {
     /// A member's directory.
     Member(&'a Path),
     /// An archive. The initial state of a restored ledger is read from next to `genesis_file`.
     Archive {
+        /// Its address.
         url: &'a str,
+        /// The trusted genesis file.
         genesis_file: &'a Path,
     },
 }
 
 impl StoredLedger<'_> {
     /// Verifies all stored data against `genesis`.
-    pub(crate) fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
+    pub fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
         let advice = self.advice(genesis);
         let (verified, group) = match self {
             Self::Member(dir) => {
@@ -102,7 +105,7 @@ impl StoredLedger<'_> {
     }
 
     /// Returns the advice for a fault that a check against `genesis` has found in this copy.
-    pub(crate) fn advice(self, genesis: &Genesis) -> NextStep {
+    pub fn advice(self, genesis: &Genesis) -> NextStep {
         let Self::Member(dir) = self else {
             return "remove the archive objects named above, then archive again from a member that \
                     has those blocks, with `consortium archive URL --dir MEMBER_DIR`"
@@ -182,7 +185,7 @@ fn check_archive<T>(
 }
 
 /// Returns whether the archive at `url` has blocks of this ledger, or has lost them.
-pub(crate) fn expects_blocks(url: &str, genesis: &Genesis) -> Result<bool, Failure> {
+pub fn expects_blocks(url: &str, genesis: &Genesis) -> Result<bool, Failure> {
     let objects = Objects::open(url, Access::Read)?;
     Ok(consortium_offline::expects_blocks(
         &objects,

@@ -1,9 +1,9 @@
 //! Advice for the errors of archives and object stores.
 
 use consortium_offline::ArchiveError;
+use consortium_storage::ObjectsError;
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::storage::ObjectsError;
+use crate::shell::failure::{ErrorName, Failure};
 
 impl From<ObjectsError> for Failure {
     fn from(error: ObjectsError) -> Self {

@@ -5,10 +5,10 @@ use consortium_datadir::member_dir::{DirError, FileError, first_member_dir};
 use consortium_datadir::shell_quoting::word;
 use consortium_offline::process_on;
 
-use crate::cli::shell::advice::{REJOIN, REPLACE_DATA};
-use crate::cli::shell::documents::{self, Document};
-use crate::cli::shell::failure::{ErrorName, Exit, Failure};
-use crate::cli::shell::next_step::{next, on_ledger, on_member};
+use crate::shell::advice::{REJOIN, REPLACE_DATA};
+use crate::shell::documents::{self, Document};
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::next_step::{next, on_ledger, on_member};
 
 impl From<FileError> for Failure {
     fn from(error: FileError) -> Self {

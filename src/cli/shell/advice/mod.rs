@@ -14,11 +14,11 @@ use consortium_datadir::config::ConfigError;
 use consortium_datadir::keys::{CONSENSUS_FILE, IDENTITY_FILE, KeyError, NEXT_FILE};
 use consortium_datadir::{NodeError, ReplayError, RootError, Unusable};
 use consortium_keyfiles::protected::CommandError;
+use consortium_storage::{LogError, StoreError, TableError};
 
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::next_step::{NextStep, Piece, next, on_ledger, on_member};
-use crate::cli::shell::system_errors;
-use crate::storage::{LogError, StoreError, TableError};
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::next_step::{NextStep, Piece, next, on_ledger, on_member};
+use crate::shell::system_errors;
 
 /// The suggested `rejoin` command that moves the member's data aside and downloads it again.
 pub(crate) const REPLACE_DATA: Piece = Piece::Rejoin("--replace-data --start");
@@ -331,7 +331,7 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
-    use crate::net::NetError;
+    use consortium_net::NetError;
 
     /// Returns each kind of error that can wrap the operating system error `errno`.
     fn errors_caused_by(errno: i32) -> Vec<NodeError> {

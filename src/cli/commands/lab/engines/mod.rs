@@ -8,16 +8,16 @@ mod picture;
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
+use consortium_consensus::EngineChoice;
+use consortium_consensus::conformance::{Trial, measure};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
-use crate::cli::commands::lab::{csv, number, write};
-use crate::cli::shared::engines::Role;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, Output, table};
-use crate::consensus::EngineChoice;
-use crate::consensus::conformance::{Trial, measure};
+use crate::commands::lab::{csv, number, write};
+use crate::shared::engines::Role;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Meter, Output, table};
 
 pub(super) const HELP: &str = "\
 The engines run without a ledger, with real signatures, over simulated links with a 10 ms delay.

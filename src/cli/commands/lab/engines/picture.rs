@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
-use crate::cli::commands::lab::engines::{FIGURES, Row, TITLE};
+use crate::commands::lab::engines::{FIGURES, Row, TITLE};
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type DrawError = DrawingAreaErrorKind<std::io::Error>;

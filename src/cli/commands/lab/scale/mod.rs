@@ -6,16 +6,16 @@
 use std::ops::RangeInclusive;
 
 use clap::Args;
+use consortium_committee::SEATS_MAX;
 use consortium_datadir::Timing;
+use consortium_machine::Span;
+use consortium_sim::scale::{Costs, Counts, Experiment, Figures, Load, OPERATION_BYTES};
 use serde::Serialize;
 
-use crate::cli::commands::lab::number;
-use crate::cli::shell::failure::{ErrorName, Failure};
-use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{Meter, Output, table};
-use crate::committee::SEATS_MAX;
-use crate::machine::Span;
-use crate::sim::scale::{Costs, Counts, Experiment, Figures, Load, OPERATION_BYTES};
+use crate::commands::lab::number;
+use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::options::Common;
+use crate::shell::output::{Meter, Output, table};
 
 pub(super) const HELP: &str = "\
 Real replicas run in the simulator, each with its own simulated processor and disk.

@@ -1,8 +1,10 @@
 //! Flags reach the model, wrong ones are refused, and the documented prices are the real ones.
 
 use super::*;
-use crate::cli::args::{Command, parse};
-use crate::cli::commands::lab::LabCommand;
+use crate::args::Command;
+use crate::commands::lab::LabCommand;
+
+use crate::tests::parse;
 
 fn parsed(flags: &str) -> Result<ScaleArgs, String> {
     let line = format!("consortium lab scale {flags}");

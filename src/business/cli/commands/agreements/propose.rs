@@ -1,0 +1,235 @@
+//! Makes a proposal, for `agreement propose` and for `file put --with`.
+
+use bytes::Bytes;
+use consortium_api::Wait;
+use consortium_application::kv;
+use consortium_business_procedures::documents::attach::Attachments;
+use consortium_cli::shared::operations::{operation_of, operation_of_json};
+use consortium_cli::shell::failure::{ErrorName, Failure};
+use consortium_cli::shell::options::Common;
+use consortium_cli::shell::output::{say, warn};
+use consortium_client::{Client, Keystore};
+use consortium_records::{Condition, Operation, Proposal, Transaction, Update};
+
+use super::trial::{self, Trial};
+use crate::commands::agreements::ProposeArgs;
+use crate::shared::agreements::{Proposer, announce, encode, refuse_forgettable};
+use crate::shared::attachments::finish_attachments;
+use crate::shared::document_report::{explain, printer};
+use crate::shared::explain::Explained;
+use crate::shared::writer::Writer;
+
+pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
+    if args.absent && args.words.first().is_none_or(|word| word != "cas") {
+        return Err(invalid("--absent applies only to 'cas'"));
+    }
+
+    // Whatever is wrong with the arguments is reported before any request.
+    let requested_set = args
+        .set
+        .read(&args.words, args.hex, args.attach.is_given())?;
+    let mut terms = Update::default();
+    if requested_set.is_none() {
+        terms = terms_of(args)?;
+        proposal(args, terms.clone())?;
+    }
+
+    let proposer = Proposer {
+        with: &args.with,
+        signing: &args.signing,
+    };
+    let (targets, client) = proposer.connect_unchecked(common).await?;
+    let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
+    let id = args.id.as_deref();
+    if let Some(requested) = requested_set {
+        terms = requested.with_keys(&writer, id).await?.into();
+    }
+
+    let prepared = Box::pin(prepare(common, args, &client, &writer, terms)).await;
+    let Prepared {
+        operation,
+        attachments,
+        warning,
+    } = writer.unless_executed(id, prepared).await?;
+
+    let keystore = match args.id {
+        Some(_) => Some(Keystore::from_environment()?),
+        None => None,
+    };
+    let named = keystore.as_ref().zip(args.id.as_deref());
+    let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
+    let answer = writer.submit_new(&checked, named, Wait::Durable).await;
+    let answer = args.set.unless_keys_changed(&writer, id, answer).await?;
+    let submitted = &answer.submitted;
+    finish_attachments(common, attachments.as_ref(), Some(submitted)).await;
+    announce(common, &client, &args.with, &operation, submitted).await?;
+    if !answer.new_keys.is_empty() {
+        say(format!("note: it would create{}", answer.list_keys(" ")));
+    }
+
+    if let Some(warning) = warning {
+        warn(&warning);
+    }
+    Ok(())
+}
+
+/// A proposal that has been tried, and whose documents have been uploaded.
+struct Prepared<'a> {
+    operation: Bytes,
+    attachments: Option<Attachments<'a>>,
+    warning: Option<String>,
+}
+
+async fn prepare<'a>(
+    common: &Common,
+    args: &'a ProposeArgs,
+    client: &Client,
+    writer: &'a Writer,
+    terms: Update,
+) -> Result<Prepared<'a>, Failure> {
+    // A plain proposal may be meant to become valid later, so it only gets a warning.
+    let must_pass = args.title.is_some() || !terms.sets.is_empty() || args.attach.is_given();
+    let id = args.id.as_deref();
+    let mut attachments = args.attach.plan(writer, &terms, id).await?;
+    let trial = match &attachments {
+        Some(attachments) => attachments.with_placeholders(terms.clone()).explained()?,
+        None => terms.clone(),
+    };
+    let mut operation = public_proposal(args, writer, trial).await?;
+    refuse_forgettable(client, &operation).await?;
+    let warning = try_first(args, client, writer, &operation, must_pass).await?;
+    name_readers(writer, &operation).await;
+
+    if let Some(attachments) = &mut attachments {
+        // The trial only warns of a broken private rule, which would waste the upload.
+        writer.seal_for_dry_run(operation).await?;
+        let uploaded = attachments.upload(terms, printer(common)).await;
+        let terms = uploaded.map_err(|error| explain(writer, error))?;
+        operation = public_proposal(args, writer, terms).await?;
+    }
+
+    Ok(Prepared {
+        operation,
+        attachments,
+        warning,
+    })
+}
+
+/// Says who can read the private fields of the proposal `operation`, before it is sent.
+async fn name_readers(writer: &Writer, operation: &Bytes) {
+    // Submitting makes the same plan, and reports its errors unless this is a retry.
+    let readers = writer.entries.readers_of(operation.clone()).await;
+    let readers = Vec::from_iter(readers.unwrap_or_default());
+    if !readers.is_empty() {
+        say(format!(
+            "note: {} can read its private fields at once, even if it is rejected or withdrawn",
+            readers.join(", ")
+        ));
+    }
+}
+
+/// Tries the proposal `operation`. If it would be rejected, this fails if it `must_pass`, and
+/// otherwise returns a warning.
+async fn try_first(
+    args: &ProposeArgs,
+    client: &Client,
+    writer: &Writer,
+    operation: &Bytes,
+    must_pass: bool,
+) -> Result<Option<String>, Failure> {
+    if args.no_trial {
+        return Ok(None);
+    }
+
+    let mut failure = match trial::run(client, writer, operation).await {
+        Trial::Unavailable(failure) if must_pass => {
+            return Ok(Some(format!("the terms were not tried: {}", failure.what)));
+        }
+        Trial::Passes | Trial::Unavailable(_) => return Ok(None),
+        Trial::Fails(failure) => failure,
+    };
+
+    // The terms of a repeated proposal may fail because they have already executed.
+    if let Some(id) = &args.id {
+        let is_retry = writer.entries.is_retry(id).await;
+        if is_retry.map_err(|error| writer.failure(error))? {
+            return Ok(None);
+        }
+    }
+
+    if must_pass {
+        failure.what.insert_str(0, "nothing was proposed, because ");
+        return Err(failure);
+    }
+    Ok(Some(format!("the agreement is open, but {}", failure.what)))
+}
+
+/// Like [`proposal`], but writes whole values for the records whose fields the members cannot set.
+async fn public_proposal(
+    args: &ProposeArgs,
+    writer: &Writer,
+    mut terms: Update,
+) -> Result<Bytes, Failure> {
+    if !terms.sets.is_empty() {
+        let public = writer
+            .entries
+            .without_secret_sets(terms, args.id.as_deref());
+        terms = public.await.map_err(|error| writer.failure(error))?;
+    }
+    proposal(args, terms)
+}
+
+/// Encodes the proposal of `terms`, which are an ordinary transaction if they have no sets.
+fn proposal(args: &ProposeArgs, terms: Update) -> Result<Bytes, Failure> {
+    let parties = args.with.iter().cloned().collect();
+    let mut proposal = if terms.sets.is_empty() {
+        Proposal::new(parties, args.seconds, terms.transaction)
+    } else {
+        Proposal::of_update(parties, args.seconds, terms)
+    };
+
+    if let Some(title) = &args.title {
+        let titled = proposal.with_title(title);
+        proposal = titled.map_err(|why| {
+            Failure::usage(ErrorName::InvalidValue, why, "choose another --title")
+        })?;
+    }
+    encode(&Operation::Propose(proposal))
+}
+
+fn invalid(what: &str) -> Failure {
+    let next = "use put KEY VALUE, set KEY NAME=TEXT, del KEY, cas KEY OLD NEW, cas --absent KEY \
+                NEW, or JSON";
+    Failure::usage(ErrorName::InvalidOperation, what, next)
+}
+
+/// Converts the operation on the command line to an update, which may have no sets.
+fn terms_of(args: &ProposeArgs) -> Result<Update, Failure> {
+    let operation = match &args.words[..] {
+        [json] if json.starts_with('{') && args.hex => {
+            return Err(invalid("--hex cannot be used with JSON"));
+        }
+        [json] if json.starts_with('{') => operation_of_json(json, "records")?,
+        words => operation_of(words, None, args.absent, args.hex)?,
+    };
+
+    let empty = Transaction::default();
+    let copy = Bytes::copy_from_slice;
+    let transaction = match kv::Operation::from_bytes(&operation) {
+        Ok(kv::Operation::Put { key, value }) => empty.put(copy(key), copy(value)),
+        Ok(kv::Operation::Delete { key }) => empty.delete(copy(key)),
+        Ok(kv::Operation::CompareAndSet { key, old, new }) => {
+            let condition = old.map_or(Condition::Absent, |old| Condition::Value(copy(old)));
+            let guarded = empty.only_if(copy(key), condition);
+            guarded.put(copy(key), copy(new))
+        }
+        Ok(kv::Operation::Get { .. } | kv::Operation::Raw { .. }) | Err(_) => {
+            match Operation::from_bytes(&operation) {
+                Ok(Operation::Transact(transaction)) => transaction,
+                Ok(Operation::Update(update)) => return Ok(update),
+                Ok(_) | Err(_) => return Err(invalid("an agreement can only put and delete keys")),
+            }
+        }
+    };
+    Ok(Update::new(transaction, Vec::new()))
+}

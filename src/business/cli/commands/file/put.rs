@@ -1,0 +1,86 @@
+//! `file put`, which records a file or proposes it to other parties.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use consortium_business_procedures::documents::Error;
+use consortium_business_procedures::documents::put::{Outcome, Put, Request};
+use consortium_business_procedures::ledger::Clients;
+use consortium_cli::shell::failure::Failure;
+use consortium_cli::shell::options::{Common, Signing};
+use consortium_cli::shell::target::Targets;
+use consortium_procedures::RunError;
+use consortium_records::Who;
+
+use crate::commands::file::print;
+use crate::shared::agreements::{self, Proposer};
+use crate::shared::document_report::printer;
+use crate::shared::explain::Explained;
+use crate::shared::parties::{lifetime, party};
+use crate::shared::rejection::judge;
+use crate::shared::writer::{Rewrite, Writer};
+
+#[derive(Debug, Args)]
+pub(crate) struct PutArgs {
+    /// The key of the document.
+    #[arg(id = "entry", value_name = "KEY")]
+    key: String,
+    /// The file to record.
+    #[arg(value_name = "FILE")]
+    path: PathBuf,
+    /// Upload the file to this directory or object store [default: only record its digest].
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
+    /// Propose the document to these parties, as MEMBER or MEMBER/CLIENT, instead of writing it.
+    #[arg(long, value_name = "WHO", value_delimiter = ',', value_parser = party)]
+    with: Vec<Who>,
+    /// How long the parties have to accept, at most 90days.
+    #[arg(long = "for", id = "for", value_name = "AGE", default_value = "7days")]
+    #[arg(value_parser = lifetime)]
+    seconds: u32,
+    #[command(flatten)]
+    signing: Signing,
+    #[command(flatten)]
+    rewrite: Rewrite,
+}
+
+pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> {
+    let request = Request {
+        key: &args.key,
+        path: &args.path,
+        store: args.store.as_deref(),
+        parties: &args.with,
+        lifetime_seconds: args.seconds,
+    };
+    let trial = request.trial().explained()?;
+
+    let (targets, client) = if args.with.is_empty() {
+        let targets = Targets::find(common)?;
+        let client = targets.records_client(args.signing.secret(common)?).await?;
+        (targets, client)
+    } else {
+        let proposer = Proposer {
+            with: &args.with,
+            signing: &args.signing,
+        };
+        proposer.connect(common, &trial).await?
+    };
+
+    let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
+    let put = Put::new(&writer.entries, request);
+    let result = consortium_procedures::run(put, &mut printer(common)).await;
+    let Outcome {
+        document,
+        operation,
+        submitted,
+    } = match result {
+        Err(RunError::Failed(Error::Entries(error))) => return Err(writer.failure(error)),
+        result => result.explained()?,
+    };
+
+    if !args.with.is_empty() {
+        return agreements::announce(common, &client, &args.with, &operation, &submitted).await;
+    }
+    judge(&client, &operation, &submitted).await?;
+    print(common, &document, Some(submitted.height))
+}

@@ -1,0 +1,187 @@
+//! Finds and decrypts a row that was shared for an audience, for the `row` command.
+
+use bytes::Bytes;
+use clap::Args;
+use consortium_business_procedures::ledger::Clients;
+use consortium_cli::shell::failure::{ErrorName, Failure};
+use consortium_cli::shell::options::{Common, Signing};
+use consortium_cli::shell::output::say;
+use consortium_cli::shell::target::Targets;
+use consortium_client::confidential::{Keyring, PRIVATE};
+use consortium_client::{Options, Page, TrustRoot};
+use consortium_records::{Moment, Query, Range, Version};
+use consortium_tables::{LargeRow, Place, Schema, audience_of, schema_name, split_owner};
+
+use crate::commands::tables::large_row::{self, Joined};
+use crate::shared::explain::{Explain, Explained};
+
+/// The options that name the reader of an audience's tables.
+#[derive(Debug, Args)]
+pub(super) struct ReaderArgs {
+    /// Decrypt with the identity key of this member [default: the member in --dir].
+    #[arg(long = "as", value_name = "MEMBER")]
+    reader: Option<String>,
+    /// Decrypt with this client key in $CONSORTIUM_HOME.
+    #[arg(long = "key", value_name = "NAME", conflicts_with = "reader")]
+    reader_key: Option<String>,
+}
+
+/// A table of an audience that the reader can decrypt.
+pub(super) struct AudienceTable {
+    pub(super) keyring: Keyring,
+    /// The member and the audience, as `MEMBER/AUDIENCE`.
+    pub(super) owner: String,
+    pub(super) table: String,
+    pub(super) schema: Schema,
+}
+
+/// Returns the prefixes of the spaces under `prefix`, or `None` if they cannot be read, for example
+/// because a token does not allow it.
+pub(super) async fn spaces(
+    targets: &Targets,
+    rules: &TrustRoot,
+    prefix: &str,
+) -> Option<Vec<Bytes>> {
+    let mut found = Vec::new();
+    let mut next = Some(Query::Spaces(Range::of(prefix.to_owned())));
+    while let Some(query) = next {
+        let page = targets
+            .records_asks()
+            .query(query.clone(), rules)
+            .await
+            .ok()?;
+        next = query.after(&page.answer);
+        found.extend(page.answer.spaces.into_iter().map(|space| space.prefix));
+    }
+    Some(found)
+}
+
+/// Returns all audiences as `MEMBER/AUDIENCE`, or `None` if they cannot be read.
+pub(super) async fn audiences(targets: &Targets, rules: &TrustRoot) -> Option<Vec<String>> {
+    let spaces = spaces(targets, rules, PRIVATE).await?;
+    Some(
+        spaces
+            .iter()
+            .filter_map(|prefix| audience_of(prefix))
+            .collect(),
+    )
+}
+
+/// Returns the owner and the table's name for each of `audiences` that `name` can refer to.
+fn candidates(audiences: &[String], name: &str) -> Vec<(String, String)> {
+    let candidate = |owner: &String| {
+        let member = split_owner(owner)?.0;
+        let table = |start: &str| name.strip_prefix(start)?.strip_prefix('.');
+        let table = [&owner[..], &schema_name(owner), member]
+            .into_iter()
+            .find_map(table)?;
+        Some((owner.clone(), table.to_owned()))
+    };
+    audiences.iter().filter_map(candidate).collect()
+}
+
+/// Returns the state that was read, and the decrypted version that `query` finds first.
+async fn read(keyring: &Keyring, query: Query) -> Result<(Page, Option<Version>), Failure> {
+    let stored = keyring.stored_query(query.clone()).await.explained()?;
+    if stored == query {
+        return Err(Failure::refused(
+            ErrorName::InvalidAudience,
+            "the audience's space is missing or does not hide its keys",
+            "ask the member that shares the table to start share again",
+        ));
+    }
+
+    let mut page = keyring.client().query(stored).await?;
+    page.answer.entries.truncate(1);
+    let mut answer = page.answer.clone();
+    if let Some(unreadable) = keyring.open_answer(&mut answer).await.explained()?.pop() {
+        let mut failure = unreadable.error.explain();
+        let signer = unreadable.signer.unwrap_or_default();
+        failure.what += &format!(" (signed by {})", signer.escape_debug());
+        return Err(failure);
+    }
+
+    Ok((page, answer.entries.pop().and_then(|entry| entry.version)))
+}
+
+impl AudienceTable {
+    /// Finds the table `name`, which starts with a member, `MEMBER/AUDIENCE` or the name of the
+    /// schema that `apply` creates for an audience.
+    pub(super) async fn find(
+        common: &Common,
+        targets: &Targets,
+        reader: &ReaderArgs,
+        audiences: &[String],
+        name: &str,
+        at: Option<Moment>,
+    ) -> Result<Option<Self>, Failure> {
+        let candidates = candidates(audiences, name);
+        if candidates.is_empty() {
+            return Ok(None);
+        }
+
+        let signing = Signing {
+            key: reader.reader_key.clone(),
+            member: reader.reader.clone(),
+        };
+        let options = Options {
+            limit: targets.limit,
+            ..Options::default()
+        };
+        let client = targets.records_client_of(signing.or_member(common, None)?, options);
+        let keyring = Keyring::new(&client.await?, None);
+
+        let mut found = Vec::new();
+        let mut failure = None;
+        for (owner, table) in candidates {
+            let key = Bytes::from(Place::Schema(&table).key(&owner));
+            match read(&keyring, Query::Get(key, at)).await {
+                Ok((_, version)) => {
+                    let schema = version.and_then(|version| Schema::read(&version.value?).ok());
+                    found.extend(schema.map(|schema| Self {
+                        keyring: keyring.clone(),
+                        owner,
+                        table,
+                        schema,
+                    }));
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+
+        if let [first, second, ..] = &found[..] {
+            let name = |found: &Self| format!("{}.{}", found.owner, found.table.escape_debug());
+            return Err(Failure::usage(
+                ErrorName::Ambiguous,
+                "this table is shared for several audiences that this key can read",
+                format!("name one, such as {} or {}", name(first), name(second)),
+            ));
+        }
+        if let Some(failure) = failure
+            && found.is_empty()
+        {
+            say(format!(
+                "note: the table may be shared for an audience, but {}",
+                failure.what
+            ));
+        }
+
+        Ok(found.pop())
+    }
+
+    /// Returns the state that was read, and the version of `key` in it unless that has no value.
+    pub(super) async fn get(
+        &self,
+        key: &str,
+        at: Option<Moment>,
+    ) -> Result<(Page, Option<Version>), Failure> {
+        let (page, version) = read(&self.keyring, Query::Get(key.to_owned().into(), at)).await?;
+        Ok((page, version.filter(|version| version.value.is_some())))
+    }
+
+    /// Joins the pieces of a large row.
+    pub(super) async fn fetch(&self, head: &LargeRow) -> Result<Joined, Failure> {
+        let version = async |query| Ok(read(&self.keyring, query).await?.1);
+        large_row::fetch(head, &self.owner, version).await
+    }
+}

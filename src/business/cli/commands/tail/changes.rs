@@ -1,0 +1,131 @@
+//! `tail --changes`, which prints the client's feed of changes.
+
+use consortium_blocks::time;
+use consortium_cli::shell::failure::Failure;
+use consortium_cli::shell::output::{Output, or_dash, say, short};
+use consortium_cli::shell::target::Targets;
+use consortium_cli::shell::terminal::{self, bytes as text};
+use consortium_client::AskError;
+use consortium_client::entries::{Follower, OpenedChange};
+use consortium_client::unstable::step_opened;
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::shared::entry_advice;
+use crate::shared::spreadsheet::{Separator, Sheet};
+
+const CSV_HEADINGS: [&str; 9] = [
+    "position", "height", "time", "signer", "client", "kind", "key", "value", "details",
+];
+
+/// Prints the changes of the transactions below the sequence number `end`, or all future ones too.
+pub(crate) async fn print(
+    targets: &Targets,
+    mut feed: Follower,
+    end: Option<u64>,
+    output: Output,
+    separator: Separator,
+) -> Result<(), Failure> {
+    let mut sheet = None;
+    if output.is_csv() {
+        // Writing no rows prints the headings.
+        let sheet = sheet.insert(Sheet::new(output, separator, &CSV_HEADINGS));
+        sheet.write([])?;
+    }
+
+    while end.is_none_or(|end| feed.position().sequence() < end) {
+        let step = match end {
+            None => step_opened(&mut feed).await,
+            Some(_) => match timeout(targets.limit, step_opened(&mut feed)).await {
+                Ok(step) => step,
+                Err(_) => Err(feed.trouble().cloned().unwrap_or(AskError::Silent).into()),
+            },
+        };
+        let explain = |error| entry_advice::of_entries(error, Some(targets), None);
+        let Some(change) = step.map_err(explain)? else {
+            continue;
+        };
+
+        let json = change.to_json();
+        match &mut sheet {
+            Some(sheet) => sheet.write([csv_row(&change, &json)])?,
+            None => output.line(&json, |json| line(&change, json))?,
+        }
+    }
+
+    say(format!("note: continue with --from {}", feed.position()));
+    Ok(())
+}
+
+fn line(opened: &OpenedChange, json: &Value) -> String {
+    let change = &opened.change;
+    let signers = if change.signers.is_empty() {
+        or_dash(change.client.map(short))
+    } else {
+        text(change.signers.join(",").as_bytes())
+    };
+    let position = change.position;
+    let time = time::write(change.time_us);
+    let kind = json["kind"].as_str().unwrap_or_default();
+    let mut line = format!("{position}  {time}  {signers}  {kind}");
+
+    let value = change.value.as_deref().unwrap_or_default();
+    // The value comes last, so that it cannot be followed by something that it could imitate.
+    let details = match change.value {
+        Some(_) => remarks(opened).join(", "),
+        None => details(opened, json),
+    };
+    for part in [&change.key[..], details.as_bytes(), value] {
+        if !part.is_empty() {
+            line = format!("{line}  {}", text(part));
+        }
+    }
+    line
+}
+
+fn csv_row(opened: &OpenedChange, json: &Value) -> Vec<Vec<u8>> {
+    let change = &opened.change;
+    let field = |name: &str| json[name].as_str().unwrap_or_default().into();
+    vec![
+        field("position"),
+        change.height.to_string().into(),
+        field("time"),
+        change.signers.join(",").into(),
+        field("client"),
+        field("kind"),
+        change.key.to_vec(),
+        change.value.clone().unwrap_or_default().into(),
+        details(opened, json).into(),
+    ]
+}
+
+fn details(opened: &OpenedChange, json: &Value) -> String {
+    let change = &opened.change;
+    let field = |name: &str| Some(format!("{name}: {}", json[name].as_str()?));
+    let mut parts = Vec::from_iter(
+        ["agreement", "cause", "problem"]
+            .into_iter()
+            .filter_map(field),
+    );
+    if let Some(title) = &change.title {
+        parts.push(format!("title: {}", terminal::quoted(title)));
+    }
+    if !change.waiting_for.is_empty() {
+        parts.push(format!("waiting for {}", change.waiting_for.join(",")));
+    }
+    parts.extend(remarks(opened));
+    parts.join(", ")
+}
+
+/// Says what the reader of a record must know about its private fields.
+fn remarks(opened: &OpenedChange) -> Vec<String> {
+    let mut parts = Vec::new();
+    if !opened.hidden_fields.is_empty() {
+        let fields = Vec::from_iter(opened.hidden_fields.iter().map(ToString::to_string));
+        parts.push(format!("hidden: {}", fields.join(" ")));
+    }
+    if let Some(breach) = &opened.breach {
+        parts.push(format!("breach: {breach}"));
+    }
+    parts
+}

@@ -1,0 +1,146 @@
+//! Writes entries with the key that a command signs with, and explains the errors.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use clap::Args;
+use consortium_api::{Submitted, Wait};
+use consortium_application::Application;
+use consortium_cli::commands::submit::Answer;
+use consortium_cli::shared::reads::archive::open_archive;
+use consortium_cli::shell::failure::{ErrorName, Exit, Failure};
+use consortium_cli::shell::options::{Common, Signing};
+use consortium_cli::shell::packaged;
+use consortium_cli::shell::target::Targets;
+use consortium_client::entries::{Checked, Entries, Error};
+use consortium_client::unstable::require_no_effect;
+use consortium_client::{Client, Keystore};
+use consortium_records::Records;
+
+use crate::shared::entry_advice;
+
+/// The option that lets a write follow an erasure.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct Rewrite {
+    /// Write erasable values although the record has been erased.
+    #[arg(long)]
+    rewrite_erased: bool,
+}
+
+/// The entries of a client, with what is needed to explain their errors.
+pub(crate) struct Writer {
+    pub(crate) entries: Entries,
+    targets: Targets,
+    /// The name of the signing key.
+    signer: String,
+}
+
+impl Writer {
+    pub(crate) fn new(targets: &Targets, client: &Client, signing: &Signing) -> Self {
+        // A missing home directory is reported only when an operation needs it.
+        let entries = match packaged::keystore() {
+            Ok(keystore) => client.entries().with_keystore(keystore),
+            Err(_) => client.entries(),
+        };
+
+        Self {
+            entries,
+            targets: targets.clone(),
+            signer: signing.name().unwrap_or("the default key").to_owned(),
+        }
+    }
+
+    /// Applies the option `--rewrite-erased`.
+    pub(crate) fn with(mut self, rewrite: Rewrite) -> Self {
+        if rewrite.rewrite_erased {
+            self.entries = self.entries.rewriting_erased();
+        }
+        self
+    }
+
+    /// Makes the entries read closed keys from the archive at `url`.
+    pub(crate) fn read_books(&mut self, common: &Common, url: &str) -> Result<(), Failure> {
+        let archive = Arc::new(open_archive(common, url)?);
+        self.entries = self.entries.with_books(archive);
+        Ok(())
+    }
+
+    /// Fails if `operation` would publish a secret.
+    pub(crate) async fn check(
+        &self,
+        operation: Bytes,
+        id: Option<&str>,
+    ) -> Result<Checked, Failure> {
+        let checked = match id {
+            Some(id) => Box::pin(self.entries.check_retry(operation, id)).await,
+            None => self.entries.check(operation).await,
+        };
+        let checked = checked.map_err(|error| self.failure(error));
+        self.unless_executed(id, checked).await
+    }
+
+    /// Returns the result of a step that prepares the write with `id`. If that is a refusal, but an
+    /// earlier attempt may have executed, the error is `id_in_use` instead.
+    pub(crate) async fn unless_executed<T>(
+        &self,
+        id: Option<&str>,
+        prepared: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        // A field that takes no attachment is a usage error, but a rulebook may have changed it.
+        if let (Err(failure), Some(id)) = (&prepared, id)
+            && (failure.exit == Exit::Refused || *failure.name == ErrorName::CannotAttach)
+            && *failure.name != ErrorName::Code("id_in_use".into())
+        {
+            let checked = Box::pin(require_no_effect(&self.entries, id)).await;
+            checked.map_err(|error| self.failure(error))?;
+        }
+        prepared
+    }
+
+    /// Submits an operation, with the idempotency id in `id` if there is one.
+    pub(crate) async fn submit(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, Failure> {
+        let submitted = self.entries.submit(checked, id, wait).await;
+        submitted.map_err(|error| self.failure(error))
+    }
+
+    /// Like [`Writer::submit`], but also returns the keys that the rulebook has given to records.
+    pub(crate) async fn submit_new(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Answer, Failure> {
+        let submitted = self.entries.submit_naming_keys(checked, id, wait).await;
+        let (submitted, keys) = submitted.map_err(|error| self.failure(error))?;
+
+        let mut answer = Answer::from(submitted);
+        let result = answer.submitted.result.as_ref();
+        if checked.needs_plan() && result.is_some_and(|result| result.code == 0) {
+            let given = BTreeSet::from_iter(Records::new().keys(checked.operation()));
+            let new = keys.iter().filter(|key| !given.contains(*key));
+            answer.new_keys = new.map(|key| String::from_utf8_lossy(key).into()).collect();
+        }
+        Ok(answer)
+    }
+
+    /// Returns `operation` with its confidential keys and values encrypted, for a dry run.
+    pub(crate) async fn seal_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Failure> {
+        let sealed = self.entries.seal_for_dry_run(operation).await;
+        sealed.map_err(|error| self.failure(error))
+    }
+
+    pub(crate) fn failure(&self, error: Error) -> Failure {
+        if matches!(error, Error::NeedsGenesis) {
+            let what = "keys under _private/ can be confidential, and writing them needs the \
+                        genesis file, so nothing was sent";
+            return Failure::usage(ErrorName::NeedsGenesis, what, "add --genesis FILE");
+        }
+        entry_advice::of_entries(error, Some(&self.targets), Some(&self.signer))
+    }
+}

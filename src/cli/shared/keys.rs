@@ -1,0 +1,150 @@
+//! What an application adds to the commands that name, replace and revoke keys.
+
+use std::fmt::Display;
+
+use consortium_blocks::Genesis;
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_membership::register::Consent;
+use consortium_procedures::clients::Member;
+use consortium_procedures::consent;
+use consortium_procedures::handover::Handover;
+use consortium_procedures::home::Home;
+use consortium_procedures::restore::clients::Outcome;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use crate::shell::failure::Failure;
+use crate::shell::options::Common;
+use crate::shell::target::Targets;
+
+/// The application's part in `client` and `member identity`. The ledger passes a name from one key
+/// to another, but an application may have bound data to the key itself.
+pub trait Keys {
+    /// Further subcommands of `client`.
+    type ClientCommand: clap::Subcommand;
+    /// The line that `client consent` prints.
+    type Line: ConsentLine;
+    /// What a handover reports while it runs.
+    type Event;
+    /// The result of a handover.
+    type HandedOver: Clone;
+    /// Why a handover has failed.
+    type Error: Display;
+
+    /// Runs one of the further subcommands of `client`.
+    async fn run_client(
+        common: &Common,
+        targets: &Targets,
+        command: &Self::ClientCommand,
+    ) -> Result<(), Failure>;
+
+    /// Fails if this program cannot tell what the ledger of `targets` has bound to keys.
+    fn check_ledger(_targets: &Targets) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Returns the steps that pass a key's data on. `line` is the consent of a client's new key.
+    fn handover(
+        home: &Home,
+        line: Option<Self::Line>,
+    ) -> impl Handover<Event = Self::Event, Outcome = Self::HandedOver, Error = Self::Error>;
+
+    /// Prints an event of a handover.
+    fn note(event: Self::Event);
+
+    /// Adds advice to the error of a handover.
+    fn failure(error: Self::Error) -> Failure;
+
+    /// Returns what people must know and do after a handover.
+    fn aftermath(_handed_over: &Self::HandedOver) -> Aftermath {
+        Aftermath::default()
+    }
+
+    /// Cleans up after `member` has revoked its client's `key`, and returns the steps that remain.
+    async fn after_revocation(
+        _targets: &Targets,
+        _member: &Member,
+        _key: &PublicKey,
+    ) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Gives the clients of `member` their data back, after `restored` has given them their names.
+    async fn after_restore(
+        _targets: &Targets,
+        _home: &Home,
+        _member: &Member,
+        _restored: &Outcome,
+    ) -> Result<(), Failure> {
+        Ok(())
+    }
+}
+
+/// What people must know and do after a key was replaced.
+#[derive(Default, Serialize)]
+pub struct Aftermath {
+    /// The steps without which the replacement is unfinished.
+    #[serde(skip)]
+    pub remains: Vec<String>,
+    /// The messages that end the command.
+    #[serde(skip)]
+    pub messages: Vec<String>,
+    /// Further fields of the JSON output.
+    #[serde(flatten)]
+    pub fields: Map<String, Value>,
+}
+
+/// A key's consent to its name, to which an application may add a part of its own.
+pub trait ConsentLine: Sized {
+    /// Returns the line for the `consent` of `secret`, on the ledger `chain` at about `height`.
+    fn new(
+        consent: Consent,
+        secret: &SecretKey,
+        chain: &Digest,
+        genesis: Option<&Genesis>,
+        height: Height,
+    ) -> Self;
+
+    /// Parses a line that has `consent`, or returns what is wrong with the rest of it.
+    fn parse(consent: Consent, text: &str) -> Result<Self, String>;
+
+    /// Returns the consent alone.
+    fn consent(&self) -> Consent;
+
+    /// Returns the line as it is printed.
+    fn text(&self) -> String {
+        consent::line(&self.consent())
+    }
+
+    /// Returns a note for the key's holder about the application's part.
+    fn note(&self) -> Option<String> {
+        None
+    }
+
+    /// Submits the application's part for the client `signer`, which has just been named. If that
+    /// fails, it returns the step that remains. `is_repeatable` says whether the command can be run
+    /// again, which also works for a client that may not submit.
+    async fn announce(
+        &self,
+        _targets: &Targets,
+        _signer: &str,
+        _is_repeatable: bool,
+    ) -> Option<String> {
+        None
+    }
+}
+
+impl ConsentLine for Consent {
+    fn new(consent: Self, _: &SecretKey, _: &Digest, _: Option<&Genesis>, _: Height) -> Self {
+        consent
+    }
+
+    fn parse(consent: Self, _: &str) -> Result<Self, String> {
+        Ok(consent)
+    }
+
+    fn consent(&self) -> Self {
+        *self
+    }
+}
