@@ -66,7 +66,7 @@ pub struct Selection {
     /// Keep waiting for new transactions.
     #[arg(long, conflicts_with = "archive")]
     pub follow: bool,
-    /// Print what there is, even without a quorum, or from an archive with a gap.
+    /// Print what there is, even without a quorum or some values, or from an archive with a gap.
     #[arg(long)]
     pub partial: bool,
     /// Show only transactions on keys that start with this prefix.

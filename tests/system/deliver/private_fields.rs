@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use super::{await_line, deliver, lines, skip_as_advised, warning};
 use crate::import::Ledger;
 use crate::import::private_fields::invoices;
-use crate::support::err;
+use crate::support::{code, err};
 
 fn changes(ledger: &Ledger, options: &str) -> Vec<Value> {
-    let printed = ledger.done(&format!("tail --changes -o json {options}"));
+    let printed = ledger.done(&format!("tail --changes --partial -o json {options}"));
     let all = printed.lines().map(serde_json::from_str::<Value>);
     all.map(|change| change.expect("JSON")).collect()
 }
@@ -90,6 +90,22 @@ fn a_record_is_delivered_whole_or_without_any_value() {
         serde_json::from_str::<Value>(value).ok(),
         Some(record("bob"))
     );
+    // An export that lacks a value must not pass for a complete one.
+    let export = place.run(&[
+        "tail",
+        "--changes",
+        "--dir=ledger",
+        "--as=bob",
+        "-o",
+        "json",
+    ]);
+    assert_eq!(code(&export), 1);
+    assert!(
+        err(&export).contains(r#""name":"incomplete""#),
+        "{}",
+        err(&export)
+    );
+
     let printed = ledger.done("tail --changes --prefix invoices/2 --as bob");
     assert!(
         printed.contains("hidden: contact (withheld), breach: "),

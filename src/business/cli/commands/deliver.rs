@@ -190,7 +190,7 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
     };
     let job = Job::new(member_dir, "deliver", &args.name);
     let plan = Plan {
-        members,
+        members: &members,
         trust,
         selection: args.selection(&targets)?,
         prefix: args.prefix.clone().unwrap_or_default().into(),

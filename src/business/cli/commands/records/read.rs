@@ -30,7 +30,7 @@ use crate::commands::records::Reading;
 use crate::shared::entry_reader::{EntryReader, ReadAs};
 use crate::shared::listing::{Listing, PageRemarks, is_in_breach, remarks_on};
 use crate::shared::private_fields::{NOT_OPENED, leave_out_field_spaces};
-use crate::shared::reads::gaps::Gaps;
+use crate::shared::reads::gaps::{Gaps, is_export};
 use crate::shared::reads::reader::Reader;
 use crate::shared::reads::source::ReadSource;
 
@@ -116,10 +116,6 @@ async fn print_all(
 
     note_next(&query, next.as_ref(), how);
     verdict.map(|()| items)
-}
-
-fn is_export(output: Output) -> bool {
-    output.is_csv() || output.is_json()
 }
 
 /// Returns whether the output leaves out the spaces in which private fields are stored. It shows

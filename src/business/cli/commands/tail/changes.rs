@@ -1,38 +1,44 @@
 //! `tail --changes`, which prints the client's feed of changes.
 
 use consortium_blocks::time;
+use consortium_cli::shared::reads::partial::Partial;
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::output::{Output, or_dash, say, short};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal::{self, bytes as text};
 use consortium_client::AskError;
-use consortium_client::entries::{Follower, OpenedChange};
+use consortium_client::entries::{Follower, OpenedChange, StoredForm};
+use consortium_client::feed::Kind;
 use consortium_client::unstable::step_opened;
 use serde_json::Value;
 use tokio::time::timeout;
 
+use super::TailArgs;
 use crate::shared::entry_advice;
-use crate::shared::spreadsheet::{Separator, Sheet};
+use crate::shared::reads::gaps::{Gap, Gaps, is_export};
+use crate::shared::spreadsheet::Sheet;
 
 const CSV_HEADINGS: [&str; 9] = [
     "position", "height", "time", "signer", "client", "kind", "key", "value", "details",
 ];
 
 /// Prints the changes of the transactions below the sequence number `end`, or all future ones too.
+/// An export fails at its end if it lacks a value.
 pub(crate) async fn print(
     targets: &Targets,
     mut feed: Follower,
     end: Option<u64>,
     output: Output,
-    separator: Separator,
+    args: &TailArgs,
 ) -> Result<(), Failure> {
     let mut sheet = None;
     if output.is_csv() {
         // Writing no rows prints the headings.
-        let sheet = sheet.insert(Sheet::new(output, separator, &CSV_HEADINGS));
+        let sheet = sheet.insert(Sheet::new(output, args.separator, &CSV_HEADINGS));
         sheet.write([])?;
     }
 
+    let mut gaps = Gaps::default();
     while end.is_none_or(|end| feed.position().sequence() < end) {
         let step = match end {
             None => step_opened(&mut feed).await,
@@ -46,15 +52,44 @@ pub(crate) async fn print(
             continue;
         };
 
+        if let Some(gap) = gap_of(&change, args.reveal) {
+            gaps.add(&change.change.key, gap);
+        }
+
         let json = change.to_json();
         match &mut sheet {
-            Some(sheet) => sheet.write([csv_row(&change, &json)])?,
+            Some(sheet) => {
+                sheet.write([csv_row(&change, &json)])?;
+                if sheet.has_truncated() {
+                    gaps.add(&change.change.key, Gap::Truncated);
+                }
+            }
             None => output.line(&json, |json| line(&change, json))?,
         }
     }
 
     say(format!("note: continue with --from {}", feed.position()));
-    Ok(())
+
+    let is_accepted = args.selection.partial || !is_export(output);
+    gaps.verdict(Partial { is_accepted })
+}
+
+/// Returns why `opened` lacks its value or one of its fields.
+fn gap_of(opened: &OpenedChange, reveals: bool) -> Option<Gap> {
+    let change = &opened.change;
+    if opened.breach.is_some() {
+        return Some(Gap::Breach);
+    }
+    if change.kind == Kind::Unreadable {
+        return Some(Gap::Private);
+    }
+
+    let value = change.value.as_deref()?;
+    if StoredForm::of(&change.key, value) == StoredForm::Digest {
+        return Some(if reveals { Gap::Erased } else { Gap::Withheld });
+    }
+    let fields = opened.hidden_fields.iter();
+    fields.map(|field| Gap::of_field(field.reason)).max()
 }
 
 fn line(opened: &OpenedChange, json: &Value) -> String {

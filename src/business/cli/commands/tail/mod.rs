@@ -178,5 +178,5 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
     }
 
     let end = if args.selection.follow { None } else { end };
-    changes::print(&targets, follower, end, Output::new(common), args.separator).await
+    changes::print(&targets, follower, end, Output::new(common), args).await
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use consortium_cli::shared::reads::partial::Partial;
 use consortium_cli::shell::failure::Failure;
+use consortium_cli::shell::output::Output;
 use consortium_cli::shell::terminal;
 use consortium_client::entries::{Content, Entry, Hidden, StoredForm, Unreadable};
 use consortium_records::{Answer, Query, references_in};
@@ -144,4 +145,9 @@ impl Gaps {
 
 fn is_history(query: &Query) -> bool {
     matches!(query, Query::History { .. } | Query::Histories { .. })
+}
+
+/// Returns whether a program or a spreadsheet reads `output`, and so cannot notice a gap.
+pub(crate) fn is_export(output: Output) -> bool {
+    output.is_csv() || output.is_json()
 }
