@@ -130,9 +130,9 @@ pub mod application {
 
 /// Runs a member inside another program, and reads a member's archive.
 pub mod node {
-    pub use consortium_node::{Handle, Launch, Node, Options, run};
     #[cfg(feature = "business")]
-    pub use consortium_offline::archive_entries;
+    pub use consortium_books::archive_entries;
+    pub use consortium_node::{Handle, Launch, Node, Options, run};
 }
 
 /// Runs the Rust examples in these manual pages as documentation tests.

@@ -23,7 +23,7 @@ use crate::{Run, Target, input};
 
 // These modules are private to `consortium-offline` and `consortium-datadir`, so their source files
 // are included directly. This works because they depend only on public types.
-#[path = "../../src/member/datadir/books/anchor.rs"]
+#[path = "../../src/business/books/anchor.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod anchor;
 #[path = "../../src/member/offline/archive/extent.rs"]
@@ -32,7 +32,7 @@ mod extent;
 #[path = "../../src/member/offline/archive/manifest.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod manifest;
-#[path = "../../src/member/datadir/books/pack.rs"]
+#[path = "../../src/business/books/pack.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod pack;
 #[path = "../../src/member/offline/archive/proof.rs"]

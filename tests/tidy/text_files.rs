@@ -29,7 +29,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
             "src/business/desk/access/files.rs",
             "src/business/desk/mirror/resume.rs",
             "src/lab/",
-            "src/member/datadir/books/locations.rs",
+            "src/business/books/locations.rs",
             "src/member/datadir/config/memory.rs",
             "src/member/datadir/contacts.rs",
             "src/member/datadir/forgettable/",

@@ -11,8 +11,8 @@
 use bytes::Bytes;
 use consortium_api::{Holding, Problem, ProblemCode, RecordsQuery, Refusal};
 use consortium_application::Reader;
+use consortium_books::{BATCH_BYTES, BookError, Books, Lineage};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Lineage};
 use consortium_datadir::forgettable::Salted;
 use consortium_node::jobs;
 use consortium_node::services::{ClosedKeys, Member, Page};

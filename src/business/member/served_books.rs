@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use consortium_books::{BookError, Books, locations};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books, locations};
 use consortium_node::jobs;
 use consortium_storage::{Access, Objects};
 use tokio::sync::{Semaphore, SemaphorePermit};

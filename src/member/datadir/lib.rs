@@ -15,7 +15,6 @@
 //! | The operator's secret for the HTTP API | [`access`] |
 //! | The index of the log, the local database and the snapshots | [`store`] |
 //! | Values that can be erased | [`forgettable`] |
-//! | The contents of closed prefixes, in an archive | [`books`] |
 //!
 //! [`member_dir`] prepares and checks a directory as a whole, and [`init`] creates the directories
 //! of a test ledger. [`NodeError`] is defined here because those functions fail for the same
@@ -23,7 +22,6 @@
 //! directory record by record, without running a member.
 
 pub mod access;
-pub mod books;
 pub mod config;
 pub mod contacts;
 pub mod error;

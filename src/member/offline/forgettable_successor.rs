@@ -7,14 +7,14 @@
 use std::io;
 use std::path::Path;
 
-use consortium_application::{Reader, Registry, Service};
+use consortium_application::Reader;
+use consortium_application::forgettable::Forgettable;
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{Files, Place, Salted};
 pub use consortium_datadir::forgettable::successor_folder as folder;
-use consortium_records::wanted::{Prefixes, StandIns};
 use consortium_storage::{Objects, in_parallel};
 
-use crate::stored_values::{FETCHED_AT_ONCE, StoredValues, proposed_in};
+use crate::stored_values::{FETCHED_AT_ONCE, StoredValues, final_values, proposed_in};
 use crate::verify::Legacy;
 
 /// The number in the file name of a value that an open agreement proposes. Versions begin at 1.
@@ -40,15 +40,9 @@ pub struct Carried {
 /// Copies the erasable values that a new ledger inherits with its predecessor's final state
 /// (`legacy`). They are written to a directory next to the genesis file at the path `document`.
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
-    let plugin = Registry::standard()
-        .and_then(|registry| registry.get(legacy.parameters.application_name()));
-    let application = (plugin.map_err(io::Error::other)?.make)();
-    if !application.offers(Service::ForgettableValues) {
+    let Some((values, state)) = final_values(legacy)? else {
         return Ok(Carried::default());
-    }
-
-    let state = legacy.carried.reader();
-    let state = state.expect("a legacy must be captured from an application");
+    };
 
     let stored = StoredValues::open(origin, legacy.predecessor.chain)?;
     let to = Files(folder(document));
@@ -64,8 +58,8 @@ pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Resul
         Ok(())
     };
 
-    each_version(&*state, &stored, &mut write)?;
-    for part in Vec::from_iter(proposed_in(&*state)).chunks(FETCHED_AT_ONCE) {
+    each_version(values, &*state, &stored, &mut write)?;
+    for part in Vec::from_iter(proposed_in(values, &*state)).chunks(FETCHED_AT_ONCE) {
         for found in in_parallel(part, |(digest, place)| stored.of_agreement(place, *digest))? {
             write(NO_VERSION, found)?;
         }
@@ -75,6 +69,7 @@ pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Resul
 
 /// Passes the number of each version that needs a value to `visit`, with the value if it is stored.
 fn each_version(
+    values: &dyn Forgettable,
     state: &dyn Reader,
     stored: &StoredValues<'_>,
     mut visit: impl FnMut(u64, Option<Salted>) -> io::Result<()>,
@@ -87,7 +82,7 @@ fn each_version(
         versions.try_for_each(|((_, number, _), found)| visit(*number, found))
     };
 
-    let prefixes = Prefixes::of(state);
+    let prefixes = values.prefixes(state);
     let mut wanted = Vec::new();
     let mut from = Vec::new();
     loop {
@@ -98,7 +93,7 @@ fn each_version(
         from = [last, &[0][..]].concat();
 
         for key in &keys {
-            let Some(stand_ins) = StandIns::of(state, key) else {
+            let Some(stand_ins) = values.stand_ins(state, key) else {
                 continue;
             };
 

@@ -6,18 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 
-use consortium_application::Reader;
+use consortium_application::forgettable::{self, Forgettable};
+use consortium_application::{Reader, Registry};
 use consortium_crypto::Digest;
 use consortium_datadir::Config;
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
-use consortium_records::envelopes::{self, is_proposed};
 use consortium_storage::{Objects, in_parallel};
 
 use crate::archive::forgettable::{fetch, listed};
 use crate::archive::proposed::{Archived, ProposedValue};
 use crate::forgettable_successor::Origin;
+use crate::verify::Legacy;
 
 /// The number of values that are fetched together, which is 16 MiB if all have the largest size.
 pub(crate) const FETCHED_AT_ONCE: usize = 128;
@@ -133,22 +135,41 @@ impl<'a> StoredValues<'a> {
     }
 }
 
-/// Returns the salted digests of the values that the open agreements in `state` propose, and that
-/// `origin` does not have for the ledger `chain`.
+/// Returns the final state in `legacy` with the means to find its values, or `None` if its
+/// application has no erasable values.
+pub(crate) fn final_values(
+    legacy: &Legacy,
+) -> io::Result<Option<(&'static dyn Forgettable, Arc<dyn Reader>)>> {
+    let plugin = Registry::standard()
+        .and_then(|registry| registry.get(legacy.parameters.application_name()));
+    let application = (plugin.map_err(io::Error::other)?.make)();
+    let Some(values) = forgettable::of(&*application).map_err(io::Error::other)? else {
+        return Ok(None);
+    };
+
+    let state = legacy.carried.reader();
+    let state = state.expect("a legacy must be captured from an application");
+    Ok(Some((values, state)))
+}
+
+/// Returns the salted digests of the values that the open agreements in `legacy` propose, and that
+/// `origin` does not have.
 pub fn missing_proposed_values(
     origin: &Origin<'_>,
-    chain: Digest,
-    state: &dyn Reader,
+    legacy: &Legacy,
 ) -> io::Result<BTreeSet<Digest>> {
     let mut missing = BTreeSet::new();
+    let Some((values, state)) = final_values(legacy)? else {
+        return Ok(missing);
+    };
 
     // Opening an archive lists all its values, which most ledgers can do without.
-    let wanted = proposed_in(state);
+    let wanted = proposed_in(values, &*state);
     if wanted.is_empty() {
         return Ok(missing);
     }
 
-    let stored = StoredValues::open(origin, chain)?;
+    let stored = StoredValues::open(origin, legacy.predecessor.chain)?;
     let absent = in_parallel(&Vec::from_iter(wanted), |(digest, place)| {
         let found = stored.of_agreement(place, *digest);
         found.map(|found| found.is_none().then_some(*digest))
@@ -158,17 +179,17 @@ pub fn missing_proposed_values(
 }
 
 /// Returns the salted digest and the place of each value that an open agreement proposes.
-pub(crate) fn proposed_in(state: &dyn Reader) -> BTreeMap<Digest, Place> {
+pub(crate) fn proposed_in(values: &dyn Forgettable, state: &dyn Reader) -> BTreeMap<Digest, Place> {
     let mut all = BTreeMap::new();
     let mut from = Vec::new();
     loop {
-        let page = envelopes::proposed(state, &from);
+        let page = values.proposed(state, &from);
         if page.is_empty() {
             return all;
         }
 
         for value in page {
-            if is_proposed(state, &value.key, &value.digest) {
+            if values.is_proposed(state, &value.key, &value.digest) {
                 all.insert(value.digest, Place::of(&value.key));
             }
             from = value.next;

@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use consortium_admin::LocalAccess;
+use consortium_books::locations;
 use consortium_business_procedures::keeping::{Connect, Event, Keeper, Kind, Problem};
 use consortium_cli::commands::archive::{keeper, sleep};
 use consortium_cli::shared::job::Job;
@@ -20,7 +21,6 @@ use consortium_cli::shell::runtime::on_runtime;
 use consortium_cli::shell::target::{Targets, local_genesis};
 use consortium_cli::shell::terminal;
 use consortium_datadir::Config;
-use consortium_datadir::books::locations;
 use consortium_procedures::Ledger;
 use consortium_storage::{OLD_VERSIONS_ADVICE, Objects};
 

@@ -1,5 +1,6 @@
 //! Advice for the errors of reading and writing entries, at the members or in an archive.
 
+use consortium_books::{ArchiveQueryError, BookError};
 use consortium_cli::shared::reads::proved;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
@@ -7,9 +8,7 @@ use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
 use consortium_client::AskError;
 use consortium_client::entries::Error;
-use consortium_datadir::books::BookError;
 use consortium_membership::register::LimitRefusal;
-use consortium_offline::ArchiveQueryError;
 use consortium_records::FieldError;
 
 use crate::shared::confidential::advice::explain;

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use consortium_books::{
+    Absence, Archive, Book, Books, Rebuilt, ReplayedClosings, locations, rebuild_book,
+};
 use consortium_client::AskError;
 use consortium_client::entries::Entries;
 use consortium_crypto::SecretKey;
-use consortium_datadir::books::{Books, locations};
 use consortium_datadir::keys;
-use consortium_offline::{
-    Absence, Archive, Archiver, Book, Rebuilt, VerifyArchive, audit_archive, rebuild_book,
-};
+use consortium_offline::{Archiver, VerifyArchive, audit_archive};
 use consortium_records::{Operation, Rules, Transaction, Who};
 use consortium_storage::{Access, Objects};
 use consortium_testing::until_async;
@@ -121,7 +121,7 @@ impl Scene {
                 progress: &mut |_, _| {},
             };
 
-            let closings = audit_archive(options).unwrap().closings.unwrap();
+            let closings = ReplayedClosings::of(&audit_archive(options).unwrap()).unwrap();
             let absent = closings.absent_books(objects, &Books::new(open(&path)), genesis);
             absent.unwrap().iter().map(|book| book.absence).collect()
         })

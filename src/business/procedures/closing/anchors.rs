@@ -12,9 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::Genesis;
+use consortium_books::{ArchiveQueryError, Book, BookError, Books, FURTHER_ANCHORS_MAX, Lineage};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books, FURTHER_ANCHORS_MAX, Lineage};
-use consortium_offline::{ArchiveQueryError, Book};
 
 /// What to do with a new anchor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

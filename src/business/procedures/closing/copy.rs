@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::NAME_BYTES_MAX;
+use consortium_books::{
+    BATCH_BYTES, Book, BookError, Books, Folder, Keys, Lineage, StandIn, batch_bytes,
+};
 use consortium_client::AskError;
 use consortium_crypto::{Digest, Domain};
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Keys, Lineage};
 use consortium_datadir::forgettable::Salted;
-use consortium_offline::{Book, StandIn, batch_bytes};
 use consortium_records::closed::PageId;
 use consortium_records::{Closing, Confirmation, LOCATION_BYTES_MAX, Phase};
 use consortium_storage::in_parallel;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
+use consortium_books::Keys;
 use consortium_committee::Height;
-use consortium_datadir::books::Keys;
 use consortium_datadir::forgettable::files::Place;
 use consortium_records::{Closing, Erasure, Query, Range};
 

@@ -1,9 +1,8 @@
 //! The errors of closing a prefix, and of maintaining its book.
 
 use bytes::Bytes;
+use consortium_books::{ArchiveQueryError, BookError};
 use consortium_client::{AskError, entries};
-use consortium_datadir::books::BookError;
-use consortium_offline::ArchiveQueryError;
 use consortium_records::{FormError, Who};
 
 use super::{MissingValues, OpenBallot, Unfinished};

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use consortium_blocks::NAME_BYTES_MAX;
+use consortium_books::{BookError, Books};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books};
 use consortium_records::LOCATION_BYTES_MAX;
 use consortium_storage::{Access, ObjectsError, without_secrets};
 use tokio::task::block_in_place;

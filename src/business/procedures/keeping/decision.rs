@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use consortium_books::Inventory;
 use consortium_crypto::Digest;
-use consortium_datadir::books::Inventory;
 use consortium_records::{CLOSING_WAIT_SECONDS, Closing, Phase};
 
 use super::records::Record;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use consortium_books::{BookError, Books};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books};
 use consortium_records::{Closing, Erasure, Phase};
 use tokio::task::block_in_place;
 

@@ -7,8 +7,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use consortium_datadir::books::{BookError, Books};
-use consortium_offline::Book;
+use consortium_books::{Book, BookError, Books};
 use consortium_records::{Closing, Phase};
 use tokio::task::block_in_place;
 

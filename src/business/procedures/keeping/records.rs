@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use consortium_books::Inventory;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain};
-use consortium_datadir::books::Inventory;
 use consortium_records::Closing;
 use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};

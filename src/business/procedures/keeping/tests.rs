@@ -2,11 +2,10 @@
 
 use std::fs;
 
+use consortium_books::{Inventory, archive_entries};
 use consortium_client::confidential::Change;
 use consortium_client::entries::{Content, Entries};
-use consortium_datadir::books::Inventory;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
-use consortium_offline::archive_entries;
 use consortium_records::{
     CLOSING_WAIT_SECONDS, Closing, Keep, LOCATION_BYTES_MAX, Mode, Operation, Phase, Query, Range,
     Rules, Transaction, Who,

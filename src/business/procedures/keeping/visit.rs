@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use consortium_books::{
+    Archive, BookError, Books, Folder, Inventory, Lineage, Rebuilt, locations, rebuild_book,
+};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books, Folder, Inventory, Lineage, locations};
-use consortium_offline::{Archive, Rebuilt, rebuild_book};
 use consortium_records::{Closing, Query, Range};
 use tokio::task::block_in_place;
 

@@ -5,8 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_datadir::books::{BookError, Books};
-use consortium_offline::Book;
+use consortium_books::{Book, BookError, Books};
 use tokio::task::block_in_place;
 
 use super::report::{Kind, Problem};

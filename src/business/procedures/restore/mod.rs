@@ -27,7 +27,7 @@ pub fn losses(
         return Ok(Vec::new());
     };
 
-    let missing = missing_proposed_values(origin, legacy.predecessor.chain, &*state)?;
+    let missing = missing_proposed_values(origin, legacy)?;
     Ok(Records(succession).losses(&*state, &missing))
 }
 

@@ -8,11 +8,11 @@ use consortium_api::{Ballots, Event, EventFilter, Membership, Outcome};
 use consortium_application::{QueryError, ordered_json, ordered_keys};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, Header, time};
-use consortium_datadir::books::BookError;
+use consortium_books::{ArchiveQueryError, BookError};
 use consortium_datadir::member_dir::{genesis_file, has_settings, read_genesis};
 use consortium_engine_client::check_proof;
 use consortium_membership::register::describe::{operation_json, operation_keys};
-use consortium_offline::{ArchiveQueryError, ArchiveReader, ArchivedTransaction, ReadArchiveError};
+use consortium_offline::{ArchiveReader, ArchivedTransaction, ReadArchiveError};
 use tokio::task::block_in_place;
 
 use crate::shared::error_probability;
@@ -273,11 +273,11 @@ pub(crate) fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
 }
 
 /// Opens the archive at `url`, without reading any of it.
-pub fn open_archive(common: &Common, url: &str) -> Result<consortium_offline::Archive, Failure> {
+pub fn open_archive(common: &Common, url: &str) -> Result<consortium_books::Archive, Failure> {
     let file = genesis_for_archive(common)?;
     let genesis = read_genesis(&file)?;
     Ok(block_in_place(|| {
-        consortium_offline::Archive::open(url, genesis, &file)
+        consortium_books::Archive::open(url, genesis, &file)
     })?)
 }
 

@@ -10,10 +10,11 @@ use std::path::Path;
 
 use consortium_api::Encoding;
 use consortium_blocks::{Chance, Genesis, Predecessor};
+use consortium_books::ReplayedClosings;
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_engine_client::ClientError;
-use consortium_offline::{MissingBlocks, ReplayedClosings};
+use consortium_offline::MissingBlocks;
 use serde::Serialize;
 
 use self::comparison::ComparisonReport;

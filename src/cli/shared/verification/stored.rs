@@ -7,6 +7,7 @@ use std::fmt;
 use std::path::Path;
 
 use consortium_blocks::Genesis;
+use consortium_books::ReplayedClosings;
 use consortium_committee::Height;
 use consortium_datadir::Config;
 use consortium_datadir::member_dir;
@@ -53,10 +54,11 @@ impl StoredLedger<'_> {
             }
             Self::Archive { url, genesis_file } => {
                 let audit = check_archive(common, url, genesis, genesis_file, audit_archive)?;
+                let closings = ReplayedClosings::of(&audit);
                 let verified = Report {
                     gaps: Some(audit.gaps),
                     missing_values: Some(audit.missing_values).filter(|count| *count > 0),
-                    closings: audit.closings,
+                    closings,
                     ..report(audit.verdict, &advice)
                 };
                 (verified, audit.group)

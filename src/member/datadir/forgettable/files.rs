@@ -21,9 +21,9 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use consortium_application::forgettable::salted_digest;
 use consortium_application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use consortium_crypto::{Digest, Domain, Hasher};
-use consortium_records::{digest_in, stand_in};
 use consortium_util::Reader;
 use consortium_util::fs::{FileMode, sync_dir, write_then_rename};
 
@@ -51,8 +51,7 @@ pub struct Salted {
 impl Salted {
     /// Returns the salted digest that the ledger stores instead of the value.
     pub fn digest(&self) -> Digest {
-        let stand_in = stand_in(&self.key, &self.salt, &self.value);
-        digest_in(&stand_in).expect("the placeholder for a value must contain its digest")
+        salted_digest(&self.key, &self.salt, &self.value)
     }
 
     /// Returns the encoding that is used in files, archive objects and frames.

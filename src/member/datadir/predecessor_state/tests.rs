@@ -5,7 +5,6 @@ use consortium_application::kv::{Kv, Operation};
 use consortium_blocks::testing::full_genesis;
 use consortium_blocks::{Parameters, Predecessor, Transaction};
 use consortium_crypto::PublicKey;
-use consortium_records::Records;
 use consortium_replica::{Decided, Verdict};
 
 use super::*;
@@ -173,35 +172,4 @@ fn the_successor_of_a_successor_keeps_what_its_grandparent_remembered() {
         carried.names(),
         "at height 0 nothing is over"
     );
-}
-
-#[test]
-fn inherited_records_that_do_not_fit_into_the_cache_are_verified() {
-    let puts = Vec::from_iter((0..100).map(|key| {
-        let put = Operation::Put {
-            key: &[key],
-            value: &[7; 100 << 10],
-        };
-        put.to_bytes().expect("within bounds")
-    }));
-    let mut records = Records::new();
-    records.execute(&Block {
-        height: 7,
-        timestamp_us: 1,
-        operations: &Vec::from_iter(puts.iter().map(Vec::as_slice)),
-        sealed: true,
-    });
-    let (mut carried, _) = carried();
-    let records = Arc::new(records);
-    carried.source = EntrySource::Application(records.clone());
-    let mut genesis = successor(carried.digest("records", &*records));
-    genesis.parameters.application = "records".into();
-
-    let folder = tempfile::tempdir().expect("a folder");
-    let document = folder.path().join("genesis.json");
-    carried
-        .write(&PredecessorState::path(&document), &mut drop)
-        .expect("it is new");
-    let loaded = PredecessorState::load(&genesis, &document, || Box::new(Records::new()));
-    assert!(loaded.expect("it fits").is_some());
 }

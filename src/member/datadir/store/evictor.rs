@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Writes about 256 KiB of pages, and removes them from memory.
-pub(crate) type Eviction = Box<dyn FnOnce() + Send>;
+pub type Eviction = Box<dyn FnOnce() + Send>;
 
 /// The capacity of the queue. It holds what a few large blocks evict while the page file is synced.
 const EVICTIONS_MAX: usize = 32;

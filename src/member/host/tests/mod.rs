@@ -1,7 +1,6 @@
 //! Tests of the decisions, on small hand-made inputs.
 
 mod current_reads;
-mod quotas;
 mod recovery;
 mod replay;
 mod rotation;

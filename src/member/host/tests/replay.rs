@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_application::kv::Kv;
 use consortium_blocks::{
     Batch, BatchRef, Body, CheckedBatch, FORMAT_VERSION, Genesis, Proposal, SignedGroup,
     Transaction, codec,
 };
 use consortium_committee::{Certificate, Height, ViewId};
 use consortium_crypto::{Digest, SecretKey};
-use consortium_records::Records;
 use consortium_replica::{Block, Decided, Ledger, Record};
 
 use crate::recovery::{Database, LogScan, Replay};
@@ -60,7 +60,7 @@ fn a_batch_of_an_applied_block_is_restored_only_if_a_later_proposal_names_it() {
     let genesis = genesis.expect("a valid genesis file");
     let (view, batch) = (genesis.view().expect("a view"), one_transaction(&genesis));
     let body = Body::Transactions(vec![BatchRef::Named(batch.digest)]);
-    let application = || Records::with_limits(40_000, 400_000, 68);
+    let application = Kv::new;
     let mut after = Ledger::genesis(&genesis);
     let work = after.begin(Decided {
         height: Height(1),

@@ -4,7 +4,6 @@ use consortium_application::{Application, Reach, kv};
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction, WriteLimit};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{Act, Consent, LimitRefusal};
-use consortium_records::Records;
 use consortium_replica::{Answer, Decided, Ledger, Verdict};
 
 const ALICE: u8 = 0;
@@ -95,24 +94,23 @@ fn put(who: u8, key: &str) -> (u8, Vec<u8>) {
 
 #[test]
 fn a_limited_client_writes_only_under_its_prefixes_from_its_first_transaction() {
-    for mut member in [Member::new(Records::new()), Member::new(kv::Kv::new())] {
-        let read_only = limit(Some(WriteLimit::READ_ONLY));
-        let first = [read_only, member.naming(), put(CLIENT, "a/1")];
-        assert_eq!(member.block(&first), [0, 0, LIMITED]);
+    let mut member = Member::new(kv::Kv::new());
+    let read_only = limit(Some(WriteLimit::READ_ONLY));
+    let first = [read_only, member.naming(), put(CLIENT, "a/1")];
+    assert_eq!(member.block(&first), [0, 0, LIMITED]);
 
-        let get = kv::Operation::Get { key: b"b" }.to_bytes().expect("short");
-        let puts = [
-            put(CLIENT, "a/1"),
-            put(ALICE, "b"),
-            put(CLIENT, "b"),
-            (CLIENT, get),
-        ];
-        assert_eq!(member.block(&puts), [LIMITED, 0, LIMITED, 0]);
-        member.block(&[limit(vec!["a/".to_owned()].try_into().ok())]);
-        assert_eq!(member.block(&puts), [0, 0, LIMITED, 0]);
-        member.block(&[limit(None)]);
-        assert_eq!(member.block(&puts), [0, 0, 0, 0]);
-    }
+    let get = kv::Operation::Get { key: b"b" }.to_bytes().expect("short");
+    let puts = [
+        put(CLIENT, "a/1"),
+        put(ALICE, "b"),
+        put(CLIENT, "b"),
+        (CLIENT, get),
+    ];
+    assert_eq!(member.block(&puts), [LIMITED, 0, LIMITED, 0]);
+    member.block(&[limit(vec!["a/".to_owned()].try_into().ok())]);
+    assert_eq!(member.block(&puts), [0, 0, LIMITED, 0]);
+    member.block(&[limit(None)]);
+    assert_eq!(member.block(&puts), [0, 0, 0, 0]);
 }
 
 #[test]

@@ -243,8 +243,8 @@ pub(crate) fn object(chain: &Digest, place: &Place, name: Name) -> String {
     format!("{chain}/{FOLDER}/{place}/{name}")
 }
 
-/// Parses the output of [`object`].
-pub(crate) fn parse(chain: &Digest, object: &str) -> Option<(Place, Name)> {
+/// Parses the object name of a value or of a floor.
+pub fn parse(chain: &Digest, object: &str) -> Option<(Place, Name)> {
     let rest = object.strip_prefix(&format!("{chain}/{FOLDER}/"))?;
     let (place, name) = rest.rsplit_once('/')?;
     let name = Name::parse(name).filter(|name| *name != Name::Work)?;
@@ -297,7 +297,7 @@ pub(crate) fn number_of(
 }
 
 /// Fetches the value of a version if it exists. The inner error means that the object is damaged.
-pub(crate) fn fetch(
+pub fn fetch(
     objects: &Objects,
     chain: &Digest,
     place: &Place,

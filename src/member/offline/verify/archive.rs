@@ -3,20 +3,22 @@
 //! A verification reads every object and replays every block. The newest state needs only the
 //! newest intact checkpoint and the blocks after it, so its cost does not grow with the history.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
+use consortium_application::{Reader, forgettable};
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
-use consortium_records::closed::Source as ClosedSource;
 use consortium_storage::Objects;
 
-use super::absent_books::ReplayedClosings;
 use super::archive_walk::Walk;
 use super::context::Context;
 use super::findings::{Findings, Place};
+use super::forgettable::count_missing;
 use super::group::GroupSeen;
 use super::meter::{Meter, OnBytes};
 use super::signatures::{Checker, Subject};
@@ -66,8 +68,10 @@ pub struct ArchiveAudit {
     pub gaps: Vec<MissingBlocks>,
     /// The number of forgettable values of open keys that are neither there nor erased.
     pub missing_values: u64,
-    /// The closings in the final state, unless a fault has stopped the replay.
-    pub closings: Option<ReplayedClosings>,
+    /// The application's final state, unless a fault has stopped the replay.
+    pub state: Option<Arc<dyn Reader>>,
+    /// The names of the voting members after the last block that was replayed.
+    pub voters: BTreeSet<Arc<str>>,
 }
 
 /// Verifies the archive of a chain, and finds out what it lacks.
@@ -86,18 +90,25 @@ pub fn audit_archive(options: VerifyArchive<'_>) -> Result<ArchiveAudit, VerifyE
         group: walked.group,
         gaps: walked.gaps,
         missing_values: 0,
-        closings: None,
+        state: None,
+        voters: walked.replay.ledger().register().voters_names(),
     };
     if walked.replay.is_stopped() {
         return Ok(audit);
     }
 
-    let state = walked.replay.application().reader();
-    if let Some(source) = ClosedSource::of(&*state) {
-        let voters = walked.replay.ledger().register().voters_names();
-        audit.closings = Some(ReplayedClosings { source, voters });
-        audit.missing_values = super::forgettable::count_missing(objects, &chain, &*state)?;
+    let application = walked.replay.application();
+    let state = application.reader();
+    match forgettable::of(application) {
+        Ok(Some(values)) => audit.missing_values = count_missing(objects, &chain, values, &*state)?,
+        Ok(None) => {}
+        Err(error) => {
+            let note = format!("missing erasable values were not counted: {error}");
+            audit.verdict.notes.push(note);
+        }
     }
+
+    audit.state = Some(state);
     Ok(audit)
 }
 

@@ -6,9 +6,9 @@ use std::io;
 use std::path::Path;
 
 use consortium_application::Reader;
+use consortium_application::forgettable::Forgettable;
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place};
-use consortium_records::wanted::{Prefixes, StandIns};
 use consortium_storage::{Objects, ObjectsError, in_parallel};
 
 use super::VerifyError;
@@ -107,13 +107,14 @@ pub(super) fn objects(
 }
 
 /// Counts the values that `state` retains, and that an archive neither has nor marks as erased.
-/// Those of dropped keys are not counted, because they belong to the books.
+/// Those of released keys are not counted, because they are archived separately.
 pub(super) fn count_missing(
     objects: &Objects,
     chain: &Digest,
+    values: &dyn Forgettable,
     state: &dyn Reader,
 ) -> Result<u64, ObjectsError> {
-    let prefixes = Prefixes::of(state);
+    let prefixes = values.prefixes(state);
     let mut keys = prefixes.keys(state, &[]);
     if keys.is_empty() {
         return Ok(0);
@@ -123,7 +124,7 @@ pub(super) fn count_missing(
     let mut missing = 0;
     while let Some(last) = keys.last() {
         for key in &keys {
-            let Some(stand_ins) = StandIns::of(state, key) else {
+            let Some(stand_ins) = values.stand_ins(state, key) else {
                 continue;
             };
 

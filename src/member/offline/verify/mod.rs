@@ -12,12 +12,10 @@
 //!   bounded caches, and a few dozen bytes per batch and certificate. The values of `records` are
 //!   in a temporary file, if one can be created. Enforced by `Batches` and `Context`.
 
-mod absent_books;
 mod archive;
 mod archive_walk;
 mod archived_checkpoints;
 mod batches;
-mod books;
 mod checkpoints;
 mod compare;
 mod context;
@@ -56,10 +54,8 @@ use consortium_datadir::{Config, PredecessorState, PredecessorStateError, keys};
 use consortium_storage::{LogError, ObjectsError, Store, TableError};
 use serde::Serialize;
 
-pub use self::absent_books::{Absence, AbsentBook, ReplayedClosings};
 pub use self::archive::{ArchiveAudit, audit_archive, newest_legacy};
 pub use self::archive::{VerifyArchive, archive_legacy};
-pub use self::books::{BookVerdict, verify_book};
 use self::checkpoints::VerifiedSnapshots;
 use self::compare::{Compare, Opened};
 pub use self::files::owner as process_on;

@@ -249,7 +249,7 @@ impl ArchiveReader {
 
     /// Returns the heights at which a reader can start, beginning with 0 for genesis, and the index
     /// of the newest one that claims to be from before `time_us`.
-    pub(crate) fn starts_around(&self, time_us: u64) -> (Vec<Height>, usize) {
+    pub fn starts_around(&self, time_us: u64) -> (Vec<Height>, usize) {
         let mut starts = Vec::from_iter(self.listing.checkpoints.iter().copied());
         let index = starts.partition_point(|height| {
             let header = self.claimed_header(*height);
@@ -261,11 +261,7 @@ impl ArchiveReader {
     }
 
     /// Gives a new reader the state of the checkpoint at `height`, or the initial state for 0.
-    pub(crate) fn start_at(
-        &mut self,
-        height: Height,
-        progress: &mut dyn FnMut(u64, u64),
-    ) -> Result<()> {
+    pub fn start_at(&mut self, height: Height, progress: &mut dyn FnMut(u64, u64)) -> Result<()> {
         if height > Height(0) {
             return self.load(height, progress);
         }
@@ -276,14 +272,15 @@ impl ArchiveReader {
     }
 
     /// If the archive lacks the next block, returns the last height of that gap.
-    pub(crate) fn next_gap(&self) -> Option<Height> {
+    pub fn next_gap(&self) -> Option<Height> {
         let next = self.header().height.next();
         let mut missing = self.missing.iter();
         let gap = missing.find(|(first, last)| (*first..=*last).contains(&next));
         gap.map(|(_, last)| *last)
     }
 
-    pub(crate) fn objects(&self) -> &Objects {
+    /// Returns the archive.
+    pub fn objects(&self) -> &Objects {
         &self.objects
     }
 
@@ -536,7 +533,7 @@ impl ArchiveReader {
     }
 
     /// Like [`ArchiveReader::forgettable`], but also returns the salt.
-    pub(crate) fn salted(&self, key: &[u8], digest: Digest) -> Result<Option<Salted>> {
+    pub fn salted(&self, key: &[u8], digest: Digest) -> Result<Option<Salted>> {
         let chain = self.views.chain();
         let place = &Place::of(key);
         let number = archive::forgettable::number_of(&self.objects, chain, place, digest);

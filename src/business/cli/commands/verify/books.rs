@@ -2,13 +2,13 @@
 
 use consortium_api::Encoding;
 use consortium_blocks::Genesis;
+use consortium_books::{Absence, AbsentBook, BookVerdict, ReplayedClosings, verify_book};
 use consortium_business_procedures::closing::open_books;
 use consortium_cli::shared::verification::{BookElsewhere, Found, Keeper, Report};
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{progress, say};
 use consortium_cli::shell::terminal;
-use consortium_offline::{Absence, AbsentBook, BookVerdict, ReplayedClosings, verify_book};
 use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 

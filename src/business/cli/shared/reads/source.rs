@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, time};
+use consortium_books::{ArchiveQueryError, Book};
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::error_probability;
 use consortium_cli::shared::reads::archive::{Archive, ArchiveOption, open_archive};
@@ -17,7 +18,6 @@ use consortium_cli::shell::terminal;
 use consortium_client::Page;
 use consortium_client::confidential::is_possible;
 use consortium_client::entries::Entries;
-use consortium_offline::{ArchiveQueryError, Book};
 use consortium_records::{Answer, Query, Range, check_answer, references_in};
 use tokio::task::block_in_place;
 
@@ -31,7 +31,7 @@ pub(crate) const KEY_LIMITS: &str =
 pub(crate) enum ReadSource {
     Members(Box<Reader>),
     /// An archive whose blocks have been executed, with the error probability of its finality.
-    Archive(Arc<consortium_offline::Archive>, Option<Chance>),
+    Archive(Arc<consortium_books::Archive>, Option<Chance>),
     /// One closed prefix in an archive.
     Book(Arc<Book>),
 }

@@ -3,10 +3,10 @@
 mod consent;
 
 use consortium_blocks::GENESIS_VERSION;
+use consortium_books::{BookVerdict, archive_entries, verify_book};
 use consortium_client::entries::{Content, Entries};
 use consortium_datadir::member_dir;
 use consortium_membership::register::Done;
-use consortium_offline::{BookVerdict, archive_entries, verify_book};
 use consortium_records::{Operation, Query, Range, Rules, SpaceChange, Who, stand_in};
 use consortium_testing::until_async;
 

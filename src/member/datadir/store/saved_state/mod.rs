@@ -146,8 +146,9 @@ fn not_written(pages: &PageFile, error: &io::Error) -> TableError {
 }
 
 /// Buffers the application's changes, and adds them to the commits of the database.
-pub(crate) struct SavedState {
-    pub(crate) runs: StateRuns,
+pub struct SavedState {
+    /// The sorted runs that receive the changes.
+    pub runs: StateRuns,
     /// The changes up to each sealed height, oldest first.
     waiting: VecDeque<(Height, StateChanges)>,
     /// The changes of the commit that has begun, and the pages that it has yet to write.
@@ -159,7 +160,8 @@ pub(crate) struct SavedState {
 }
 
 impl SavedState {
-    pub(crate) fn new(runs: StateRuns) -> Self {
+    /// Creates the buffer for a database that has these `runs`.
+    pub fn new(runs: StateRuns) -> Self {
         Self {
             runs,
             waiting: VecDeque::new(),
@@ -172,7 +174,7 @@ impl SavedState {
 
     /// Continues from the state of a paged application, which must be the state in the database.
     /// The database is converted if it contains no image in the current layout.
-    pub(crate) fn use_pages(
+    pub fn use_pages(
         &mut self,
         application: &mut dyn Paged,
         pages: PageFile,
@@ -196,7 +198,7 @@ impl SavedState {
     }
 
     /// Buffers the changes up to the sealed height `height`, and returns their number.
-    pub(crate) fn changed(&mut self, height: Height, changes: StateChanges) -> usize {
+    pub fn changed(&mut self, height: Height, changes: StateChanges) -> usize {
         let count = changes.len();
         self.waiting.push_back((height, changes));
         count
@@ -204,7 +206,7 @@ impl SavedState {
 
     /// Joins the images up to the applied block `top`, because only the newest of them can be
     /// committed and the others would keep replaced pages in memory.
-    pub(crate) fn join_images(&mut self, top: Height) {
+    pub fn join_images(&mut self, top: Height) {
         while self.pages.is_some() && self.waiting.get(1).is_some_and(|(at, _)| *at <= top) {
             if let Some((_, StateChanges::Image(earlier))) = self.waiting.pop_front()
                 && let Some((_, StateChanges::Image(later))) = self.waiting.front_mut()
@@ -225,7 +227,7 @@ impl SavedState {
     }
 
     /// Returns the highest height up to `top` whose changes have arrived.
-    pub(crate) fn ready(&self, top: Height) -> Option<Height> {
+    pub fn ready(&self, top: Height) -> Option<Height> {
         // A ledger that continues another ledger has an initial state, which is buffered at
         // height 0. There is no block to commit at that height.
         let mut heights = self.waiting.iter().rev().map(|(height, _)| *height);
@@ -234,7 +236,7 @@ impl SavedState {
 
     /// Sets the changes up to `height` aside for [`SavedState::put`]. Later ones can be buffered
     /// meanwhile.
-    pub(crate) fn begin(&mut self, height: Height) {
+    pub fn begin(&mut self, height: Height) {
         assert!(self.saving.is_none(), "one commit must follow another");
 
         self.join_images(height);
@@ -255,12 +257,12 @@ impl SavedState {
     }
 
     /// Returns the size of the pages that [`SavedState::put`] would still have to write.
-    pub(crate) fn unwritten_bytes(&self) -> usize {
+    pub fn unwritten_bytes(&self) -> usize {
         self.unstored.as_ref().map_or(0, |pages| pages.bytes())
     }
 
     /// Writes about `bytes_max` of those pages.
-    pub(crate) fn write_pages(&mut self, bytes_max: usize) -> Result<(), TableError> {
+    pub fn write_pages(&mut self, bytes_max: usize) -> Result<(), TableError> {
         let (Some(pages), Some(unstored)) = (&self.pages, &mut self.unstored) else {
             return Ok(());
         };
@@ -273,7 +275,7 @@ impl SavedState {
 
     /// Adds the changes that [`SavedState::begin`] set aside to `batch`, after making the pages
     /// that they need durable.
-    pub(crate) fn put(&mut self, tables: &dyn Tables, batch: &mut Batch) -> Result<(), TableError> {
+    pub fn put(&mut self, tables: &dyn Tables, batch: &mut Batch) -> Result<(), TableError> {
         let mut image = match self.saving.take().expect("a commit must have begun") {
             StateChanges::Image(image) => image,
             StateChanges::Entries(entries) => {
@@ -298,7 +300,7 @@ impl SavedState {
     }
 
     /// Frees the pages that only earlier commits need. Call this after the database was flushed.
-    pub(crate) fn flushed(&mut self) {
+    pub fn flushed(&mut self) {
         self.images.drain(..self.images.len().saturating_sub(1));
     }
 }
@@ -308,68 +310,5 @@ impl SavedState {
 impl Drop for SavedState {
     fn drop(&mut self) {
         self.pages.iter().for_each(PageFile::reject_writes);
-    }
-}
-
-#[cfg(test)]
-mod crash_tests;
-
-#[cfg(test)]
-mod tests {
-    use consortium_application::{Block, kv};
-    use consortium_records::Records;
-
-    use super::*;
-    use crate::testing::open_redb;
-
-    /// Overwrites one key in the block at `height`, and returns the changes.
-    fn overwrite(records: &mut Records, height: u64) -> StateChanges {
-        let (key, value) = (&b"key"[..], &height.to_be_bytes()[..]);
-        let put = kv::Operation::Put { key, value }.to_bytes();
-        records.execute(&Block {
-            height,
-            timestamp_us: height,
-            operations: &[&put.expect("within bounds")],
-            sealed: true,
-        });
-        records.release(height);
-        StateChanges::drain(records, |_| ())
-    }
-
-    #[test]
-    fn the_pages_of_the_last_flush_are_not_overwritten_even_after_the_writer_has_failed() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (tables, mut records) = (open_redb(dir.path()), Records::new());
-        let pages = open_pages(&mut records, dir.path()).expect("it opens");
-        let pages = pages.expect("records is paged");
-        let mut state = SavedState::new(StateRuns::open(&*tables).expect("intact"));
-        let saved = state.use_pages(&mut records, pages.clone(), &*tables);
-        saved.expect("saved");
-        let mut flushed = records.state_digest();
-        for height in 1..=13 {
-            state.changed(Height(height), overwrite(&mut records, height));
-            let mut batch = Batch::new();
-            state.begin(Height(height));
-            state.put(&*tables, &mut batch).expect("written");
-            // The last three commits are lost.
-            if height <= 10 {
-                batch.put(META, STANDING, *b"somewhere");
-                tables.commit(batch).expect("committed");
-                state.flushed();
-                flushed = records.state_digest();
-            }
-        }
-        // Four images have a leaf and a part of the journal each, and share the page of the map.
-        let file = std::fs::metadata(dir.path().join(PAGE_FILE));
-        assert_eq!(file.expect("it exists").len(), 9 * 4096, "space is reused");
-        drop(state);
-        let evicted = pages.write(&[&[7; 4096][..]; 4]);
-
-        let mut records = Records::new();
-        let pages = open_pages(&mut records, dir.path()).expect("it opens");
-        reopen(&mut records, &*tables, Height(10), &|| true).expect("intact");
-        pages.expect("paged").reclaim(true).expect("intact");
-        assert_eq!(records.state_digest(), flushed);
-        assert!(evicted.is_err());
     }
 }

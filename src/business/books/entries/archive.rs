@@ -10,14 +10,14 @@ use consortium_blocks::{Feature, Genesis};
 use consortium_client::entries::{self, SaltedValue, Source};
 use consortium_client::{Page, Shown, TrustRoot};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books};
+use consortium_offline::{ArchiveReader, CertifiedState, ReadArchiveError};
 use consortium_records::closed::Source as ClosedSource;
 use consortium_records::first_key;
 use consortium_records::{Phase, Query};
 use consortium_storage::{Access, Objects};
 
 use super::{ArchiveQueryError, Book, was_forgotten};
-use crate::{ArchiveReader, CertifiedState, ReadArchiveError};
+use crate::{BookError, Books};
 
 /// The archive of one ledger. All methods block.
 pub struct Archive {

@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
+use consortium_datadir::forgettable::files::{FILE_BYTES_MAX, FOLDER, Place, Salted};
 
 use super::folder::{Folder, first_path, later_path};
 use super::{BookError, Books, invalid};
-use crate::forgettable::files::{FILE_BYTES_MAX, FOLDER, Place, Salted};
 
 /// The name of the marker that stands for all keys.
 const ALL: &str = "all";

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::Genesis;
-use consortium_datadir::books::{BookError, Books};
 use consortium_storage::in_parallel;
 
 use crate::entries::{ArchiveQueryError, Book};
+use crate::{BookError, Books};
 
 /// The result of verifying one book.
 #[derive(Clone, Debug, PartialEq, Eq)]

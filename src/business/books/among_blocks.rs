@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_crypto::Digest;
+use consortium_datadir::forgettable::files::{FILE_BYTES_MAX, FOLDER, Name, Place, Salted};
 use consortium_records::Erasure;
 use consortium_storage::{ObjectsError, in_parallel};
 
 use super::values::Erasing;
 use super::{BookError, Books};
-use crate::forgettable::files::{FILE_BYTES_MAX, FOLDER, Name, Place, Salted};
 
 /// A value's object begins with the length of its key (u16).
 const LENGTH_BYTES: usize = 2;

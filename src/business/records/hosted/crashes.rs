@@ -6,21 +6,26 @@
 //! large that a process never loads some of its outlines and some pages of its map.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::path::Path;
 use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex};
 
-use consortium_application::{Block, kv};
+use consortium_application::{Application, Block, Paged, kv};
+use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::store::TABLES;
+use consortium_datadir::store::evictor::Eviction;
+use consortium_datadir::store::index::META;
+use consortium_datadir::store::page_store::{self, CacheOptions, PageStore};
+use consortium_datadir::store::saved_state::{SavedState, StateChanges, open_pages, reopen};
+use consortium_datadir::store::state_runs::StateRuns;
+use consortium_datadir::store::table_writer::STANDING;
+use consortium_datadir::testing::open_redb;
 use consortium_records::Records;
-use consortium_storage::{TableOptions, Tapped, open_tables};
+use consortium_storage::{Batch, PAGE_FILE, PageFile, TableOptions, Tables, Tapped, open_tables};
 use consortium_testing::tiered;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
-
-use super::*;
-use crate::store::TABLES;
-use crate::store::evictor::Eviction;
-use crate::store::page_store::{self, CacheOptions};
 
 /// The state is several times larger than the cache, and its keys are overwritten often.
 const CACHE_BYTES: usize = 24 << 10;
@@ -233,4 +238,55 @@ fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
         assert!(last.committed > 0, "nothing was ever committed");
     }
     assert!(crashes_within_a_commit > 0);
+}
+
+/// Overwrites one key in the block at `height`, and returns the changes.
+fn overwrite(records: &mut Records, height: u64) -> StateChanges {
+    let (key, value) = (&b"key"[..], &height.to_be_bytes()[..]);
+    let put = kv::Operation::Put { key, value }.to_bytes();
+    records.execute(&Block {
+        height,
+        timestamp_us: height,
+        operations: &[&put.expect("within bounds")],
+        sealed: true,
+    });
+    records.release(height);
+    StateChanges::drain(records, |_| ())
+}
+
+#[test]
+fn the_pages_of_the_last_flush_are_not_overwritten_even_after_the_writer_has_failed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (tables, mut records) = (open_redb(dir.path()), Records::new());
+    let pages = open_pages(&mut records, dir.path()).expect("it opens");
+    let pages = pages.expect("records is paged");
+    let mut state = SavedState::new(StateRuns::open(&*tables).expect("intact"));
+    let saved = state.use_pages(&mut records, pages.clone(), &*tables);
+    saved.expect("saved");
+    let mut flushed = records.state_digest();
+    for height in 1..=13 {
+        state.changed(Height(height), overwrite(&mut records, height));
+        let mut batch = Batch::new();
+        state.begin(Height(height));
+        state.put(&*tables, &mut batch).expect("written");
+        // The last three commits are lost.
+        if height <= 10 {
+            batch.put(META, STANDING, *b"somewhere");
+            tables.commit(batch).expect("committed");
+            state.flushed();
+            flushed = records.state_digest();
+        }
+    }
+    // Four images have a leaf and a part of the journal each, and share the page of the map.
+    let file = std::fs::metadata(dir.path().join(PAGE_FILE));
+    assert_eq!(file.expect("it exists").len(), 9 * 4096, "space is reused");
+    drop(state);
+    let evicted = pages.write(&[&[7; 4096][..]; 4]);
+
+    let mut records = Records::new();
+    let pages = open_pages(&mut records, dir.path()).expect("it opens");
+    reopen(&mut records, &*tables, Height(10), &|| true).expect("intact");
+    pages.expect("paged").reclaim(true).expect("intact");
+    assert_eq!(records.state_digest(), flushed);
+    assert!(evicted.is_err());
 }

@@ -4,7 +4,8 @@
 //! closing's content digest and not after the chain, so that a successor ledger can use it too. An
 //! *anchor* adds one certified state of one chain, with which a book can be read without a member.
 //! Whatever else differs between chains is in their [`Folder`]s. `docs/reference/archive.md`
-//! specifies the objects.
+//! specifies the objects. [`archive_entries`] reads the entries in an archive and in its books, and
+//! [`verify_book`] checks a book.
 //!
 //! Invariants:
 //! - A book's index is written after its packs, so an interrupted copy is never read. Tested by
@@ -15,12 +16,14 @@
 mod among_blocks;
 mod anchor;
 mod begun;
+mod entries;
 mod folder;
 mod inventory;
 pub mod locations;
 mod migrate;
 mod pack;
 mod values;
+mod verify;
 
 #[cfg(test)]
 mod tests;
@@ -36,10 +39,14 @@ use consortium_crypto::{Digest, Domain};
 use consortium_records::closed::{ClosedError, Fetch, PageId};
 use consortium_storage::{Objects, ObjectsError};
 
+pub use self::entries::{Archive, ArchiveQueryError, Book, StandIn, archive_entries, batch_bytes};
+pub use self::entries::{Rebuilt, rebuild_book};
 pub use self::folder::{Folder, Lineage};
 pub use self::inventory::Inventory;
 use self::pack::{PACK_BYTES_MAX, Pack, Packer, digest_of};
 pub use self::values::Keys;
+pub use self::verify::absent::{Absence, AbsentBook, ReplayedClosings};
+pub use self::verify::book::{BookVerdict, verify_book};
 
 /// The size of one batch of pages. A client repeats the member's reads, so both must use the same.
 pub const BATCH_BYTES: usize = 1 << 20;

@@ -6,6 +6,7 @@ use consortium_application::{Application, kv};
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction};
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, PublicKey};
+use consortium_host::execute;
 use consortium_membership::register::{Act, Motion, Operation, Refusal};
 use consortium_records::{self as records, Records, Rules, Who};
 use consortium_replica::{Decided, Ledger, Verdict};
@@ -75,9 +76,7 @@ impl Member {
             body: Body::Transactions(Vec::new()),
             groups: vec![group],
         });
-        let applied = self
-            .ledger
-            .finish(crate::execute(&mut self.records, &block));
+        let applied = self.ledger.finish(execute(&mut self.records, &block));
         let last = applied
             .expect("each operation has a result")
             .answers

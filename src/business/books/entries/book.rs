@@ -13,12 +13,12 @@ use consortium_client::confidential::is_private;
 use consortium_client::entries::{self, SaltedValue, Source};
 use consortium_client::{Page, TrustRoot};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 use consortium_records::closed::{Batch, Source as ClosedSource};
 use consortium_records::{Answer, Closing, Entry, Query, digest_in};
 
 use super::archive::encode;
 use super::{ArchiveQueryError, was_forgotten};
+use crate::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 
 /// A closed prefix with a verified anchor. Its pages are verified as they are read. All methods
 /// block.

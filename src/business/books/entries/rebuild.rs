@@ -16,16 +16,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 use consortium_datadir::forgettable::files::{FOLDER, Name, Place};
+use consortium_offline::archived_values;
+use consortium_offline::{ArchiveReader, ReadArchiveError, VerifyError};
 use consortium_records::closed::{Batch, Source as ClosedSource};
 use consortium_records::{Closing, Phase, Query, digest_in};
 use consortium_storage::{Objects, in_parallel};
 
 use super::book::versions_of;
 use super::{Archive, ArchiveQueryError, batch_bytes};
-use crate::archive::forgettable;
-use crate::{ArchiveReader, ReadArchiveError, VerifyError};
+use crate::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 
 /// The result of [`rebuild_book`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -281,12 +281,12 @@ impl Values<'_> {
         // An object lock can keep a value after its erasure, but the marker still shows that.
         let listed = self.objects.list(&format!("{chain}/{FOLDER}/{place}"))?;
         let names = listed.iter().map(|object| &object.name);
-        let names = names.filter_map(|name| Some(forgettable::parse(chain, name)?.1));
+        let names = names.filter_map(|name| Some(archived_values::parse(chain, name)?.1));
         let floor = Name::floor(&Vec::from_iter(names));
 
         let mut missing = 0;
         for (number, digest) in versions.iter().filter(|(number, _)| *number >= floor) {
-            match forgettable::fetch(self.objects, chain, &place, *number, *digest)? {
+            match archived_values::fetch(self.objects, chain, &place, *number, *digest)? {
                 Ok(Some(salted)) => self.target.put_value(&self.folder, &salted)?,
                 Ok(None) | Err(_) => missing += 1,
             }

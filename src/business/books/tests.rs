@@ -2,8 +2,9 @@
 
 use std::sync::atomic::AtomicUsize;
 
+use consortium_datadir::forgettable::files::{Place, Salted};
+
 use super::*;
-use crate::forgettable::files::{Place, Salted};
 
 const CONTENT: Digest = Digest([7; 32]);
 

@@ -3,11 +3,11 @@
 use consortium_application::QueryError;
 use consortium_client::{ClientError, entries};
 use consortium_committee::Height;
-use consortium_datadir::books::BookError;
 use consortium_datadir::member_dir::DirError;
+use consortium_offline::ReadArchiveError;
 use consortium_storage::ObjectsError;
 
-use crate::ReadArchiveError;
+use crate::BookError;
 
 /// The reason why an archive cannot answer a query.
 #[derive(Debug, thiserror::Error)]

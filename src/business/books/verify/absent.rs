@@ -10,10 +10,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_blocks::{Genesis, NAME_BYTES_MAX};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_offline::ArchiveAudit;
 use consortium_records::closed::Source as ClosedSource;
 use consortium_records::{Closing, Confirmation, LOCATION_BYTES_MAX, Phase};
 use consortium_storage::{Objects, in_parallel};
+
+use crate::{BATCH_BYTES, BookError, Books};
 
 /// A confirmed location of at least this length may have been cut off.
 const CUT_LOCATION_BYTES: usize = LOCATION_BYTES_MAX - NAME_BYTES_MAX - 8;
@@ -21,8 +23,8 @@ const CUT_LOCATION_BYTES: usize = LOCATION_BYTES_MAX - NAME_BYTES_MAX - 8;
 /// The closings and the voting members after an archive's last block.
 #[derive(Clone, Debug)]
 pub struct ReplayedClosings {
-    pub(super) source: ClosedSource,
-    pub(super) voters: BTreeSet<Arc<str>>,
+    source: ClosedSource,
+    voters: BTreeSet<Arc<str>>,
 }
 
 /// A closing whose book cannot be read from an archive.
@@ -52,6 +54,15 @@ pub enum Absence {
 }
 
 impl ReplayedClosings {
+    /// Returns the closings that `audit` has found. Returns `None` if a fault has stopped its
+    /// replay, or if the ledger does not run `records`.
+    pub fn of(audit: &ArchiveAudit) -> Option<Self> {
+        Some(Self {
+            source: ClosedSource::of(audit.state.as_deref()?)?,
+            voters: audit.voters.clone(),
+        })
+    }
+
     /// Returns the books that the archive lacks. `objects` and `books` must be that archive. A book
     /// that has its anchor counts as present, so the caller must verify those.
     ///
