@@ -102,6 +102,11 @@ fn a_new_key_keeps_its_name_scopes_and_spaces(four: &Ledger) {
     fs::remove_file(&pins).expect("a writable keystore");
     fs::rename(&aside, &pins).expect("a writable keystore");
 
+    // The key may have been stolen, so only the operator gives it its name back.
+    bob.fails("client replace shop", "key_revoked: client add shop");
+    assert!(!bob.done("client list").contains("bob/shop"));
+    bob.done("client add shop");
+
     // A directory in the way of the old key's file interrupts the command after the revocation.
     let old = bob.done("client consent bob/shop");
     let obstacle = place.path(&format!("home/revoked-{old:.12}.key"));

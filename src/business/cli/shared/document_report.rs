@@ -246,6 +246,12 @@ impl Explain for Error {
                 "create the proof with `consortium disclose KEY --fields FIELD --proof FILE`, \
                  which also shows the other fields that have the same readers",
             ),
+            Error::WholeValueProof => Failure::usage(
+                ErrorName::NeedsDisclosure,
+                what,
+                "to disclose all its fields, create the proof with `consortium disclose KEY \
+                 --proof FILE`",
+            ),
             Error::CannotAttach { .. } => Failure::usage(
                 ErrorName::CannotAttach,
                 what,

@@ -101,6 +101,10 @@ impl Handover for Spaces<'_> {
     type Outcome = HandedOver;
     type Error = Error;
 
+    fn check(&self, _: &Ledger) -> Result<(), RequestError> {
+        Ok(())
+    }
+
     async fn stranded(
         &self,
         ledger: &Ledger,
@@ -116,8 +120,10 @@ impl Handover for Spaces<'_> {
                     && !owned.is_managed_by(&identity, &member.named)
             }
             Some(new) => {
+                // The member's identity key can pass on as much of the past as it reads itself.
+                let without_old = owned.first_epoch(new).min(owned.first_epoch(&identity));
                 owned.owner.to_string() == member.full_name(client)
-                    && owned.first_epoch(old) < owned.first_epoch(new)
+                    && owned.first_epoch(old) < without_old
             }
         };
 

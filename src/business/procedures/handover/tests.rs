@@ -1,14 +1,16 @@
 //! Tests replacements of keys that read and own confidential spaces, with interrupted runs.
 
+use std::ops::ControlFlow;
+
 use consortium_api::Scopes;
 use consortium_committee::Height;
 
 use super::*;
-use crate::scopes;
 use crate::testing::spaces::{Company, assert_works};
 use crate::testing::{interrupted, key};
+use crate::{Observer, RunError, scopes};
 use consortium_procedures::replace::Step::*;
-use consortium_procedures::replace::{ReplaceClient, Step};
+use consortium_procedures::replace::{self, ReplaceClient, Step};
 
 const ALL: [Step; 11] = [
     SavePlan,
@@ -92,4 +94,72 @@ async fn an_interrupted_replacement_passes_everything_to_one_new_key() {
     let line = ClientConsent::with_reading_key(consent, &key(2), &chain, genesis, Height(0));
     replace(&company, "till", Some(line)).await;
     assert_works(&company.keyring(&key(2)).await, &read).await;
+}
+
+/// Stops a run as soon as it has saved its plan.
+struct OnlyPlan;
+
+impl Observer<ReplaceClient<'_, Spaces<'_>>> for OnlyPlan {
+    fn before_step(&mut self, step: &Step) -> ControlFlow<()> {
+        if *step == SavePlan {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    }
+
+    fn on_event(&mut self, _: replace::Event<Event>) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_revoked_key_is_not_named_again() {
+    let company = Company::start().await;
+    let Company {
+        ledger,
+        home,
+        identity,
+        ..
+    } = &company;
+    let keystore = home.keystore().unwrap();
+    company.keyring(identity).await.announce().await.unwrap();
+
+    // The member can pass on a space that it reads itself, so that one needs no revoked key.
+    for (name, readers) in [("shop", vec![]), ("till", vec![identity.public()])] {
+        let old = keystore.key(name).unwrap();
+        company.name(name, &old).await;
+        let prefix = company.space(name, &old, &readers).await;
+
+        let fresh = async || {
+            let member = company.member().await;
+            let report = &mut drop;
+            let procedure =
+                ReplaceClient::new(ledger, home, Spaces::new(home), member, name, None, report);
+            procedure.await.unwrap()
+        };
+        let stopped = run(fresh().await, &mut OnlyPlan).await;
+        assert!(matches!(stopped, Err(RunError::Stopped)));
+        let revoke = Act::StrikeClient(name.into());
+        company
+            .member()
+            .await
+            .submit(ledger, &revoke, name)
+            .await
+            .unwrap();
+
+        if readers.is_empty() {
+            let refused = run(fresh().await, &mut drop).await;
+            let is_needed = matches!(
+                refused,
+                Err(RunError::Failed(replace::Error::NeedsOldKey { .. }))
+            );
+            assert!(is_needed, "{refused:?}");
+            assert_eq!(company.member().await.key_of(name), None);
+            company.name(name, &old).await;
+        }
+
+        run(fresh().await, &mut drop).await.unwrap();
+        let new = keystore.key(name).unwrap();
+        assert_ne!(new.public(), old.public());
+        assert_works(&company.keyring(&new).await, &prefix).await;
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use consortium_datadir::shell_quoting;
 use consortium_procedures::clients::Member;
 use consortium_procedures::home::Home;
 use consortium_procedures::replace::{Error, Event, Outcome, ReplaceClient};
@@ -107,13 +108,7 @@ fn note<K: Keys>(event: Event<K::Event>) {
         Event::AlreadyReplaced => {
             say("note: the client already has this key, so it is not replaced again");
         }
-        Event::NamingOldKey => {
-            say("note: naming the old key again, until it has passed on its spaces");
-        }
-        Event::GaveUp => say(
-            "note: the old key is revoked. If you repeat this command, it gets its name back and \
-             can write, until it has passed on its spaces",
-        ),
+        Event::GaveUp => say("note: the old key is revoked"),
         Event::Granted(spread) => scopes::report(&spread),
         Event::FilesMoved { path, retired } => say(format!(
             "note: {} now holds the new key, and the old one is called {retired}. Back it up, and \
@@ -159,6 +154,24 @@ pub(crate) fn explain<E: Display>(error: Error<E>, of_handover: fn(E) -> Failure
                  `consortium space change PREFIX --owner READER`. To stop the key at once, run \
                  `consortium client revoke`",
         ),
+        Error::NeedsOldKey { name, prefix, file } => {
+            let client = name.rsplit('/').next().unwrap_or_default();
+            let file = shell_quoting::word(file.as_ref());
+            let prefix = prefix_word(&prefix);
+            Failure::refused(
+                ErrorName::KeyRevoked,
+                format!("only the revoked key of {name} can pass on {prefix}"),
+                next![
+                    format!(
+                        "hand the space to another reader with `consortium space change {prefix} \
+                         --owner READER`, or give it up by moving the key {file} out of \
+                         $CONSORTIUM_HOME. If the key may have its rights back for a moment, run "
+                    ),
+                    on_member(format!("client add {client} {file}")),
+                    " instead. Then repeat this command at once",
+                ],
+            )
+        }
         Error::NoOldKey { .. } => Failure::refused(
             ErrorName::KeyNotFound,
             error,

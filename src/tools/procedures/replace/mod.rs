@@ -9,6 +9,8 @@
 //! Invariants:
 //! - The old key may have leaked, so it loses its scopes first, and is revoked even if the
 //!   handover fails. Tested by `a_run_takes_only_the_steps_that_are_left`.
+//! - A revoked key is never named again, because a thief would get its rights back. Tested by
+//!   `a_revoked_key_is_not_named_again`.
 //! - A replacement that cannot work changes nothing. Tested by
 //!   `a_replacement_that_cannot_work_saves_no_plan`.
 
@@ -46,7 +48,6 @@ pub enum Event<E> {
     },
     /// The name already has the key in the consent.
     AlreadyReplaced,
-    NamingOldKey,
     /// The old key was revoked, although it has not prepared the handover.
     GaveUp,
     Granted(Spread),
@@ -79,6 +80,13 @@ pub enum Error<E> {
     AlreadyNamed { name: String },
     #[error("nothing was changed, because passing on {} needs both keys", prefix.escape_ascii())]
     NeedsBothKeys { prefix: Bytes },
+    /// `file` is the old key's name in the keystore.
+    #[error("only the revoked key of {name} can pass on {}", prefix.escape_ascii())]
+    NeedsOldKey {
+        name: String,
+        prefix: Bytes,
+        file: String,
+    },
     #[error("the key of {name} is not in $CONSORTIUM_HOME")]
     NoOldKey { name: String },
     #[error("the new key is not here")]
@@ -129,6 +137,7 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
         given: Option<Consent>,
         report: Reporter<'_, Event<H::Event>>,
     ) -> Result<Self, Error<H::Error>> {
+        handover.check(ledger)?;
         let chain = ledger.chain().await?;
         let keystore = home.keystore().map_err(RequestError::from)?;
         let local = home.keys(|error| report(Event::UnreadableKey(error)));
@@ -225,14 +234,31 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
         })
     }
 
+    /// Fails if the revoked key has something left to pass on. Only the operator can decide whether
+    /// to give that up, or to trust the key with its name for a moment.
+    async fn check_nothing_stranded(&self, plan: &Plan) -> Result<(), Error<H::Error>> {
+        let Some((old, _)) = self.local(&plan.old).zip(self.local(&plan.new)) else {
+            return Ok(());
+        };
+        let Some(prefix) = self.stranded(&plan.old, Some(&plan.new)).await? else {
+            return Ok(());
+        };
+
+        Err(Error::NeedsOldKey {
+            name: self.member.full_name(self.name),
+            prefix,
+            file: old.file.clone(),
+        })
+    }
+
     async fn planned(&self, plan: &Plan) -> Result<Planned, Error<H::Error>> {
         let member = &self.member;
         let holder = match member.key_of(self.name) {
             Some(key) if key == plan.new => Holder::New,
             Some(_) => Holder::Old,
             None => {
-                let needs_old_key = self.stranded(&plan.old, Some(&plan.new)).await?.is_some();
-                Holder::Nobody { needs_old_key }
+                self.check_nothing_stranded(plan).await?;
+                Holder::Nobody
             }
         };
 
@@ -285,7 +311,8 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
         Ok(key)
     }
 
-    async fn name_key(&self, key: &PublicKey) -> Result<(), Error<H::Error>> {
+    async fn name_new_key(&self) -> Result<(), Error<H::Error>> {
+        let key = &self.plan().new;
         let consent = match &self.given {
             Some(given) if given.key == *key => *given,
             _ => Consent::make(&self.chain, &self.member.name, self.name, self.secret(key)),
@@ -454,11 +481,6 @@ impl<H: Handover> Procedure for ReplaceClient<'_, H> {
                 let outcome = self.finish_handover(key, report).await?;
                 self.state = Some(State::Finished(Box::new(outcome)));
             }
-            Step::NameOldKey => {
-                report(Event::NamingOldKey);
-                let named = self.name_key(&self.plan().old).await;
-                self.defer(named);
-            }
             Step::RemoveOldScopes => {
                 let removed = scopes::grant(ledger, &self.member.identity, self.plan().old, None);
                 let removed = removed.await.map(|mut spread| {
@@ -479,7 +501,7 @@ impl<H: Handover> Procedure for ReplaceClient<'_, H> {
                 self.revoke(&name.expect("the new key has this name"))
                     .await?;
             }
-            Step::NameNewKey => self.name_key(&self.plan().new).await?,
+            Step::NameNewKey => self.name_new_key().await?,
             Step::GrantScopes => {
                 let Plan { new, scopes, .. } = self.plan().clone();
                 let spread = scopes::grant(ledger, &self.member.identity, new, scopes).await?;

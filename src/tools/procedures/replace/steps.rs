@@ -33,10 +33,7 @@ pub struct Unplanned {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holder {
     Old,
-    /// `needs_old_key` says whether the old key still has something that only it can pass on.
-    Nobody {
-        needs_old_key: bool,
-    },
+    Nobody,
     New,
 }
 
@@ -61,7 +58,6 @@ pub enum Step {
     SavePlan,
     /// The name already has the consent's key, so only find out the outcome of the handover again.
     RepeatHandover,
-    NameOldKey,
     RemoveOldScopes,
     PrepareHandover,
     /// Revoke the old key, and fail with the error of an earlier step.
@@ -87,7 +83,7 @@ pub(super) fn next_step<T: Clone, E>(
         State::Unplanned(state) => check(state).map(|()| Step::SavePlan)?,
         State::Planned(state) if state.has_failed => Step::GiveUp,
         State::Planned(state) => {
-            let mut steps = remaining(state, history)?.into_iter();
+            let mut steps = remaining(state)?.into_iter();
             let left = steps.find(|step| !history.has_taken(step));
             left.unwrap_or(Step::RemovePlan)
         }
@@ -113,14 +109,15 @@ fn check<E>(state: &Unplanned) -> Result<(), Error<E>> {
     Ok(())
 }
 
-fn remaining<E>(state: &Planned, history: &History) -> Result<Vec<Step>, Error<E>> {
+fn remaining<E>(state: &Planned) -> Result<Vec<Step>, Error<E>> {
     let mut steps = Vec::new();
     if state.holder != Holder::New {
         if !state.has_consent && !state.has_new_secret {
             return Err(Error::NoNewKey);
         }
-        if state.has_old_secret && state.has_new_secret {
-            steps.extend(sharing(state, history));
+        if state.holder == Holder::Old && state.has_old_secret && state.has_new_secret {
+            steps.extend(state.has_scopes.then_some(Step::RemoveOldScopes));
+            steps.push(Step::PrepareHandover);
         }
 
         steps.extend((state.holder == Holder::Old).then_some(Step::RevokeOldKey));
@@ -136,19 +133,4 @@ fn remaining<E>(state: &Planned, history: &History) -> Result<Vec<Step>, Error<E
     steps.extend(state.has_file.then_some(Step::MoveFiles));
     steps.extend([Step::WithdrawRequests, Step::FinishHandover]);
     Ok(steps)
-}
-
-/// Returns the steps with which the old key prepares the handover.
-fn sharing(state: &Planned, history: &History) -> &'static [Step] {
-    match state.holder {
-        Holder::Nobody {
-            needs_old_key: true,
-        } => &[Step::NameOldKey, Step::PrepareHandover],
-        Holder::Nobody { .. } | Holder::New => &[],
-        // A key that is named again has no scopes.
-        Holder::Old if state.has_scopes && !history.has_taken(&Step::NameOldKey) => {
-            &[Step::RemoveOldScopes, Step::PrepareHandover]
-        }
-        Holder::Old => &[Step::PrepareHandover],
-    }
 }

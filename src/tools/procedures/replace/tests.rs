@@ -93,31 +93,16 @@ fn a_run_takes_only_the_steps_that_are_left() {
         ..local.clone()
     };
 
-    let renamed = [&[NameOldKey], &ALL[2..]].concat();
     let consented = [&[RevokeOldKey, NameNewKey, GrantScopes], &ALL[8..]].concat();
-    for (mut state, want) in [
+    for (state, want) in [
         (local.clone(), &ALL[1..]),
-        (
-            held(Holder::Nobody {
-                needs_old_key: true,
-            }),
-            &renamed,
-        ),
-        (
-            held(Holder::Nobody {
-                needs_old_key: false,
-            }),
-            &ALL[4..],
-        ),
+        (held(Holder::Nobody), &ALL[4..]),
         (held(Holder::New), &ALL[6..]),
         (remote.clone(), &consented),
     ] {
         for (count, step) in want.iter().enumerate() {
             let found = decide(&State::Planned(state.clone()), &want[..count]);
             assert_decides(found, Ok(Next::Step(*step)));
-            if *step == PrepareHandover {
-                state.holder = Holder::Old;
-            }
         }
     }
 
@@ -161,4 +146,17 @@ async fn an_interrupted_replacement_passes_the_name_to_one_new_key() {
     assert_ne!(new, old.public());
     assert_eq!(keystore.key("shop").unwrap().public(), new);
     assert_eq!(member().await.key_of("shop"), Some(new));
+}
+
+#[tokio::test]
+async fn no_key_is_replaced_without_the_handover_that_the_application_needs() {
+    let members = TestLedger::start(APPLICATION, 1).await;
+    let mut ledger = members.connect();
+    NoHandover.check(&ledger).unwrap();
+
+    ledger.genesis.as_mut().unwrap().parameters.application = "records".into();
+    assert!(matches!(
+        NoHandover.check(&ledger),
+        Err(RequestError::Client(_))
+    ));
 }
