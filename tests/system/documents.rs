@@ -247,6 +247,16 @@ fn with_rulebook(names: &str, rulebook: &str) -> (Ledger, String) {
     (ledger, log)
 }
 
+#[test]
+fn a_file_is_recorded_in_a_forgettable_space_that_requires_its_fields() {
+    let rulebook = "edition = 2\n[spaces.scans]\nowner = 'alice'\nforgettable = true\n\
+                    fields = { name = 'text', size = 'integer', sha256 = 'text' }\n";
+    let (ledger, log) = with_rulebook("alice", rulebook);
+
+    ledger.done("file put scans/1 log");
+    assert_eq!(ledger.json("file get scans/1")["size"], log.len());
+}
+
 impl Ledger {
     /// Checks that `file get` with these `options` saves `text`, and returns what it prints.
     fn gives(&self, options: &str, text: &str) -> Value {

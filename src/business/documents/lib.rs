@@ -142,6 +142,18 @@ impl Document {
         Self::read_pieces(name, file, |_, _| Ok::<_, io::Error>(()))
     }
 
+    /// Describes a file that has not been read yet, with a digest of zeros. It is only for trials.
+    pub fn outline(name: &str, size: u64) -> Self {
+        Self {
+            name: name.to_owned(),
+            size,
+            sha256: Hex([0; 32]),
+            id: None,
+            secret: None,
+            at: None,
+        }
+    }
+
     /// Encrypts `file` with a new secret, and puts its pieces into `store`.
     pub fn upload<S: Store>(
         name: &str,

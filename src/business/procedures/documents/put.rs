@@ -37,7 +37,12 @@ pub struct Request<'a> {
 impl Request<'_> {
     /// Returns the operation with a placeholder for the document, for checks before the upload.
     pub fn trial(&self) -> Result<Bytes, Error> {
-        self.operation(b"{}")
+        // A space can declare the fields of its values, so the placeholder needs all of them.
+        let outline = store::outline(self.path);
+        match self.store {
+            Some(_) => self.operation(&outline.placeholder(None).to_json()),
+            None => self.operation(&outline.to_json()),
+        }
     }
 
     fn operation(&self, value: &[u8]) -> Result<Bytes, Error> {

@@ -116,6 +116,13 @@ pub fn describe(path: &Path) -> Result<Document, Error> {
     described.map_err(|source| Error::file(path, source))
 }
 
+/// Like [`describe`], without reading the file, and so with a digest of zeros.
+pub(super) fn outline(path: &Path) -> Document {
+    // If the file cannot be read, the step that reads it reports that.
+    let size = fs::metadata(path).map_or(0, |metadata| metadata.len());
+    Document::outline(&name_of(path), size)
+}
+
 /// Encrypts the file at `path` into the store at `url`.
 pub(super) fn upload(
     path: &Path,
