@@ -52,6 +52,18 @@ pub fn choose(value: &[u8], path: Option<&str>) -> Result<Found, Error> {
     found.pop().ok_or(Error::NotDocument)
 }
 
+/// Returns whether `value` has nothing but the document that was `found` in it.
+pub(super) fn is_alone(value: &[u8], found: &Found) -> bool {
+    if !found.path.is_empty() {
+        let record = with_document(b"{}", &found.path, &found.document);
+        return record.is_some_and(|record| record == value);
+    }
+
+    // An application can put fields of its own beside those of the document.
+    let parse = |text: &[u8]| serde_json::from_slice::<Value>(text).ok();
+    parse(value) == parse(&found.document.to_json())
+}
+
 /// Returns the top-level field of `space` that has a document at `path`.
 pub fn declared<'a>(space: &'a Space, path: &str) -> Option<&'a Field> {
     let named = |fields: &'a [Field], name: &str| fields.iter().find(|field| field.name == name);

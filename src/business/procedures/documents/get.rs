@@ -130,6 +130,9 @@ impl<'a> Get<'a> {
         if lookup.proof.is_some() && is_private(lookup.entries, &entry, &found.path).await? {
             return Err(Error::PrivateProof { field: found.path });
         }
+        if lookup.proof.is_some() && discloses_more(lookup.entries, &entry, &found).await? {
+            return Err(Error::WholeValueProof);
+        }
 
         Ok(Self {
             transfer,
@@ -250,6 +253,19 @@ async fn is_private(entries: &Entries, entry: &Entry, path: &str) -> Result<bool
     let space = book.as_ref().and_then(|book| book.space_of(&entry.key));
     let field = space.and_then(|space| fields::declared(space, path));
     Ok(field.is_some_and(|field| field.is_private()))
+}
+
+/// Returns whether a proof would disclose more of a confidential value than the document that was
+/// `found` in it. Such a value is encrypted as a whole, so a proof cannot open only a part.
+async fn discloses_more(
+    entries: &Entries,
+    entry: &Entry,
+    found: &fields::Found,
+) -> Result<bool, Error> {
+    if matches!(&entry.content, Content::Value(value) if fields::is_alone(value, found)) {
+        return Ok(false);
+    }
+    Ok(entries.confidential_prefix(&entry.key).await?.is_some())
 }
 
 impl Procedure for Get<'_> {

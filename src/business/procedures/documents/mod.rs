@@ -160,6 +160,8 @@ pub enum Error {
     ErasedFields { fields: Vec<String> },
     #[error("the field {field} is private, so a proof of it would disclose its value")]
     PrivateProof { field: String },
+    #[error("a proof would disclose the whole confidential record, and not only its document")]
+    WholeValueProof,
     #[error("cannot attach a file to the field {field}: {reason}")]
     CannotAttach { field: String, reason: &'static str },
     #[error("{reason}")]

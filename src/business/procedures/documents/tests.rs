@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use consortium_api::Wait;
+use consortium_application::kv;
 use consortium_committee::Height;
 use consortium_documents::Document;
 use consortium_records::{Code, Mode};
@@ -11,7 +13,7 @@ use super::get::Step::{Download, SaveProof, SkipUnchecked, SkipUnstored};
 use super::get::{self, Get, Lookup, Transfer};
 use super::put::Step::{Check, ReadFile, RemovePieces, Submit};
 use super::put::{self, Put, Request};
-use super::{Destination, fields};
+use super::{Destination, Error, fields};
 use crate::procedure::{History, Next};
 use crate::testing::{APPLICATION, Owner, PLAIN, SPACES, TestLedger, interrupted};
 
@@ -125,6 +127,48 @@ async fn interrupted_runs_record_and_fetch_a_document_in_every_kind_of_space() {
         assert_eq!(fs::read_to_string(&out).unwrap(), TEXT);
         fs::remove_file(&out).unwrap();
         fs::remove_file(&proof).expect("the proof was saved");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_proof_of_a_document_discloses_nothing_else_of_a_confidential_value() {
+    let members = TestLedger::start(APPLICATION, 1).await;
+    let entries = Owner::with_spaces(&members, Mode::Once).await.entries;
+    let proof = members.path("proof");
+    let text = String::from_utf8(document(false).to_json()).unwrap();
+
+    for (name, value, has_more) in [
+        ("field", format!(r#"{{"scan":{text}}}"#), false),
+        ("record", format!(r#"{{"price":1,"scan":{text}}}"#), true),
+        ("extended", text.replacen('{', r#"{"price":1,"#, 1), true),
+    ] {
+        for prefix in SPACES {
+            let key = format!("{prefix}{name}");
+            let put = kv::Operation::Put {
+                key: key.as_bytes(),
+                value: value.as_bytes(),
+            };
+            let checked = entries.check(put.to_bytes().unwrap().into()).await.unwrap();
+            entries.submit(&checked, None, Wait::Durable).await.unwrap();
+
+            let lookup = Lookup {
+                entries: &entries,
+                key: key.clone().into(),
+                field: None,
+                at: None,
+                proof: Some(&proof),
+            };
+            let is_refused = match Get::of_entry(lookup, Transfer::default(), |_| {}).await {
+                Ok(_) => false,
+                Err(Error::WholeValueProof) => true,
+                Err(error) => panic!("{key}: {error}"),
+            };
+            assert_eq!(
+                is_refused,
+                has_more && key.starts_with("_private/"),
+                "{key}"
+            );
+        }
     }
 }
 
