@@ -25,5 +25,5 @@ pub use crate::write::probe::{Execution, ProvedAttempt, Recalled, id_in_use};
 pub use crate::write::result_quorum::TransactionResult;
 pub use crate::write::route::Submission;
 pub use crate::write::safeguard::{
-    Checking, QueuedCheck, Safeguard, may_have_confidential_spaces, needs_safeguard, with_safeguard,
+    Checking, QueuedCheck, Safeguard, may_have_confidential_spaces, with_safeguard,
 };

@@ -77,7 +77,7 @@ pub fn may_have_confidential_spaces(genesis: Option<&Genesis>) -> bool {
 }
 
 /// Returns whether the application in `parameters`, or in the genesis file of `rules`, has secrets.
-pub fn needs_safeguard(rules: &TrustRoot, parameters: &Parameters) -> bool {
+pub(super) fn needs_safeguard(rules: &TrustRoot, parameters: &Parameters) -> bool {
     let has_secrets = |parameters: &Parameters| {
         let name = parameters.application_name();
         name == BUSINESS_APPLICATION

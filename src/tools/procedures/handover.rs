@@ -6,10 +6,9 @@
 
 use bytes::Bytes;
 use consortium_crypto::{PublicKey, SecretKey};
-use consortium_engine_client::unstable::{invalid, needs_safeguard};
 
 use crate::clients::Member;
-use crate::ledger::{Ledger, RequestError};
+use crate::ledger::Ledger;
 use crate::procedure::Reporter;
 
 /// The key that takes over a name.
@@ -30,9 +29,6 @@ pub trait Handover {
     type Event;
     type Outcome: Clone;
     type Error;
-
-    /// Fails if the application of `ledger` needs another handover than this one.
-    fn check(&self, ledger: &Ledger) -> Result<(), RequestError>;
 
     /// Returns the name of something that only `old`, a key of the member's `client`, can pass on.
     /// `new` is its successor if `old` has already lost its name.
@@ -87,16 +83,6 @@ impl Handover for NoHandover {
     type Event = !;
     type Outcome = ();
     type Error = !;
-
-    fn check(&self, ledger: &Ledger) -> Result<(), RequestError> {
-        // The new key could never read what was encrypted for the old one.
-        if needs_safeguard(ledger.trust()?, &ledger.need_genesis()?.parameters) {
-            let reason = "this program cannot pass confidential spaces on to a new key, so nothing \
-                          was changed; build consortium with the feature `business`";
-            return Err(invalid(reason).into());
-        }
-        Ok(())
-    }
 
     async fn stranded(
         &self,

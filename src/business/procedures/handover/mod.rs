@@ -101,10 +101,6 @@ impl Handover for Spaces<'_> {
     type Outcome = HandedOver;
     type Error = Error;
 
-    fn check(&self, _: &Ledger) -> Result<(), RequestError> {
-        Ok(())
-    }
-
     async fn stranded(
         &self,
         ledger: &Ledger,

@@ -308,7 +308,6 @@ impl<'a, H: Handover> ReplaceIdentity<'a, H> {
 
     /// Finds out how far an earlier run has come.
     async fn first_state(&mut self) -> Result<State<H::Outcome>, Error<H::Error>> {
-        self.handover.check(&self.ledger)?;
         if self.has_switched {
             return Ok(State::Switching { announced_at: None });
         }

@@ -137,7 +137,6 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
         given: Option<Consent>,
         report: Reporter<'_, Event<H::Event>>,
     ) -> Result<Self, Error<H::Error>> {
-        handover.check(ledger)?;
         let chain = ledger.chain().await?;
         let keystore = home.keystore().map_err(RequestError::from)?;
         let local = home.keys(|error| report(Event::UnreadableKey(error)));

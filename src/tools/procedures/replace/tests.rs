@@ -147,16 +147,3 @@ async fn an_interrupted_replacement_passes_the_name_to_one_new_key() {
     assert_eq!(keystore.key("shop").unwrap().public(), new);
     assert_eq!(member().await.key_of("shop"), Some(new));
 }
-
-#[tokio::test]
-async fn no_key_is_replaced_without_the_handover_that_the_application_needs() {
-    let members = TestLedger::start(APPLICATION, 1).await;
-    let mut ledger = members.connect();
-    NoHandover.check(&ledger).unwrap();
-
-    ledger.genesis.as_mut().unwrap().parameters.application = "records".into();
-    assert!(matches!(
-        NoHandover.check(&ledger),
-        Err(RequestError::Client(_))
-    ));
-}
