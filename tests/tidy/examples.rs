@@ -132,7 +132,7 @@ fn only_the_imports_of_a_cycle_are_reported() {
         source("src/member/node/store/tests.rs", "use crate::start;"),
         source("src/lab/sim/store.rs", "use crate::start;"),
     ];
-    assert_eq!(import_cycle("node", &sources), [""; 0]);
+    assert_eq!(import_cycle("src/member/node/", &sources), [""; 0]);
     sources.push(source(
         "src/member/node/store/index.rs",
         "use crate::http::Page;",
@@ -141,7 +141,7 @@ fn only_the_imports_of_a_cycle_are_reported() {
         "src/member/node/http/reads.rs:1: http imports store, which is on a cycle",
         "src/member/node/store/index.rs:1: store imports http, which is on a cycle",
     ];
-    assert_eq!(import_cycle("node", &sources), expected);
+    assert_eq!(import_cycle("src/member/node/", &sources), expected);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_re_export_does_not_hide_a_cycle() {
         "src/business/client/read.rs:1: read imports write, which is on a cycle",
         "src/business/client/write/a.rs:1: write imports read, which is on a cycle",
     ];
-    assert_eq!(import_cycle("client", &sources), expected);
+    assert_eq!(import_cycle("src/business/client/", &sources), expected);
 }
 
 #[test]

@@ -6,13 +6,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::source::{Source, module_of};
 use crate::{SOURCES, at, check, fail, on_cycles, top_level_imports};
 
-const RECORDS: &str = "src/application/records/";
+const RECORDS: &str = "src/business/records/";
 
-/// The file with the table of the client's layers.
-const CLIENT_ROOT: &str = "src/business/client/lib.rs";
+/// The two clients, each of which has a table of its layers in `lib.rs`.
+const CLIENTS: [&str; 2] = ["src/client/", "src/business/client/"];
+
+/// The two crates of the command line.
+const COMMAND_LINES: [&str; 2] = ["src/cli/", "src/business/cli/"];
+
+/// The layer with the two trees, whose recursive types import each other.
+const MERKLE: &str = "merkle";
 
 /// The directories of `records`, from the lowest layer. Its lists of exports are above them all.
-const LAYERS: [&str; 5] = ["encoding", "state", "queries", "features", "dispatch"];
+const LAYERS: [&str; 6] = [
+    "merkle", "encoding", "state", "queries", "features", "dispatch",
+];
 
 /// The directories of `cli`, from the lowest layer. Its other modules are above them all.
 const CLI_LAYERS: [&str; 3] = ["shell", "shared", "commands"];
@@ -28,7 +36,9 @@ fn the_files_of_records_import_in_one_direction() {
 
 #[test]
 fn the_modules_of_the_client_import_only_from_earlier_layers() {
-    fail(imports_against_table(&SOURCES).into_iter());
+    for client in CLIENTS {
+        fail(imports_against_table(client, &SOURCES).into_iter());
+    }
 }
 
 #[test]
@@ -39,7 +49,9 @@ fn the_command_line_imports_downwards_and_no_command_imports_another() {
         assert!(modules.contains(layer), "cli has no module `{layer}`");
     }
 
-    fail(misplaced_cli_imports(&SOURCES).into_iter());
+    for directory in COMMAND_LINES {
+        fail(misplaced_cli_imports(directory, &SOURCES).into_iter());
+    }
 }
 
 #[test]
@@ -53,8 +65,10 @@ fn misplaced_imports(sources: &[Source]) -> Vec<String> {
         .iter()
         .filter(|s| s.path.starts_with(RECORDS) && !s.is_test(1));
     let files: BTreeMap<_, _> = files.map(|s| (module_of(&s.path), s)).collect();
-    let layer = |module: &[String]| match module.get(1) {
-        Some(name) if name != "unstable" => LAYERS.iter().position(|layer| layer == name),
+    let layer = |module: &[String]| match module.first() {
+        Some(name) if !["examples", "unstable", "words"].contains(&name.as_str()) => {
+            LAYERS.iter().position(|layer| layer == name)
+        }
         Some(_) | None => Some(LAYERS.len()),
     };
     let (mut found, mut imports) = (Vec::new(), BTreeMap::new());
@@ -71,7 +85,7 @@ fn misplaced_imports(sources: &[Source]) -> Vec<String> {
             let place = format!("{}:{}", s.path, path.line);
             if layer(to) > layer(from) {
                 found.push(format!("{place}: {} is in a higher layer", to.join("::")));
-            } else {
+            } else if from.first().is_none_or(|layer| layer != MERKLE) {
                 imports.insert((from.join("::"), to.join("::")), place);
             }
         }
@@ -82,8 +96,9 @@ fn misplaced_imports(sources: &[Source]) -> Vec<String> {
 
 /// Reports the imports that the client's table does not allow. That includes any item which
 /// `lib.rs` defines itself, because it could connect two layers in both directions.
-fn imports_against_table(sources: &[Source]) -> Vec<String> {
-    let root = sources.iter().find(|s| s.path == CLIENT_ROOT);
+fn imports_against_table(client: &str, sources: &[Source]) -> Vec<String> {
+    let table = format!("{client}lib.rs");
+    let root = sources.iter().find(|s| s.path == table);
     let lines = root.expect("the client has a root").text.lines();
     let layers: Vec<&str> = lines
         .filter_map(|line| line.strip_prefix("// | `")?.split('`').next())
@@ -91,20 +106,18 @@ fn imports_against_table(sources: &[Source]) -> Vec<String> {
     let layer = |module: &str| layers.iter().position(|layer| *layer == module);
 
     let mut found = Vec::new();
-    for ((from, to), place) in top_level_imports("client", sources) {
+    for ((from, to), place) in top_level_imports(client, sources) {
         if layer(&to).is_none() || layer(&to) > layer(&from) {
-            found.push(format!(
-                "{place}: {CLIENT_ROOT} does not list {to} above {from}"
-            ));
+            found.push(format!("{place}: {table} does not list {to} above {from}"));
         }
     }
     found
 }
 
 /// Reports the imports in `cli` that lead upwards, to another command, or around a cycle. An item
-/// of `cli/mod.rs` is above everything else, because that file dispatches to all commands.
-fn misplaced_cli_imports(sources: &[Source]) -> Vec<String> {
-    let files = sources.iter().filter(|s| s.home() == Some("cli"));
+/// of `lib.rs` is above everything else, because that file dispatches to all commands.
+fn misplaced_cli_imports(directory: &str, sources: &[Source]) -> Vec<String> {
+    let files = sources.iter().filter(|s| s.path.starts_with(directory));
     let files: Vec<_> = files.map(|s| (module_of(&s.path), s)).collect();
     let is_module = |name: &String| files.iter().any(|(module, _)| module.first() == Some(name));
 
@@ -114,14 +127,14 @@ fn misplaced_cli_imports(sources: &[Source]) -> Vec<String> {
             Some(layer) => (layer, path[..path.len().min(2)].join("::")),
             None => (CLI_LAYERS.len(), name.clone()),
         },
-        _ => (CLI_LAYERS.len() + 1, "cli/mod.rs".to_owned()),
+        _ => (CLI_LAYERS.len() + 1, "lib.rs".to_owned()),
     };
 
     let mut found = Vec::new();
     let mut imports = BTreeMap::new();
     for (module, s) in files.iter().filter(|(module, _)| !module.is_empty()) {
         let (own_layer, from) = locate(module);
-        for path in s.cli_paths().iter().filter(|path| !s.is_test(path.line)) {
+        for path in s.crate_paths().iter().filter(|path| !s.is_test(path.line)) {
             let (layer, to) = locate(&path.names);
             if to == from {
                 continue;
@@ -159,18 +172,18 @@ fn named_applications(s: &Source) -> Vec<String> {
 #[test]
 fn upward_imports_cycles_and_stray_files_are_found() {
     for (file, text, expected) in [
-        ("state/a.rs", "use crate::records::encoding::c::C;", None),
+        ("state/a.rs", "use crate::encoding::c::C;", None),
         ("state/a.rs", "use super::b::B;", Some("on a cycle")),
         (
             "encoding/d.rs",
             "use super::super::state::b;",
             Some("higher layer"),
         ),
-        ("state/a.rs", "use crate::records::C;", Some("higher layer")),
+        ("state/a.rs", "use crate::C;", Some("higher layer")),
         ("stray.rs", "", Some("no layer")),
     ] {
         let files = [
-            ("mod.rs", ""),
+            ("lib.rs", ""),
             ("encoding/c.rs", ""),
             ("state/mod.rs", ""),
             ("state/b.rs", "use super::a::A;"),
@@ -193,10 +206,10 @@ fn an_import_from_a_later_layer_or_from_the_root_is_found_in_the_client() {
         ("stray.rs", "use crate::read::Page;", 1),
     ] {
         let sources = [
-            Source::new(CLIENT_ROOT, root),
-            Source::new(&format!("src/business/client/{file}"), text),
+            Source::new("src/client/lib.rs", root),
+            Source::new(&format!("src/client/{file}"), text),
         ];
-        let found = imports_against_table(&sources);
+        let found = imports_against_table("src/client/", &sources);
         assert_eq!(found.len(), faults, "{file} with {text}: {found:?}");
     }
 }
@@ -204,15 +217,15 @@ fn an_import_from_a_later_layer_or_from_the_root_is_found_in_the_client() {
 #[test]
 fn upward_imports_imports_of_commands_and_cycles_are_found_in_the_command_line() {
     for (file, path, expected) in [
-        ("commands/a.rs", "crate::cli::shell::b::B", None),
+        ("commands/a.rs", "crate::shell::b::B", None),
         ("commands/b/c.rs", "super::B", None),
-        ("shell/c.rs", "crate::client::Client", None),
+        ("shell/c.rs", "consortium_engine_client::Client", None),
         ("args.rs", "super::commands::b::B", None),
         ("commands/a.rs", "super::b::B", Some("another command")),
-        ("commands/a.rs", "crate::cli::help", Some("higher layer")),
-        ("shell/c.rs", "crate::cli::commands::b", Some("higher")),
+        ("commands/a.rs", "crate::help", Some("higher layer")),
+        ("shell/c.rs", "crate::commands::b", Some("higher")),
         ("args.rs", "super::run", Some("higher layer")),
-        ("args.rs", "crate::cli::help", Some("on a cycle")),
+        ("args.rs", "crate::help", Some("on a cycle")),
         ("shell/a.rs", "super::b::B", Some("on a cycle")),
     ] {
         let text = format!("use {path};");
@@ -220,12 +233,12 @@ fn upward_imports_imports_of_commands_and_cycles_are_found_in_the_command_line()
             ("args.rs", ""),
             ("help.rs", "use super::args::Cli;"),
             ("commands/b/mod.rs", ""),
-            ("shell/b.rs", "use crate::cli::shell::a::A;"),
+            ("shell/b.rs", "use crate::shell::a::A;"),
             (file, text.as_str()),
         ];
         let sources = files.map(|(file, text)| Source::new(&format!("src/cli/{file}"), text));
 
-        let found = misplaced_cli_imports(&sources).join("\n");
+        let found = misplaced_cli_imports("src/cli/", &sources).join("\n");
         let is_expected = expected.map_or(found.is_empty(), |problem| found.contains(problem));
         assert!(is_expected, "{file} with {path}: {found}");
     }

@@ -4,7 +4,8 @@
 //! are included with `#[path]` or `include!`, are not seen.
 
 /// The directories in `src` that group several crates.
-pub(crate) const FAMILIES: [&str; 6] = ["apps", "base", "connectors", "lab", "member", "tools"];
+pub(crate) const FAMILIES: [&str; 6] =
+    ["base", "business/lab", "business", "lab", "member", "tools"];
 
 /// One file: as written, and as tokens without comments and strings.
 pub(crate) struct Source {
@@ -73,23 +74,7 @@ impl Source {
 
     /// Every path of this crate that is named, absolute. An empty one is the crate itself.
     pub(crate) fn crate_paths(&self) -> Vec<Named> {
-        self.paths_from(&module_of(&self.path))
-    }
-
-    /// Returns the paths into `cli` that one of its files names, relative to `cli`. Unlike the
-    /// other directories of `src`, it is a module of the top crate.
-    pub(crate) fn cli_paths(&self) -> Vec<Named> {
-        let module = [vec!["cli".to_owned()], module_of(&self.path)].concat();
-        let mut paths = self.paths_from(&module);
-        paths.retain(|path| path.names.first() == module.first());
-        for path in &mut paths {
-            path.names.remove(0);
-        }
-        paths
-    }
-
-    /// Returns the paths of this crate that are named, given that this file is `module`.
-    fn paths_from(&self, module: &[String]) -> Vec<Named> {
+        let module = module_of(&self.path);
         let mut found = Vec::new();
         let mut inline: Vec<(String, usize)> = Vec::new(); // inline modules and their depths
         let mut depth = 0;
@@ -114,7 +99,7 @@ impl Source {
                     line: self.tokens[start].line,
                 }),
                 "super" | "self" if at(i) == "::" && !continues(&self.tokens, start) => {
-                    let mut here = module.to_vec();
+                    let mut here = module.clone();
                     here.extend(inline.iter().map(|(name, _)| name.clone()));
                     i = expand(&self.tokens, start, &mut found, &here);
                 }
@@ -317,8 +302,6 @@ pub(crate) fn module_of(path: &str) -> Vec<String> {
 /// Returns the part of a path in `src` that begins with the directory of its crate.
 fn below_family(path: &str) -> Option<&str> {
     let path = path.strip_prefix("src/")?;
-    match path.split_once('/') {
-        Some((directory, rest)) if FAMILIES.contains(&directory) => Some(rest),
-        _ => Some(path),
-    }
+    let below = |family: &&str| path.strip_prefix(family)?.strip_prefix('/');
+    Some(FAMILIES.iter().find_map(below).unwrap_or(path))
 }

@@ -28,6 +28,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
             "src/business/deliver/store.rs",
             "src/business/desk/access/files.rs",
             "src/business/desk/mirror/resume.rs",
+            "src/business/lab/",
             "src/lab/",
             "src/business/books/locations.rs",
             "src/member/datadir/config/memory.rs",
@@ -44,6 +45,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
             "src/member/node/status/usage_history.rs",
             "src/member/offline/verify/",
             "src/storage/medium.rs",
+            "src/storage/objects/folder.rs",
             "src/storage/sealed.rs",
             "src/storage/store.rs",
             "src/storage/tables/",
@@ -60,7 +62,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
         "values, documents and proofs, whose exact bytes matter",
         &[
             "src/cli/commands/submit/mod.rs",
-            "src/cli/commands/verify/compare.rs",
+            "src/cli/commands/verify/",
             "src/cli/shared/verification/proof.rs",
             "src/member/datadir/member_dir/mod.rs",
             "src/business/procedures/documents/store.rs",
@@ -68,7 +70,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
     ),
     (
         "spreadsheets, which can exceed the memory and have legacy encodings",
-        &["src/cli/commands/import/", "src/business/sheets/"],
+        &["src/business/cli/commands/import/", "src/business/sheets/"],
     ),
 ];
 

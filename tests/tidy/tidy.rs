@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 use source::{FAMILIES, Source, module_of};
 
 mod examples;
+mod floors;
 mod layers;
 mod simulators;
 mod source;
@@ -40,7 +41,14 @@ const DETERMINISTIC: &[&str] = &[
 ];
 
 /// The crates whose top-level modules may not import each other in a cycle.
-const ACYCLIC: [&str; 4] = ["node", "datadir", "procedures", "client"];
+const ACYCLIC: [&str; 6] = [
+    "src/business/client/",
+    "src/business/procedures/",
+    "src/client/",
+    "src/member/datadir/",
+    "src/member/node/",
+    "src/tools/procedures/",
+];
 
 const COLUMNS_MAX: usize = 100;
 
@@ -222,8 +230,9 @@ const VOTE_TAGS: &[&str] = &[
 
 #[test]
 fn top_level_modules_do_not_import_each_other_in_a_cycle() {
-    for home in ACYCLIC {
-        fail(import_cycle(home, &SOURCES).into_iter());
+    for directory in ACYCLIC {
+        assert!(root().join(directory).is_dir(), "{directory}");
+        fail(import_cycle(directory, &SOURCES).into_iter());
     }
 }
 
@@ -239,7 +248,7 @@ fn every_listed_file_and_crate_exists() {
     let missing_files = files.filter(|path| !root().join(path).is_file());
 
     let homes: BTreeSet<&str> = SOURCES.iter().filter_map(Source::home).collect();
-    let crates = DETERMINISTIC.iter().chain(&ACYCLIC).chain(&layers::HOSTS);
+    let crates = DETERMINISTIC.iter().chain(&layers::HOSTS);
     let missing_crates = crates.filter(|home| !homes.contains(**home));
 
     let missing = missing_files.chain(missing_crates);
@@ -323,16 +332,16 @@ fn nothing_names_a_workplace_or_a_registry_host() {
 }
 
 /// Returns the imports that lie on or between cycles among the top-level modules of a crate.
-fn import_cycle(home: &str, sources: &[Source]) -> Vec<String> {
-    on_cycles(top_level_imports(home, sources))
+fn import_cycle(directory: &str, sources: &[Source]) -> Vec<String> {
+    on_cycles(top_level_imports(directory, sources))
 }
 
 /// Maps each pair of a top-level module and one that it imports to the first such import. A name
 /// that `lib.rs` has taken from a module counts as that module.
-fn top_level_imports(home: &str, sources: &[Source]) -> BTreeMap<(String, String), String> {
+fn top_level_imports(directory: &str, sources: &[Source]) -> BTreeMap<(String, String), String> {
     let mut roots = Vec::new();
     let mut files = Vec::new();
-    for s in sources.iter().filter(|s| s.home() == Some(home)) {
+    for s in sources.iter().filter(|s| s.path.starts_with(directory)) {
         match module_of(&s.path).into_iter().next() {
             Some(module) => files.push((module, s)),
             None => roots.push(s),
@@ -348,6 +357,12 @@ fn top_level_imports(home: &str, sources: &[Source]) -> BTreeMap<(String, String
         }
     }
 
+    // What `lib.rs` takes from another crate belongs to no module.
+    let foreign = roots.iter().flat_map(|s| s.outside_paths());
+    let foreign = foreign.filter(|path| path.names.join("::").starts_with("consortium_"));
+    let mut foreign: BTreeSet<_> = foreign.filter_map(|mut path| path.names.pop()).collect();
+    foreign.retain(|name| !files.iter().any(|(module, _)| module == name));
+
     let mut imports = BTreeMap::new();
     for (from, s) in &files {
         for path in s.crate_paths() {
@@ -355,7 +370,7 @@ fn top_level_imports(home: &str, sources: &[Source]) -> BTreeMap<(String, String
                 continue;
             };
             let to = origins.get(name).unwrap_or(name);
-            if to != from && !s.is_test(path.line) {
+            if to != from && !foreign.contains(to) && !s.is_test(path.line) {
                 let place = format!("{}:{}", s.path, path.line);
                 imports.entry((from.clone(), to.clone())).or_insert(place);
             }
