@@ -43,6 +43,9 @@ pub(crate) struct StartArgs {
     /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Overrides member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
+    /// Start a new member from the latest checkpoint, even if the others still have all blocks.
+    #[arg(long)]
+    pub(crate) from_checkpoint: bool,
     /// Stop when standard input is closed, so that the member exits with its parent.
     #[arg(long, hide = true)]
     pub(crate) until_input_ends: bool,
@@ -61,7 +64,10 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(crate) fn run<K: Keys>(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     let next = "add --dir, as in `consortium start --dir ledger/member-0`";
     let dir = common.need_dir("'start' needs the member's directory", next)?;
-    prepare(common, dir)?;
+    let options = prepare(common, dir)?;
+    if args.from_checkpoint {
+        Node::prefer_checkpoint(&options)?;
+    }
 
     let runtime = runtime()?;
     let parent = args.until_input_ends.then(input_end);
