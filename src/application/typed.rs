@@ -1,8 +1,8 @@
 //! The encoding of typed operations, queries and results, which applications and clients share.
 //!
 //! An operation is its JSON, and a query is `?` followed by its JSON. The members order a query
-//! like an operation, so its answer is current and certified. Where a client writes or reads an
-//! operation as JSON, a query has the form `{"$query": QUERY}`.
+//! like an operation, so its answer is current and certified. In the JSON of events and of the
+//! HTTP API, a query has the form `{"$query": QUERY}`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -78,8 +78,7 @@ pub fn encode_query(query: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the form of `query` that [`operation_from_json`](crate::Application::operation_from_json)
-/// accepts.
+/// Returns the form of `query` that [`crate::Application::operation_from_json`] accepts.
 pub fn query_to_json(query: Value) -> Value {
     serde_json::json!({ QUERY_FIELD: query })
 }
@@ -123,7 +122,7 @@ pub(crate) fn reach(bytes: &[u8]) -> Reach {
 pub(crate) struct ResultBudget<'a>(BTreeMap<&'a str, usize>);
 
 impl<'a> ResultBudget<'a> {
-    /// Returns the outcome of `execute`, or postpones it if the signer's account has used its share.
+    /// Returns the outcome of `execute`, or postpones it if the signer's account has no room.
     pub(crate) fn spend(
         &mut self,
         signer: &'a Signer,

@@ -24,6 +24,7 @@ use crate::commands::overlay::OverlayCommand;
 use crate::commands::process::config::ConfigArgs;
 use crate::commands::process::rejoin::RejoinArgs;
 use crate::commands::process::start::StartArgs;
+use crate::commands::query::QueryArgs;
 use crate::commands::restore::RestoreArgs;
 use crate::commands::status;
 use crate::commands::upgrade::UpgradeCommand;
@@ -92,6 +93,9 @@ pub(crate) enum Command<E: Extension> {
     /// Print a block with its transactions.
     #[command(after_help = "Example:  consortium block 3 -o json")]
     Block(BlockArgs),
+    /// Print the certified answer to a query of your own application.
+    #[command(after_help = r#"Example:  consortium query '{"balance": "ada"}'"#)]
+    Query(QueryArgs),
     #[command(flatten)]
     Own(E::Command),
     /// Run a test ledger on this machine, with one process per member.

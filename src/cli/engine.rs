@@ -69,14 +69,17 @@ impl Extension for Engine {
         tasks: &[
             (&["dev"], "Try it with a test ledger on this machine"),
             (&["submit"], "Submit an operation and wait for its result"),
-            (&["get", "tail"], "Read a key or the transactions"),
+            (
+                &["query", "get", "tail"],
+                "Read the state or the transactions",
+            ),
             (&["verify"], "Check a proof, a member's data or an archive"),
             (&["client"], "Decide who may submit and read"),
         ],
         groups: &[
             (
                 "Getting started",
-                &["dev", "submit", "get", "tail", "status"],
+                &["dev", "submit", "query", "get", "tail", "status"],
             ),
             ("Reading and verifying", &["block", "verify"]),
             ("Controlling who may write", &["client"]),

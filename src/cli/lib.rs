@@ -46,7 +46,7 @@ use self::commands::member::{self, ballots, founder};
 use self::commands::process::{config, rejoin, start};
 use self::commands::{
     access, archive, block, checkpoint, client, dev, engines, faults, init, key, overlay, ping,
-    plugins, restore, status, upgrade, verify,
+    plugins, query, restore, status, upgrade, verify,
 };
 use self::shell::failure::{ErrorName, Failure};
 use self::shell::runtime::on_runtime;
@@ -127,6 +127,7 @@ fn run<E: Extension>(cli: &Cli<E>) -> Result<ExitCode, Failure> {
         Command::Own(command) => return E::run(common, command),
         Command::Status(args) => return on_runtime(status::run(common, args, E::count_agreements)),
         Command::Faults => on_runtime(faults::run(common)),
+        Command::Query(args) => on_runtime(query::run(common, args)),
         Command::Block(args) => on_runtime(block::block(common, args)),
         Command::Dev(args) => on_runtime(dev::run(common, args)),
         Command::Key(args) => key::key(common, args),

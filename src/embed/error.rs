@@ -28,7 +28,7 @@ pub enum Error {
     Outcome {
         /// The result code.
         code: u16,
-        /// What the code means.
+        /// The meaning of the code.
         reason: String,
     },
     /// An operation or a query cannot be converted to or from JSON.
@@ -45,17 +45,17 @@ pub enum Error {
     /// A ledger cannot be founded with these members or this application.
     #[error("cannot found the ledger: {source}")]
     Founding {
-        /// What is wrong.
+        /// The cause.
         source: Source,
     },
     /// An action on a member has failed.
     #[error("cannot {action} the member in {}: {source}", dir.display())]
     Member {
-        /// What was attempted.
+        /// The action, as a verb.
         action: &'static str,
         /// The member's directory.
         dir: PathBuf,
-        /// Why it has failed.
+        /// The cause.
         source: Source,
     },
 }

@@ -28,7 +28,7 @@ pub struct Applied<A: Interface> {
     pub height: Height,
 }
 
-/// The operations of all clients in the ledger's order. See [`Client::follow`](crate::Client::follow).
+/// The operations of all clients in the ledger's order. See [`crate::Client::follow`].
 ///
 /// Each one is verified, so a member can neither invent, change nor omit one. Queries and the
 /// ledger's own transactions are skipped. The latter include ballots, even one that makes the

@@ -25,7 +25,7 @@ use crate::error::Source;
 use crate::supervisor::Supervisor;
 use crate::{Client, Error};
 
-/// The distance of the port for clients from the port for members, as in the defaults 7200 and 7100.
+/// The port for clients is this much above the one for members, as in the defaults 7200 and 7100.
 const API_PORT_OFFSET: u16 = 100;
 /// The pause between two attempts while the other members are not ready.
 const PAUSE: Duration = Duration::from_millis(100);

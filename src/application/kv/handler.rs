@@ -168,7 +168,7 @@ impl<'a> State<'a> {
     }
 
     /// Returns the keys from `keys.start` up to but excluding `keys.end` with their values, in
-    /// ascending order of their bytes. Use `rev` for descending order, and `take` to bound the work.
+    /// the order of their bytes. Use `rev` for descending order, and `take` to bound the work.
     ///
     /// The first scan after a member has started sorts all keys, and keeps them in memory.
     pub fn range<K: AsRef<[u8]>>(

@@ -139,7 +139,7 @@ impl<M: StateMachine> Interface for M {
     }
 }
 
-/// What the ledger knows about an operation. It is the same on every member.
+/// The time, the signer and the rules of an operation, which are the same on every member.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     timestamp_us: u64,

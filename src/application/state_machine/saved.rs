@@ -44,7 +44,7 @@ pub(super) struct Saved {
     journal_bytes: u64,
 }
 
-/// What [`Saved::open`] has found.
+/// The snapshot and the journal that [`Saved::open`] has read.
 pub(super) struct Contents {
     /// It is `None` until the first operation has been applied.
     pub(super) snapshot: Option<Vec<u8>>,

@@ -148,6 +148,33 @@ fn a_loaded_or_restored_machine_continues_like_the_original() {
     }
 }
 
+/// Ledgers have certified such roots, so a later release must compute the same one.
+#[test]
+fn the_layout_of_the_snapshot_and_the_journal_is_frozen() {
+    let mut saved = super::saved::Saved::new();
+    let snapshot: String = (0..2000).map(note).collect();
+    saved.save(b"first", || snapshot.into_bytes());
+
+    let mut journal = Vec::new();
+    for signer in signers() {
+        let context = Context::new(1, &signer, LedgerRules::new(6, 2));
+        super::journal::Record::write(b"{}", &context, &mut journal);
+    }
+    saved.save(&journal, Vec::new);
+
+    let block = Block {
+        height: 1,
+        timestamp_us: 0,
+        operations: &[],
+        sealed: true,
+    };
+    let root = saved.kv.finish_block(&block, Vec::new()).state_root;
+    assert_eq!(
+        root.expect("sealed").to_string(),
+        "214526c73cf976efcbb82fc6e3be619ba9090d4145a91f334b2030805ab6dd3b"
+    );
+}
+
 #[test]
 fn the_cost_of_snapshots_is_proportional_to_the_operations() {
     let mut notes = Replicated::<Notes>::default();

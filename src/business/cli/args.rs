@@ -112,7 +112,7 @@ pub(crate) const HELP: Layout = Layout {
         ),
         (
             "Reading and verifying",
-            &["list", "history", "diff", "block", "verify"],
+            &["list", "history", "diff", "block", "query", "verify"],
         ),
         ("Spreadsheets and documents", &["import", "file"]),
         (

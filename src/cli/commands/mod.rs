@@ -21,6 +21,7 @@ pub(crate) mod overlay;
 pub(crate) mod ping;
 pub(crate) mod plugins;
 pub(crate) mod process;
+pub(crate) mod query;
 pub mod restore;
 #[cfg(feature = "simulator")]
 pub(crate) mod simulate;
