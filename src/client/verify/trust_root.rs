@@ -372,7 +372,7 @@ impl TrustRoot {
     }
 
     /// Verifies the certificate of `proof`, and returns the state root in its header.
-    pub fn certified_root(&self, proof: &StateProof) -> Result<Digest, ClientError> {
+    pub(crate) fn certified_root(&self, proof: &StateProof) -> Result<Digest, ClientError> {
         let genesis = self
             .genesis()
             .ok_or_else(|| unproved("no genesis document"))?;
@@ -394,7 +394,7 @@ impl TrustRoot {
         header.state.ok_or_else(|| unproved(ProofError::NoState))
     }
 
-    /// Verifies the certificate of an anchor, and returns its state root.
+    /// Verifies the certificate of an anchor or any other state proof, and returns its state root.
     pub fn anchor_root(&self, anchor: &StateProof) -> Result<Digest, ClientError> {
         self.certified_root(anchor)
     }

@@ -44,7 +44,7 @@ impl Page {
 
         let header = &state.header;
         let root = if rules.is_checked() {
-            rules.certified_root(state)?
+            rules.anchor_root(state)?
         } else {
             header.state.unwrap_or_default()
         };
