@@ -39,16 +39,16 @@ pub trait Language: Sync {
     fn concerns(&self, party: &str, operation: &[u8], signer: Option<&str>) -> bool;
 }
 
-/// What the server needs to know about a query.
+/// The facts about a query that the server needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outline {
-    /// What the caller must be allowed to read.
+    /// The keys that the caller must be allowed to read.
     pub reveals: Reveals,
     /// The key at which the query starts to read entries. It is empty if there is none.
     pub first_key: Bytes,
 }
 
-/// What the answer to a query reveals.
+/// The part of the state that the answer to a query reveals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reveals {
     /// Nothing about any key or value, or only what remains after filtering by the caller's scopes.

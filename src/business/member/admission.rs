@@ -1,8 +1,8 @@
 //! Decides which operations a member refuses, because they could publish a secret.
 //!
 //! Invariants:
-//! - A value that has no space, or that the rulebook does not declare, is not submitted. Enforced by
-//!   `guard`.
+//! - A value that has no space, or that the rulebook does not declare, is not submitted. Enforced
+//!   by `guard`.
 //! - A value that must stay erasable (a forgettable value) never gets into a block, because an
 //!   operation that contains such a value is not signed. Enforced by `check_forgettable`.
 //! - Nothing that only a reader of a confidential space may sign is signed for a caller. Enforced

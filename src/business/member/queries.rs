@@ -158,8 +158,8 @@ fn sees_space(scopes: &Scopes, space: &Space) -> bool {
     scopes.reads_some_of(&space.prefix) || (scopes.writes() && has_secrets)
 }
 
-/// Returns whether `scopes` may read every key that `agreement` names. If the agreement
-/// has an update, that must have been read.
+/// Returns whether `scopes` may read every key that `agreement` names. If the agreement has an
+/// update, that must have been read.
 fn sees_agreement(scopes: &Scopes, agreement: &Agreement) -> bool {
     let transaction = agreement.outline().into_owned().without_title();
     let transaction = transaction.without_people();

@@ -37,7 +37,7 @@ pub fn free() -> (SocketAddr, TcpListener) {
     (address, TcpListener::bind(address).expect("it is reserved"))
 }
 
-/// Directories of so many members and observers, and a bound socket for each.
+/// Creates the directories of `count` members and of `observers`, and binds a socket for each.
 pub fn prepare_as(
     dir: &Path,
     count: usize,

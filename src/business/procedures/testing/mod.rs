@@ -4,6 +4,8 @@ mod owner;
 mod signers;
 pub(crate) mod spaces;
 
+// The members of these tests need the services of `records`.
+use consortium_business_member as _;
 pub(crate) use consortium_procedures::testing::*;
 
 pub(crate) use self::owner::{FORGETTABLE, Owner, PLAIN, SPACES};

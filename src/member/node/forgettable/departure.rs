@@ -1,6 +1,6 @@
 //! Deletes the erasable values of a member that has left the ledger.
 //!
-//! A former member no longer learns of erasures, so it would keep for ever what the others erase.
+//! A former member no longer learns of erasures, so it would keep values that the others erase.
 //! They cannot fetch a value from it either, because they restrict its link once its removal is
 //! certified. It therefore deletes all its values, and fetches them again if it is admitted again.
 //!
@@ -30,7 +30,7 @@ use crate::status::SharedStatus;
 /// How long a member that is not a founder needs to fetch the values, at most.
 const FETCHING_MAX: Duration = Duration::from_hours(24);
 
-/// What a member knows about the end of its own membership.
+/// The facts about the end of this member's own membership.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Departure {
     cause: Cause,
@@ -40,7 +40,7 @@ pub(super) struct Departure {
     has_established_peer: bool,
 }
 
-/// What happens to the values of a member that has been removed.
+/// The fate of the values of a member that has been removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     /// The member or its peers still use them.
@@ -57,16 +57,6 @@ impl Departure {
         let tip = status.tip().header;
         let (_, register) = status.register();
 
-        let is_established = |admitted: Height| match index.block_at(admitted) {
-            _ if admitted == Height(0) => true,
-            Ok(Some(block)) => {
-                let age_us = tip.timestamp_us.saturating_sub(block.header.timestamp_us);
-                Duration::from_micros(age_us) >= FETCHING_MAX
-            }
-            // The block has been pruned, or is older than this member's own admission.
-            Ok(None) => admitted < index.first(),
-            Err(_) => false,
-        };
         let mut peers = register.members().filter(|(id, _)| **id != me);
 
         // A member that lacks the block of its removal has the notices of f + 1 others instead.
@@ -74,20 +64,46 @@ impl Departure {
         Some(Self {
             cause: removal.cause,
             is_cut_off: is_reported || status.overview().0.certified >= removal.height,
-            has_established_peer: peers
-                .any(|(_, peer)| peer.status.is_ready() && is_established(peer.admitted)),
+            has_established_peer: peers.any(|(_, peer)| {
+                peer.status.is_ready() && is_established(index, peer.admitted, tip.timestamp_us)
+            }),
         })
     }
 
     pub(super) fn fate(self) -> Fate {
+        if !self.is_cut_off {
+            return Fate::InUse;
+        }
+
         match self.cause {
             Cause::NewIdentity(_) => Fate::InUse,
-            _ if !self.is_cut_off => Fate::InUse,
-            // The unknown cause could be a new identity key.
-            Cause::Unknown => Fate::Kept,
-            _ if !self.has_established_peer => Fate::Kept,
-            Cause::Vote { .. } | Cause::Evidence { .. } | Cause::Left => Fate::Deleted,
+            Cause::Vote { .. } | Cause::Evidence { .. } | Cause::Left
+                if self.has_established_peer =>
+            {
+                Fate::Deleted
+            }
+            // An unknown cause could be a new identity key.
+            Cause::Vote { .. } | Cause::Evidence { .. } | Cause::Left | Cause::Unknown => {
+                Fate::Kept
+            }
         }
+    }
+}
+
+/// Returns whether a member with the height `admitted` has had the time to fetch the values.
+fn is_established(index: &Index, admitted: Height, now_us: u64) -> bool {
+    if admitted == Height(0) {
+        return true;
+    }
+
+    match index.block_at(admitted) {
+        Ok(Some(block)) => {
+            let age_us = now_us.saturating_sub(block.header.timestamp_us);
+            Duration::from_micros(age_us) >= FETCHING_MAX
+        }
+        // The block has been pruned, or is older than this member's own admission.
+        Ok(None) => admitted < index.first(),
+        Err(_) => false,
     }
 }
 

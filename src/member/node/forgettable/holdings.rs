@@ -318,8 +318,8 @@ impl Holdings {
         files::release(&self.files, place).map(drop)
     }
 
-    /// Deletes some of the values in `place` although the state wants them, and returns whether none
-    /// is left.
+    /// Deletes some of the values in `place` although the state wants them, and returns whether
+    /// none is left.
     pub(super) fn delete_values(&self, place: &Place) -> io::Result<bool> {
         let _lock = self.lock(place);
         self.long_histories().remove(place);

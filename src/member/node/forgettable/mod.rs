@@ -7,8 +7,8 @@
 //! invalidating a proof. See `docs/use/forgetting.md`.
 //!
 //! The application says which values are wanted, through
-//! [`Forgettable`](consortium_application::forgettable::Forgettable). The store is public so that an
-//! implementation of that trait can be tested with it.
+//! [`Forgettable`](consortium_application::forgettable::Forgettable). The store is public so that
+//! an implementation of that trait can be tested with it.
 
 mod census;
 mod departure;

@@ -141,8 +141,9 @@ impl Worker {
         while !running.worker.shared_status.is_ending() {
             match running.worker.fate() {
                 Fate::InUse => running.step(),
-                fate @ (Fate::Kept | Fate::Deleted) => {
-                    running.worker.retire(fate);
+                Fate::Kept => running.keep_values(),
+                Fate::Deleted => {
+                    running.worker.retire();
                     // The member may have been admitted again, and must then fetch what it lacks.
                     running.has_lost_keys = true;
                 }
@@ -155,17 +156,13 @@ impl Worker {
         departure.map_or(Fate::InUse, Departure::fate)
     }
 
-    /// Deals with the values of a member that has left, and waits for as long as that is the case.
-    fn retire(&self, fate: Fate) {
+    /// Deletes the values of a member that has left, and waits for as long as that is the case.
+    fn retire(&self) {
         let findings = &self.shared_status.findings;
-        if fate == Fate::Deleted {
-            findings.set("forgettable", Some(DELETING.into()));
-            let deleted = self.delete_values();
-            let action = "delete the forgettable values of this former member";
-            findings.set_failure("forgettable", action, deleted.err());
-        } else if self.holdings.files().0.exists() {
-            findings.set("forgettable", Some(KEPT.into()));
-        }
+        findings.set("forgettable", Some(DELETING.into()));
+        let deleted = self.delete_values();
+        let action = "delete the forgettable values of this former member";
+        findings.set_failure("forgettable", action, deleted.err());
 
         while self.is_retired() {
             std::thread::sleep(TICK);
@@ -192,6 +189,20 @@ impl Worker {
 }
 
 impl Running {
+    /// Warns of the values that a former member keeps, and finishes the erasures that it knows of.
+    fn keep_values(&mut self) {
+        while self.worker.is_retired() {
+            self.step();
+            if !self.has_failed && self.worker.holdings.files().0.exists() {
+                let findings = &self.worker.shared_status.findings;
+                findings.set("forgettable", Some(KEPT.into()));
+            }
+        }
+
+        // A complete scan clears the warning.
+        self.has_lost_keys = true;
+    }
+
     fn step(&mut self) {
         let is_releasing = self.release_on();
         let is_busy = self.sweep_on() || is_releasing || !self.unsettled.is_empty();

@@ -124,8 +124,8 @@ const LAST_KINDS: &[Kind] =
             .step("See who uses the room with `consortium quota`"),
     ];
 
-/// Returns all kinds of problem, with the kinds `of_services`. Problems of the same level are listed
-/// in this order.
+/// Returns all kinds of problem, with the kinds `of_services`. Problems of the same level are
+/// listed in this order.
 pub(super) fn all(of_services: &[&'static str]) -> Vec<Kind> {
     let mut all = KINDS.to_vec();
     all.extend(
