@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use consortium_application::Reader;
-use consortium_application::forgettable::ProposedValue;
+use consortium_application::forgettable::{ProposedValue, StandIns as _};
 use consortium_confidential::{Header, PRIVATE};
 use consortium_crypto::Digest;
 
@@ -30,8 +30,10 @@ pub fn is_unsealed(reader: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8
 /// not had it yet. Proposing a value again must not save it from being forgotten.
 pub fn is_proposed(reader: &dyn Reader, key: &[u8], digest: &Digest) -> bool {
     let prefix = proposed_prefix(key, digest);
-    let has_had =
-        |stand_ins: StandIns<'_>| stand_ins.find(1..=stand_ins.newest(), digest).is_some();
+    let has_had = |stand_ins: StandIns<'_>| {
+        let mut versions = stand_ins.digests(1..=stand_ins.newest());
+        versions.any(|(_, found)| found == *digest)
+    };
     !read_rows(reader, &prefix, prefix.len(), 1).is_empty()
         && forgettable_space(reader, key).is_some()
         && !StandIns::of(reader, key).is_some_and(has_had)

@@ -178,10 +178,25 @@ impl Prefixes {
         }
     }
 
+    fn note(&mut self, row: &[u8], body: &[u8]) {
+        if is_forgettable(&row[1..], body) {
+            self.0.insert(Bytes::copy_from_slice(&row[1..]));
+        } else {
+            self.0.remove(&row[1..]);
+        }
+    }
+
+    fn around(&self, key: &[u8]) -> Option<&Bytes> {
+        let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
+        below.next_back().filter(|prefix| key.starts_with(prefix))
+    }
+}
+
+impl forgettable::Prefixes for Prefixes {
     /// Updates the set of key prefixes with erasable values from `changes`, which must be sorted by
     /// key. Returns the changed keys that lie under one of those prefixes, and the keys that a vote
     /// has removed from one.
-    pub fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
+    fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
         let of_kind = |kind: u8| {
             let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));
             let rest = changes[first..].iter();
@@ -207,7 +222,7 @@ impl Prefixes {
     /// Returns the next page of keys in these spaces, including deleted ones and those that a vote
     /// has removed or that were erased after closing, starting at the key `from`. The page is empty
     /// at the end.
-    pub fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
+    fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
         let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
         let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {
             let row = rows::row(ENTRY, from.max(&prefix[..]));
@@ -229,19 +244,6 @@ impl Prefixes {
         let keys = pages.iter().flatten().map(|(row, _)| &row[1..]);
         let keys: BTreeSet<&[u8]> = keys.filter(|key| Some(*key) <= end).collect();
         keys.into_iter().map(Bytes::copy_from_slice).collect()
-    }
-
-    fn note(&mut self, row: &[u8], body: &[u8]) {
-        if is_forgettable(&row[1..], body) {
-            self.0.insert(Bytes::copy_from_slice(&row[1..]));
-        } else {
-            self.0.remove(&row[1..]);
-        }
-    }
-
-    fn around(&self, key: &[u8]) -> Option<&Bytes> {
-        let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
-        below.next_back().filter(|prefix| key.starts_with(prefix))
     }
 }
 
@@ -301,31 +303,19 @@ impl<'a> StandIns<'a> {
         head.forgotten = head.forgotten.max(erasure.unwrap_or(0));
         Some(Self { reader, key, head })
     }
+}
 
-    /// Returns the lowest version number whose value may still be needed. Every earlier version has
-    /// been erased or is no longer retained. The number never decreases.
-    pub fn floor(&self) -> u64 {
+impl forgettable::StandIns for StandIns<'_> {
+    fn floor(&self) -> u64 {
         self.head.oldest.max(self.head.forgotten.saturating_add(1))
     }
 
-    /// Returns the number of the newest version.
-    pub fn newest(&self) -> u64 {
+    fn newest(&self) -> u64 {
         self.head.version.number
     }
 
-    /// Returns the salted digest in version `number`, unless that is a deletion or is no longer
-    /// retained.
-    pub fn digest(&self, number: u64) -> Option<Digest> {
-        if number == self.newest() {
-            return digest_in(self.head.version.value.as_deref()?);
-        }
-
-        let body = read_body(self.reader, &rows::earlier(self.key, number))?;
-        digest_in(&Version::read(&body, 0).ok()?.value?)
-    }
-
-    /// Returns whether the size class of version `number` admits a value of `value_bytes`.
-    pub fn admits(&self, number: u64, value_bytes: u64) -> bool {
+    /// The size class of the version decides.
+    fn admits(&self, number: u64, value_bytes: u64) -> bool {
         if value_bytes <= SizeClass::ALL[0].bytes() {
             return true;
         }
@@ -335,28 +325,12 @@ impl<'a> StandIns<'a> {
         class.is_none_or(|class| value_bytes <= class.bytes())
     }
 
-    /// Returns the highest version number whose value has been erased at the owner's request.
-    pub fn forgotten(&self) -> u64 {
+    fn forgotten(&self) -> u64 {
         self.head.forgotten
     }
 
-    /// Returns whether an erased version of the key has the salted digest `digest`. Digests are
-    /// public, so a writer could store the same digest again in a new version. Doing so must not
-    /// bring the erased value back.
-    pub fn was_forgotten(&self, digest: &Digest) -> bool {
-        self.find(1..=self.forgotten(), digest).is_some()
-    }
-
-    /// Returns the newest retained version in the range `numbers` that contains the salted digest
-    /// `digest`.
-    pub fn find(&self, numbers: RangeInclusive<u64>, digest: &Digest) -> Option<u64> {
-        let found = self.digests(numbers).find(|(_, found)| found == digest);
-        found.map(|(number, _)| number)
-    }
-
-    /// Returns the version number and salted digest of each retained version in the range
-    /// `numbers`, newest first. Deletions are skipped. Each version is read only once, in pages.
-    pub fn digests(&self, numbers: RangeInclusive<u64>) -> impl Iterator<Item = (u64, Digest)> {
+    /// Each version is read only once, in pages.
+    fn digests(&self, numbers: RangeInclusive<u64>) -> Versions<'_> {
         let lowest = self.head.oldest.max(*numbers.start());
         let highest = (self.newest() - 1).min(*numbers.end());
         let pages = (lowest..=highest).rev().step_by(PAGE_ROWS.into());
@@ -370,7 +344,7 @@ impl<'a> StandIns<'a> {
         let includes_newest = numbers.contains(&self.newest());
         let newest = includes_newest.then(|| self.head.version.clone());
         let versions = newest.into_iter().chain(earlier);
-        versions.filter_map(|version| Some((version.number, digest_in(&version.value?)?)))
+        Box::new(versions.filter_map(|version| Some((version.number, digest_in(&version.value?)?))))
     }
 }
 
@@ -414,37 +388,5 @@ impl Forgettable for ForgettableSpaces {
 
     fn proposed(&self, state: &dyn Reader, from: &[u8]) -> Vec<ProposedValue> {
         envelopes::proposed(state, from)
-    }
-}
-
-impl forgettable::Prefixes for Prefixes {
-    fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
-        self.touched(changes)
-    }
-
-    fn keys(&self, state: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
-        self.keys(state, from)
-    }
-}
-
-impl forgettable::StandIns for StandIns<'_> {
-    fn floor(&self) -> u64 {
-        self.floor()
-    }
-
-    fn newest(&self) -> u64 {
-        self.newest()
-    }
-
-    fn forgotten(&self) -> u64 {
-        self.forgotten()
-    }
-
-    fn admits(&self, number: u64, value_bytes: u64) -> bool {
-        self.admits(number, value_bytes)
-    }
-
-    fn digests(&self, numbers: RangeInclusive<u64>) -> Versions<'_> {
-        Box::new(self.digests(numbers))
     }
 }

@@ -1,5 +1,7 @@
 //! Tests that, from format 3, one vote undoes an abuse and a member's prefix cannot be blocked.
 
+use consortium_application::forgettable::{Prefixes as _, StandIns as _};
+
 use super::super::wanted::{Prefixes, StandIns};
 use super::*;
 

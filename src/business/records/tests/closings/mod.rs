@@ -3,6 +3,7 @@
 mod agreed;
 mod model;
 
+use consortium_application::forgettable::{Prefixes as _, StandIns as _};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
