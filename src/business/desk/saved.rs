@@ -3,7 +3,7 @@
 //! They are in the encrypted store, because a filter or a constant can quote a private value.
 //!
 //! A name is free text, so nothing in it says whether a word is an erasable value. Each item
-//! therefore notes which of its words the records have had, and is removed once one of them is gone.
+//! therefore notes which of its words the records have had, and is removed once one is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;

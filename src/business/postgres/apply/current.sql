@@ -63,7 +63,7 @@ BEGIN
             CASE WHEN NOT is_whole THEN 'consortium.allow_partial' END));
 END $$;
 
--- Defines the functions that check a column, which sql/checks.rs explains. They differ only in their
+-- Defines the functions that check a column, which sql/checks.rs explains. They differ only in
 -- cost. Each returns `stored` unless there is a `lack`, and otherwise raises an error. The error
 -- names no key, because the server logs it and a key can be secret. They must run as their caller,
 -- who could pass a domain whose constraint calls a function.

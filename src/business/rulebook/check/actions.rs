@@ -1,7 +1,8 @@
-//! Finds the actions that would never be offered, or never get their deadline.
+//! Finds the actions that would never be offered, never get their deadline, or show a private value.
 
 use consortium_rules::outline;
 
+use super::private_keys::has_private_step;
 use super::shapes::{Analysis, Write};
 use super::types::simplify;
 use super::{Finding, Report};
@@ -10,6 +11,10 @@ use crate::book::Rulebook;
 use crate::error::suggestion;
 use crate::private::PrivateRule;
 use crate::space::Space;
+
+const PRIVATE_BRANCH: &str = "reads another record or a total only for some private values, which \
+    shows them to the member that the desk asks. Use that record at the start of when, or copy its \
+    field into a computed one";
 
 pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     for action in &space.actions {
@@ -32,6 +37,13 @@ fn problem(book: &Rulebook, space: &Space, action: &Action) -> Option<String> {
                 "is for '{name}', which is no field or company: {advice}"
             ));
         }
+    }
+
+    let expressions = action.by.iter().chain(&action.when).chain(&action.due);
+    let formulas = expressions.filter_map(|expression| expression.formula.as_ref());
+    let steps = formulas.flat_map(|formula| outline(&formula.compiled, &space.prefix));
+    if has_private_step(book, space, steps.collect()) {
+        return Some(PRIVATE_BRANCH.into());
     }
 
     let mut conditions = Vec::new();

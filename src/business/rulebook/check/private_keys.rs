@@ -40,6 +40,31 @@ pub(super) fn has_private_branch(
     branches.is_found
 }
 
+/// Returns whether a private value decides if an action looks a key up. It evaluates each of
+/// `steps` only if those before it have left it open.
+pub(super) fn has_private_step(book: &Rulebook, space: &Space, steps: Vec<Term>) -> bool {
+    let all = Term::And(steps);
+
+    // An action has its own record already, from which it can take the time of the write.
+    let own_record = Term::Lookup {
+        key: Box::new(Term::Other(Vec::new())),
+        prefixes: vec![space.prefix.to_vec()],
+    };
+    let mut branches = Branches {
+        search: Search::new(book, space),
+        already_read: vec![&own_record],
+        is_found: false,
+    };
+
+    // Unlike a rule, an action is often false for a valid record.
+    let whole = Position {
+        is_guarded: false,
+        is_required: false,
+    };
+    branches.visit(&all, whole);
+    branches.is_found
+}
+
 /// The position of a term within its rule.
 #[derive(Clone, Copy)]
 struct Position {

@@ -132,6 +132,33 @@ fn an_action_that_cannot_work_is_refused() {
 }
 
 #[test]
+fn an_action_whose_lookups_depend_on_a_private_value_is_refused() {
+    for (settings, is_refused) in [
+        ("when = 'order.cap > 0 && net > 0'", false),
+        ("when = 'net > 0', due = 'date(written)'", false),
+        ("when = 'order.cap > net', due = 'order.day'", false),
+        ("when = 'net > 0 && order.cap > 0'", true),
+        ("when = 'net > 0', due = 'order.day'", true),
+    ] {
+        let report = super::checked(&format!(
+            "[spaces.orders]
+            owner = 'a'
+            fields = {{ cap = 'integer', day = 'date' }}
+            [spaces.bills]
+            owner = 'a'
+            fields.order.refers_to = 'orders'
+            fields.is_paid = 'boolean'
+            fields.net = {{ type = 'integer', readers = ['a'] }}
+            actions.pay = {{ by = ['a'], sets.is_paid = true, {settings} }}"
+        ));
+
+        let mut messages = report.problems.iter().map(|found| &found.message);
+        let is_found = messages.any(|message| message.contains("only for some private values"));
+        assert_eq!(is_found, is_refused, "{settings}: {report:?}");
+    }
+}
+
+#[test]
 fn a_deadline_is_a_time_or_the_end_of_a_day_in_the_time_zone() {
     for (due, day, expected) in [
         ("day", "2027-01-31", "2027-01-31T23:59:59Z"),
