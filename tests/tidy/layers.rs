@@ -19,7 +19,7 @@ const MERKLE: &str = "merkle";
 
 /// The directories of `records`, from the lowest layer. Its lists of exports are above them all.
 const LAYERS: [&str; 6] = [
-    "merkle", "encoding", "state", "queries", "features", "dispatch",
+    MERKLE, "encoding", "state", "queries", "features", "dispatch",
 ];
 
 /// The directories of `cli`, from the lowest layer. Its other modules are above them all.
