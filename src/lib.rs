@@ -1,64 +1,40 @@
-//! A permissioned, Byzantine-fault-tolerant ledger that several organisations run together without
-//! trusting any single one of them.
+//! Byzantine-fault-tolerant state machine replication, with a business ledger on top.
 //!
-//! Members order signed transactions by consensus and execute them in a deterministic application.
-//! Results and values come with Merkle proofs that anyone can verify offline against the genesis
-//! document.
+//! Several organisations each run a member. The members order signed operations by consensus and
+//! execute them in a deterministic application. Every result comes with a Merkle proof that anyone
+//! can verify offline against the genesis file.
 //!
-//! Most programs need only a few types:
-//!
-//! | Task | Type |
+//! | Task | Item |
 //! |---|---|
-//! | Submit transactions and read certified values | [`Client`](client::Client) |
-//! | Call one member's HTTP API | [`Api`](client::Api) |
-//! | Store a client's keys | [`Keystore`](client::Keystore) |
-//! | Define what responses are verified against | [`TrustRoot`](client::TrustRoot) |
-//! | Load the ledger's root of trust | [`Genesis`](blocks::Genesis) |
-//! | Read and follow a ledger without a key | [`Members`](client::Members) |
-//! | Prove a result to a third party, offline | [`Proof`](blocks::proof::Proof) |
-//! | Implement an application's rules | [`Handler`](application::Handler) |
-//! | Read and change an application's state | [`State`](application::State) |
-//! | Register an application under a name | [`Plugin`](application::Plugin) |
+//! | Replicate a struct of your own | [`StateMachine`] and [`register!`] |
+//! | Keep the state in a map whose values can be proved | [`Handler`](application::Handler) |
+//! | Submit operations, query, and follow the results | [`Client`] |
+//! | Run a member inside your program | [`Member`] |
+//! | Start a ledger in a test | [`TestLedger`] |
+//! | Give your program the command line | [`cli::main`] |
+//! | Write and read the records of the business ledger | [`client::Client`] |
+//! | Verify a result offline | [`Proof`](blocks::proof::Proof) and [`Genesis`](blocks::Genesis) |
 //!
-//! This example defines an application, executes a block, and proves a value from the resulting
-//! state:
+//! `docs/use/write-an-application.md` and `docs/use/embed.md` are the guides for your own state
+//! machine, and `docs/use/write-a-client.md` is the one for the business ledger. Later releases
+//! keep the items that the guides show. Any other item can change.
 //!
-//! ```
-//! use bytes::Bytes;
-//! use consortium::application::{Application, Block, Handled, Handler, Outcome, State};
+//! # Features
 //!
-//! /// Adds one tally mark each time a word is submitted.
-//! struct Tally;
+//! With `default-features = false`, this crate is the engine alone. The default enables all of
+//! these:
 //!
-//! impl Handler for Tally {
-//!     type Operation = String;
+//! | Feature | What it adds |
+//! |---|---|
+//! | `business` | The application `records`, with its client, its desk and its commands |
+//! | `postgres` | The business ledger with `share` and `apply` |
+//! | `simulator` | The deterministic simulator, for tests and as the command `simulate` |
+//! | `lab` | The simulator, and the commands `bench` and `lab` |
+//! | `cloud` | Archives in Amazon S3, Azure Blob Storage and Google Cloud Storage |
+//! | `hbbft`, `threshold`, `sled` | HoneyBadger, threshold signatures and a second database |
+//! | `mimalloc` | The allocator of the program `consortium` |
 //!
-//!     fn apply(&self, word: String, state: &mut State<'_>) -> Result<Bytes, Outcome> {
-//!         let strokes = state.get(word.as_bytes()).map_or(0, |strokes| strokes.len());
-//!         state.put(&word, "|".repeat(strokes + 1))?;
-//!         Ok(Bytes::new())
-//!     }
-//! }
-//!
-//! let mut tally = Handled::new(Tally);
-//! let done = tally.execute(&Block {
-//!     height: 1,
-//!     timestamp_us: 0,
-//!     operations: &[br#""hello""#, br#""hello""#],
-//!     sealed: true,
-//! });
-//! // In a running ledger, the committee certifies this root.
-//! let root = done.state_root.expect("a sealed block has a state root");
-//! let proof = tally.prove(b"hello", &root)?;
-//! assert_eq!(tally.verify(&root, b"hello", &proof)?, Some("||".into()));
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
-//! `docs/use/write-a-client.md` and `docs/use/write-an-application.md` are the full guides. Later
-//! releases keep the items that the guides show. Any other item can change.
-//!
-//! A program that only uses a ledger can depend on `consortium-client` instead, which compiles no
-//! server code. To work on the ledger itself, start with `ARCHITECTURE.md`.
+//! To work on the engine itself, start with `ARCHITECTURE.md`.
 
 // A program that embeds a member may never call `cli::main`, so this links the services that a
 // member needs for `records`.

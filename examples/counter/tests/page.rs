@@ -1,9 +1,10 @@
-//! Runs the commands of `docs/use/write-an-application.md` with the program of this package.
+//! Runs `quickstart` and the commands of `docs/use/write-an-application.md` with this program.
 //!
 //! `tests/system/docs/` explains how the blocks of a page are run.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 #[expect(dead_code, reason = "the counter suggests no first operation")]
 #[path = "../../../tests/system/docs/typing.rs"]
@@ -35,4 +36,24 @@ fn the_page_adds_to_the_counter_and_reads_it() {
 fn the_page_shows_the_order_book_as_it_is_compiled() {
     let source = read("examples/order-book/src/book.rs");
     assert!(read(PAGE).contains(&source));
+}
+
+#[test]
+fn the_readme_shows_the_whole_counter() {
+    let source = read("examples/counter/src/main.rs");
+    let (_comment, code) = source.split_once("\n\n").expect("a module comment");
+    assert!(read("README.md").contains(code));
+}
+
+#[test]
+fn the_quickstart_survives_its_leader_and_adds_a_member_from_a_checkpoint() {
+    let output = Command::new(root().join("quickstart"))
+        .arg(PROGRAM)
+        .output()
+        .expect("it runs");
+
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{printed}{errors}");
+    assert!(printed.contains("fetched the checkpoint"), "{printed}");
 }
