@@ -171,7 +171,7 @@ impl Map {
     }
 
     /// Applies `edits`. If several have the same key, the last one wins.
-    pub(crate) fn apply(&mut self, edits: &[Edit<'_>]) {
+    pub fn apply(&mut self, edits: &[Edit<'_>]) {
         let mut scratch = Scratch::new(edits.len().min(EDITS_AT_ONCE));
         for edits in last_edits(edits.iter()).chunks(EDITS_AT_ONCE) {
             let root = update(self.root.as_deref(), edits, &mut self.size, &mut scratch);

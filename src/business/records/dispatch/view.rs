@@ -155,8 +155,8 @@ impl Reader for View {
     }
 }
 
-/// What a member can ask a [`Reader`] of `records`. The reader of any other application answers
-/// like one of an empty ledger.
+/// The questions that a member can ask a [`Reader`] of `records`. The reader of any other
+/// application answers like one of an empty ledger.
 pub trait RecordsReader {
     /// Returns whether [`RecordsReader::undeclared`] can refuse anything. It is called for every
     /// submission.

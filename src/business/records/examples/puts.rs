@@ -1,7 +1,7 @@
 //! Measures what a put costs in `records` or `kv` alone, without a member around it.
 //!
 //! ```text
-//! cargo run --release -p consortium-application --example puts -- keys=1000000 value=512
+//! cargo run --release -p consortium-records --example puts -- keys=1000000 value=512
 //! ```
 //!
 //! The program fills a state with `keys` keys, and then measures `puts` puts in blocks of `block`.

@@ -1,5 +1,6 @@
 //! Business rules: what they see, who may change them, and what they may cost.
 
+use consortium_application::Tried;
 use consortium_rules::RuleSet;
 
 use super::*;
@@ -65,7 +66,7 @@ fn verdict(ledger: &mut Ledger, who: &str, operation: Value) -> String {
     }
 }
 
-fn dry_run(ledger: &Ledger, who: &str, operation: &Value) -> Option<crate::Tried> {
+fn dry_run(ledger: &Ledger, who: &str, operation: &Value) -> Option<Tried> {
     let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
     let signers = Signers::new(vec![signer(who)], Arc::new(members));
     let block = Block {

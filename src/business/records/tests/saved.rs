@@ -51,9 +51,14 @@ impl Stored for Handle {
     }
 }
 
-impl SavedEntries for btree_map::Iter<'_, Vec<u8>, Vec<u8>> {
+struct Entries<'a>(btree_map::Iter<'a, Vec<u8>, Vec<u8>>);
+
+impl SavedEntries for Entries<'_> {
     fn next_entry(&mut self) -> io::Result<Option<SavedEntry<'_>>> {
-        Ok(self.next().map(|(key, value)| (&key[..], Some(&value[..]))))
+        Ok(self
+            .0
+            .next()
+            .map(|(key, value)| (&key[..], Some(&value[..]))))
     }
 }
 
@@ -90,7 +95,7 @@ impl Disk {
 
     pub(super) fn reopen(&self, height: u64) -> Records {
         let mut records = self.empty_records();
-        let reopened = records.reopen(&mut self.entries.iter(), height);
+        let reopened = records.reopen(&mut Entries(self.entries.iter()), height);
         reopened.expect("the image is intact");
         records
     }
@@ -220,7 +225,9 @@ fn counters_that_were_counted_in_another_way_are_rejected() {
     let charges = [128 + 3, (128 + 3 + 76 + 131_072) + (128 + 3 + 5)];
     assert_eq!((totals[0], used), (1, charges));
     totals[0] += 1;
-    let reopened = disk.empty_records().reopen(&mut disk.entries.iter(), 2);
+    let reopened = disk
+        .empty_records()
+        .reopen(&mut Entries(disk.entries.iter()), 2);
     assert!(reopened.is_err());
 }
 
@@ -257,7 +264,9 @@ fn a_map_that_was_saved_with_other_rows_is_rejected() {
     disk.save(ledger.records.image().expect("it has pages"));
     disk.entries.insert(b"n".into(), earlier_map);
 
-    let reopened = disk.empty_records().reopen(&mut disk.entries.iter(), 2);
+    let reopened = disk
+        .empty_records()
+        .reopen(&mut Entries(disk.entries.iter()), 2);
     let error = reopened.expect_err("the roots differ");
     assert!(format!("{error:?}").contains("does not belong"), "{error}");
 }

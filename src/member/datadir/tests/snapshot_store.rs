@@ -1,6 +1,5 @@
 //! A snapshot whose cutting ends with the process is not listed; the next one shares its segments.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +9,7 @@ use consortium_replica::snapshot::{CutError, Whole};
 use consortium_replica::{Executed, Ledger, ledger};
 use consortium_storage::PackError;
 
-use crate::store::snapshot_store::{self, SnapshotStore, SnapshotStoreError};
+use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
 
 const PIECE: usize = 1 << 20;
 const PIECES: u8 = 12;

@@ -1,4 +1,4 @@
-//! Hashes subtrees that may be empty, in vector lanes (see `jobs`).
+//! Hashes subtrees that may be empty, in vector lanes (see [`Hashes`]).
 
 use std::cell::RefCell;
 

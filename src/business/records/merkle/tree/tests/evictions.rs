@@ -3,6 +3,8 @@
 use std::sync::Mutex;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use consortium_application::UnstoredPages;
+
 use super::*;
 
 const CACHE_BYTES: usize = 64 << 10;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use consortium_application::read::{check_end, cursor_over};
-use consortium_application::{PageAddress, Store, Stored};
+use consortium_application::{PageAddress, Piece, Store, Stored};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 

@@ -15,7 +15,7 @@ use consortium_replica::snapshot::Whole;
 use consortium_replica::{Executed, Ledger, ledger};
 
 fn golden_genesis() -> Genesis {
-    let genesis = Genesis::from_json(include_str!("../../../../tests/golden/genesis.json"));
+    let genesis = Genesis::from_json(include_str!("../../../../../tests/golden/genesis.json"));
     genesis.expect("the frozen document")
 }
 
