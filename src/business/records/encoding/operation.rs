@@ -56,7 +56,8 @@ const ACCOUNT: Bound = Bound {
     max: consortium_blocks::NAME_BYTES_MAX,
 };
 
-/// An operation of `records`, in addition to those of [`kv::Operation`](consortium_application::kv::Operation).
+/// An operation of `records`, in addition to those of
+/// [`kv::Operation`](consortium_application::kv::Operation).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operation {

@@ -1,5 +1,6 @@
 //! A Merkle map of digests whose lowest subtrees are on disk. It has the same roots and proofs as a
-//! [`Map`](consortium_application::map::Map) with the same contents, and needs about a tenth of its memory.
+//! [`Map`](consortium_application::map::Map) with the same contents, and needs about a tenth of
+//! its memory.
 //!
 //! The upper levels are a binary trie in memory (`node`). Each of its leaves stands for about 85
 //! entries, which are in one page of the member's store (`page`). Paths are random, so nearly every
