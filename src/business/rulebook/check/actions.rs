@@ -1,4 +1,4 @@
-//! Finds the actions that would never be offered, never get their deadline, or show a private value.
+//! Finds the actions that are never offered, never get their deadline, or show a private value.
 
 use consortium_rules::outline;
 
