@@ -55,6 +55,10 @@ impl Folder {
 
     /// Waits for the lock that permits replacing the file at `path`. The lock ends when the
     /// returned file is closed.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "another process holds the lock, and no event announces its release"
+    )]
     fn lock(&self, path: &Path) -> io::Result<File> {
         let path = numbered(path, LOCK_NUMBER);
         let file = File::options().create(true).append(true).open(&path)?;
