@@ -21,8 +21,7 @@
 //! | `sync` | Fetching a checkpoint, and serving stored data to other members |
 //! | `replica` | The driver of the replica, and the threads that execute its outputs |
 //! | `recovery` | Rebuilding the state from the data directory at startup |
-//! | `handle` | The in-process interface to a running member |
-//! | `services` | The traits for the services that depend on an application's state |
+//! | `handle` | The in-process interface to a running member, and the traits for its [`services`] |
 //! | `access` | The certificate and the tokens that protect the HTTP API |
 //! | `http` | The responses of the HTTP API, including health checks and metrics |
 //! | `start` | Checking the member's files, starting its threads, and shutting down |
@@ -46,7 +45,6 @@ pub mod overlay;
 mod peers;
 mod recovery;
 mod replica;
-pub mod services;
 mod start;
 mod status;
 mod sync;
@@ -55,7 +53,7 @@ pub mod testing;
 mod threads;
 
 pub use self::current::frame::fuzz_attestation_frame;
-pub use self::handle::Handle;
+pub use self::handle::{Handle, services};
 pub use self::http::audit_log::AuditLog;
 pub use self::http::problems::problems_in_directory;
 pub use self::http::process_metrics::encode_with_process;

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use consortium_application::QueryError;
 use consortium_application::queries::{Language, Outline, Registration, Reveals};
 
-use crate::{Operation, Query, Who};
+use crate::encoding::operation::Operation;
+use crate::encoding::query::Query;
+use crate::encoding::space::Who;
 
 /// Returns the first key whose entry `query` reads. A query fails only if that key is closed,
 /// because a page ends early when it reaches a closed prefix.

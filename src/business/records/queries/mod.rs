@@ -6,6 +6,7 @@ mod answer_terms;
 pub mod catalog;
 pub mod closed;
 pub mod envelopes;
+mod forgettable;
 pub(super) mod language;
 pub(super) mod open_rulebooks;
 pub(super) mod owner_requests;

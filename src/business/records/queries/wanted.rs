@@ -11,13 +11,12 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use consortium_application::forgettable::{self, Forgettable, ProposedValue, Versions};
+use consortium_application::forgettable::{self, Versions};
 use consortium_application::read::cursor_over;
 use consortium_application::{Change, Reader, kv};
 use consortium_crypto::{Digest, PublicKey};
 
 use super::closed::Source;
-use super::{catalog, envelopes};
 use crate::encoding::closing::{Closing, Erasure, Phase, marker};
 use crate::encoding::forgettable::digest_in;
 use crate::encoding::operation::Operation;
@@ -345,48 +344,5 @@ impl forgettable::StandIns for StandIns<'_> {
         let newest = includes_newest.then(|| self.head.version.clone());
         let versions = newest.into_iter().chain(earlier);
         Box::new(versions.filter_map(|version| Some((version.number, digest_in(&version.value?)?))))
-    }
-}
-
-/// The forgettable spaces of `records`, as a member sees them.
-struct ForgettableSpaces;
-
-inventory::submit!(forgettable::Registration(&ForgettableSpaces));
-
-impl Forgettable for ForgettableSpaces {
-    fn prefixes(&self, state: &dyn Reader) -> Box<dyn forgettable::Prefixes> {
-        Box::new(Prefixes::of(state))
-    }
-
-    fn stand_ins<'a>(
-        &self,
-        state: &'a dyn Reader,
-        key: &'a [u8],
-    ) -> Option<Box<dyn forgettable::StandIns + 'a>> {
-        Some(Box::new(StandIns::of(state, key)?))
-    }
-
-    fn is_unsealed(&self, state: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8]) -> bool {
-        envelopes::is_unsealed(state, key, salt, value)
-    }
-
-    fn is_released(&self, state: &dyn Reader, key: &[u8]) -> bool {
-        is_released(state, key)
-    }
-
-    fn has_released(&self, state: &dyn Reader) -> bool {
-        has_released(state)
-    }
-
-    fn admits_proposals(&self, state: &dyn Reader) -> bool {
-        catalog::confidential_spaces(state).next().is_some()
-    }
-
-    fn is_proposed(&self, state: &dyn Reader, key: &[u8], digest: &Digest) -> bool {
-        envelopes::is_proposed(state, key, digest)
-    }
-
-    fn proposed(&self, state: &dyn Reader, from: &[u8]) -> Vec<ProposedValue> {
-        envelopes::proposed(state, from)
     }
 }

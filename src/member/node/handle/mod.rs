@@ -5,6 +5,7 @@
 //! top of it.
 
 pub(crate) mod held_states;
+pub mod services;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,10 +13,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use consortium_api::Refusal;
 use consortium_application::{Application, Reader};
 use consortium_blocks::{Feature, Genesis, SignedGroup};
 use consortium_committee::{Height, MemberId};
-use consortium_crypto::PublicKey;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::Tip;
 use consortium_datadir::store::index::Index;
 use consortium_datadir::store::proofs::Certified;
@@ -25,13 +27,13 @@ use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
 use self::held_states::HeldStates;
+use self::services::Services;
 use super::current::CurrentReads;
 use super::directory::Directory;
 use super::forgettable::Holdings;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response, Settlement};
 use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
 use super::overlay::board::Board;
-use super::services::Services;
 use super::status::SharedStatus;
 use super::status::commit_latency::CommitLatency;
 use super::status::latest::Latest;
@@ -102,6 +104,17 @@ pub(crate) struct Parts {
     pub(crate) overlay: Arc<Board>,
     /// The names of the observers in the settings.
     pub(crate) observers: BTreeMap<MemberId, String>,
+}
+
+impl Parts {
+    /// Returns the newest certified block that has a state root, and that root.
+    pub(crate) fn provable(&self) -> Result<(Certified, Digest), Refusal> {
+        let newest = self.shared_status.provable();
+        let rooted = newest.and_then(|newest| newest.header.state.map(|root| (newest, root)));
+        rooted.ok_or_else(|| Refusal::NotFound {
+            what: "a certified state".into(),
+        })
+    }
 }
 
 /// A handle to a running member. Clones refer to the same member.

@@ -14,9 +14,9 @@ use consortium_blocks::{SignedGroup, Transaction};
 use consortium_crypto::PublicKey;
 use consortium_replica::Verdict;
 
+use crate::handle::services::Guard;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Refused;
-use crate::services::Guard;
 use crate::threads::messages::ToReplica;
 
 /// Returns the check of operations against the newest state, unless there is nothing to protect.

@@ -8,43 +8,20 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use consortium_api::{self as api, RecordsQuery, Refusal};
-use consortium_application::{QueryError, Service};
+use consortium_application::Service;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_committee::Height;
 use consortium_datadir::store::proofs;
 
-use super::values::{certified, provable};
-use crate::handle::held_states::{HELD_FOR, State};
+use super::values::certified;
+use crate::handle::held_states::HELD_FOR;
+use crate::handle::services::{Member, Services};
 use crate::handle::{Handle, Parts};
-use crate::services::{Member, Services};
 
 /// The size of the proofs after which a batch of queries is refused, so that it causes little more
 /// work than one large query.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-
-/// Returns the state at `height`, or the newest certified state if `height` is `None`.
-pub(crate) fn choose(parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {
-    if let Some(state) = height.and_then(|height| parts.held_states.get(height)) {
-        return Ok(state);
-    }
-
-    let (certified, root) = provable(parts)?;
-    let newest = certified.header.height;
-    if let Some(height) = height.filter(|height| *height != newest) {
-        return Err(Refusal::Pruned {
-            what: format!("the state of height {height}"),
-            lowest: format!(
-                "the state of height {newest} (query it with at={height} for the earlier \
-                     values)"
-            ),
-        });
-    }
-
-    let reader = parts.latest.get().sealed(&root);
-    let reader = reader.ok_or(QueryError::Root { root })?;
-    Ok(State { certified, reader })
-}
 
 /// Releases the state at `height` after it expires, even if no further request arrives.
 async fn let_go(parts: Weak<Parts>, height: Height) {
@@ -80,7 +57,7 @@ pub(super) async fn proofs_of(
 ) -> Result<api::StateProofs, Refusal> {
     let prove_all = move |parts: &Parts| {
         let (services, member) = require_queries(parts)?;
-        let state = choose(parts, None)?;
+        let state = member.certified_state(None)?;
         let mut maps: Vec<Bytes> = Vec::new();
         for query in &queries {
             if maps.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {

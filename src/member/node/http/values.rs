@@ -125,15 +125,6 @@ fn nothing(handle: &Handle) -> SignedGroup {
     SignedGroup::sign(&who.genesis.chain(), &who.identity, &[transaction])
 }
 
-/// Returns the newest certified block that has a state root, and that root.
-pub(super) fn provable(parts: &Parts) -> Result<(Certified, Digest), Refusal> {
-    let newest = parts.shared_status.provable();
-    let rooted = newest.and_then(|newest| newest.header.state.map(|root| (newest, root)));
-    rooted.ok_or_else(|| Refusal::NotFound {
-        what: "a certified state".into(),
-    })
-}
-
 /// Returns the error for a read of `key`, if that key has left the state for an archive.
 pub(super) fn closed_problem(parts: &Parts, key: &[u8]) -> Option<api::Problem> {
     let (services, member) = parts.services()?;
@@ -141,7 +132,7 @@ pub(super) fn closed_problem(parts: &Parts, key: &[u8]) -> Option<api::Problem> 
 }
 
 fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusal> {
-    let (newest, root) = provable(parts)?;
+    let (newest, root) = parts.provable()?;
     let reader = parts.latest.get();
     let (first, later) = keys.split_first().ok_or_else(|| Refusal::Malformed {
         reason: "no key was given".into(),
@@ -167,7 +158,7 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
 }
 
 fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
-    let (newest, root) = provable(parts)?;
+    let (newest, root) = parts.provable()?;
     let path = parts.latest.get().prove(key, &root)?;
     let value = parts.application.verify(&root, key, &path);
     let value = value.map_err(|error| Refusal::Failed {

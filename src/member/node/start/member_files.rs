@@ -27,9 +27,9 @@ use consortium_replica::{Options as ReplicaOptions, Record, check_committee_engi
 use consortium_storage::{Follower, Store, StoreError, StoreId, check_engine};
 
 use super::open_files::make_room;
+use crate::handle::services::Providers;
 use crate::overlay;
 use crate::recovery::{self, Opening, Recovered};
-use crate::services::Providers;
 use crate::status::progress::Progress;
 use crate::threads::identity::{MemberIdentity, client_key};
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_api::{Holding, OwnerRequest, Problem, RecordsQuery, Refusal};
-use consortium_application::{Application, Reader, Service, Unprovided, forgettable};
+use consortium_application::{Application, QueryError, Reader, Service, Unprovided, forgettable};
 use consortium_blocks::{Genesis, Header};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
@@ -26,8 +26,8 @@ use consortium_datadir::forgettable::Salted;
 use consortium_membership::register::Register;
 use serde_json::{Map, Value};
 
-use crate::handle::Parts;
-pub use crate::handle::held_states::State;
+use super::Parts;
+pub use super::held_states::State;
 
 /// All that a member asks of the code that knows its application. The methods may read the disk,
 /// unless their documentation says otherwise.
@@ -202,7 +202,26 @@ impl<'a> Member<'a> {
     /// - [`Refusal::Pruned`] if that state is no longer held.
     /// - [`Refusal::NotFound`] if no state is certified yet.
     pub fn certified_state(self, height: Option<Height>) -> Result<State, Refusal> {
-        crate::http::queries::choose(self.0, height)
+        let parts = self.0;
+        if let Some(state) = height.and_then(|height| parts.held_states.get(height)) {
+            return Ok(state);
+        }
+
+        let (certified, root) = parts.provable()?;
+        let newest = certified.header.height;
+        if let Some(height) = height.filter(|height| *height != newest) {
+            return Err(Refusal::Pruned {
+                what: format!("the state of height {height}"),
+                lowest: format!(
+                    "the state of height {newest} (query it with at={height} for the earlier \
+                     values)"
+                ),
+            });
+        }
+
+        let reader = parts.latest.get().sealed(&root);
+        let reader = reader.ok_or(QueryError::Root { root })?;
+        Ok(State { certified, reader })
     }
 
     /// Records a problem that a request has met, or with `None` that the problem is over.
