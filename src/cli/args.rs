@@ -355,9 +355,13 @@ pub fn command<E: Extension>() -> clap::Command {
         "Application that the ledger runs [default: {}]",
         E::application()
     );
-    let command = ["dev", "init"].into_iter().fold(command, |command, name| {
-        command.mut_subcommand(name, |inner| {
-            inner.mut_arg("application", |arg| arg.help(default.clone()))
+    let command = command.mut_subcommands(|inner| {
+        if !matches!(inner.get_name(), "dev" | "init") {
+            return inner;
+        }
+        inner.mut_args(|arg| match arg.get_long() {
+            Some("application") => arg.help(default.clone()),
+            _ => arg,
         })
     });
     help::arrange(variables::attach(command, ""), &E::HELP)

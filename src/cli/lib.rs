@@ -44,20 +44,19 @@ use std::process::ExitCode;
 use self::args::{Cli, Command};
 use self::commands::member::{self, ballots, founder};
 use self::commands::process::{config, rejoin, start};
+#[cfg(feature = "simulator")]
+use self::commands::simulate;
 use self::commands::{
     access, archive, block, checkpoint, client, dev, engines, faults, init, key, overlay, ping,
     plugins, query, restore, status, upgrade, verify,
 };
-use self::shell::failure::{ErrorName, Failure};
-use self::shell::runtime::on_runtime;
-use self::shell::{output, program};
-
-#[cfg(feature = "simulator")]
-use self::commands::simulate;
 #[cfg(feature = "lab")]
 use self::commands::{bench, lab};
 pub use self::engine::Engine;
 pub use self::extension::Extension;
+use self::shell::failure::{ErrorName, Failure};
+use self::shell::runtime::on_runtime;
+use self::shell::{output, program};
 
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 /// `commit` is the version of the source that `--version` reports.

@@ -194,8 +194,8 @@ fn note_temporary_dir(common: &Common, dir: &Path) {
     }
 }
 
-/// Prints the members, the example's `invitation` or the first commands to try, and the ready line. The
-/// ledger keeps running even if standard output is closed.
+/// Prints the members, the example's `invitation` or the first commands to try, and the ready line.
+/// The ledger keeps running even if standard output is closed.
 fn print_ready(common: &Common, processes: &Processes, invitation: Option<Invitation>) {
     let output = Output::new(common);
     let cluster = &processes.cluster;

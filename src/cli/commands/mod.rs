@@ -25,7 +25,7 @@ pub(crate) mod query;
 pub mod restore;
 #[cfg(feature = "simulator")]
 pub(crate) mod simulate;
-pub mod status;
+pub(crate) mod status;
 pub mod submit;
 pub mod tail;
 pub(crate) mod upgrade;

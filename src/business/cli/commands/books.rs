@@ -1,7 +1,7 @@
 //! Runs the keeper of the member's closed books for `archive`, and reports what it finds.
 //!
-//! The work is done by `consortium_business_procedures::keeping`. It has its own thread, because copying a
-//! book can take hours, during which the job must archive blocks and report.
+//! The work is done by `consortium_business_procedures::keeping`. It has its own thread, because
+//! copying a book can take hours, during which the job must archive blocks and report.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,6 @@ pub(crate) struct Keeping {
     found: Arc<Mutex<Found>>,
     /// The problem of the previous run, which counts until this one has looked at every book.
     earlier: Option<String>,
-
     /// The warnings of the previous report, which are not printed again.
     warnings: Vec<String>,
 }
@@ -79,7 +78,6 @@ impl keeper::Keeper for Keeping {
             thread: None,
             found: Arc::default(),
             earlier,
-
             warnings: Vec::new(),
         }
     }

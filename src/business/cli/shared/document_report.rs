@@ -165,7 +165,8 @@ impl Explain for Error {
                 Failure::refused(
                     ErrorName::Limited,
                     what,
-                    "add OWNER/_documents/SPACE/ to the key's --writes with `consortium client allow`",
+                    "add OWNER/_documents/SPACE/ to the key's --writes with `consortium client \
+                     allow`",
                 )
             }
             Error::Rejected { code, .. } if code == kv::Code::Full as u16 => Failure::refused(

@@ -1,6 +1,8 @@
 //! Advice for the errors of reading and writing entries, at the members or in an archive.
 
+use consortium_application::QueryError;
 use consortium_books::{ArchiveQueryError, BookError};
+use consortium_cli::shared::reads::archive::ADD_BLOCKS;
 use consortium_cli::shared::reads::proved;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
@@ -11,7 +13,9 @@ use consortium_client::entries::Error;
 use consortium_membership::register::LimitRefusal;
 use consortium_records::FieldError;
 
+use crate::shared::closing::book::REPAIR;
 use crate::shared::confidential::advice::explain;
+use crate::shared::explain::Explain;
 
 /// What to do about a write that could undo an erasure.
 pub(crate) const REWRITE_ERASED: &str = "leave the erased data out. If somebody has decided to \
@@ -34,10 +38,10 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
         Error::Read(error) if let Some(targets) = targets => proved::failure(targets, &error),
         Error::Confidential(error) => explain(error, signer),
         Error::Archive(error) => match error.downcast::<ArchiveQueryError>() {
-            Ok(error) => Failure::from(*error),
+            Ok(error) => error.explain(),
             Err(_) => Failure::refused(ErrorName::ArchiveUnavailable, what, ""),
         },
-        Error::NoBook => BookError::Absent.into(),
+        Error::NoBook => BookError::Absent.explain(),
         Error::NothingToErase { .. } => Failure::refused(
             ErrorName::NothingToErase,
             what,
@@ -126,5 +130,38 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
         Error::NoValue { .. } => Failure::refused(ErrorName::ValueUnavailable, what, ""),
         Error::Json { .. } => Failure::refused(ErrorName::InvalidRecord, what, ""),
         _ => Failure::refused(ErrorName::Unsupported, what, ""),
+    }
+}
+
+const READ_EVENTS: &str =
+    "read its transactions with `consortium tail --genesis FILE --archive URL`";
+
+impl Explain for ArchiveQueryError {
+    fn explain(self) -> Failure {
+        match self {
+            ArchiveQueryError::Genesis(error) => Failure::from(*error),
+            ArchiveQueryError::Objects(error) => error.into(),
+            ArchiveQueryError::Book(error) => error.explain(),
+            ArchiveQueryError::Unproved(error) => error.into(),
+            ArchiveQueryError::Blocks(error) => error.into(),
+            ArchiveQueryError::Anchor { .. } => {
+                Failure::violation(ErrorName::InvalidArchive, self, REPAIR)
+            }
+            ArchiveQueryError::Uncertified | ArchiveQueryError::AboveArchive { .. } => {
+                Failure::refused(ErrorName::AboveArchive, self, ADD_BLOCKS)
+            }
+            ArchiveQueryError::AboveBook { certified, .. } => {
+                let next = format!("closed keys never change, so use the height {certified}");
+                Failure::refused(ErrorName::AboveArchive, self, next)
+            }
+            ArchiveQueryError::Unanswered(QueryError::Malformed { .. }) => Failure::usage(
+                ErrorName::InvalidKey,
+                self,
+                "a key must have 1 to 1024 bytes",
+            ),
+            ArchiveQueryError::NoQueries { .. } | ArchiveQueryError::Unanswered(_) => {
+                Failure::refused(ErrorName::Unsupported, self, READ_EVENTS)
+            }
+        }
     }
 }

@@ -8,7 +8,6 @@ use clap::Args;
 use consortium_api::{Submitted, Wait};
 use consortium_application::Application;
 use consortium_cli::commands::submit::Answer;
-use consortium_cli::shared::reads::archive::open_archive;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure};
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::packaged;
@@ -19,6 +18,7 @@ use consortium_client::{Client, Keystore};
 use consortium_records::Records;
 
 use crate::shared::entry_advice;
+use crate::shared::reads::source::open_archive;
 
 /// The option that lets a write follow an erasure.
 #[derive(Clone, Copy, Debug, Default, Args)]

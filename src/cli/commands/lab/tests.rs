@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::args::Command;
-
 use crate::tests::parse;
 
 fn parsed(line: &str) -> CommitteeArgs {

@@ -15,7 +15,7 @@ mod join;
 mod liveness;
 pub mod pending;
 mod relocation;
-pub mod show;
+mod show;
 mod takeover;
 
 use std::num::NonZeroU64;

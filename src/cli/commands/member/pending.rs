@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use crate::commands::member::show::{deadline, names};
 use crate::shared::membership::{folders, lookup};
-
 use crate::shell::failure::Failure;
 use crate::shell::options::Common;
 use crate::shell::output::{Output, or_dash, say, table};

@@ -18,7 +18,6 @@ use consortium_api::{Submitted, Wait};
 use consortium_application::kv::VALUE_BYTES_MAX;
 use consortium_blocks::Chance;
 use consortium_engine_client::{Client, Keystore, Options};
-
 use serde::Serialize;
 
 use self::lines::LineOptions;
@@ -117,12 +116,8 @@ pub(crate) async fn run(common: &Common, options: &SubmitOptions) -> Result<Exit
     let chance = error_probability::current(&targets).await;
     let keystore = options.keystore()?;
     let Some(operation) = operation else {
-        return lines::submit(
-            common,
-            &options.of_lines(&targets, keystore, chance),
-            &client,
-        )
-        .await;
+        let of_lines = options.of_lines(&targets, keystore, chance);
+        return lines::submit(common, &of_lines, &client).await;
     };
 
     let wait = if options.proof.is_some() {

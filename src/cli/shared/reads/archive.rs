@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use consortium_admin::Cluster;
 use consortium_api::{Ballots, Event, EventFilter, Membership, Outcome};
-use consortium_application::{QueryError, ordered_json, ordered_keys};
+use consortium_application::{ordered_json, ordered_keys};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, Header, time};
-use consortium_books::{ArchiveQueryError, BookError};
 use consortium_datadir::member_dir::{genesis_file, has_settings, read_genesis};
 use consortium_engine_client::check_proof;
 use consortium_membership::register::describe::{operation_json, operation_keys};
 use consortium_offline::{ArchiveReader, ArchivedTransaction, ReadArchiveError};
+use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 
 use crate::shared::error_probability;
@@ -20,6 +20,9 @@ use crate::shared::verification::stored;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::options::Common;
 use crate::shell::output::{Meter, say};
+
+/// The advice for an archive that ends too early.
+pub const ADD_BLOCKS: &str = "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`";
 
 /// The option with which a command reads an archive.
 #[derive(Clone, Debug, Default, Args)]
@@ -34,7 +37,6 @@ pub struct ArchiveOption {
 pub struct Archive {
     /// The genesis file against which it is verified.
     pub genesis: Genesis,
-
     /// It is `None` only while this is dropped or turned into its reader.
     reader: Option<ArchiveReader>,
     meter: Option<Meter>,
@@ -47,12 +49,22 @@ impl Drop for Archive {
     }
 }
 
-fn failure(error: ReadArchiveError) -> Failure {
-    ArchiveQueryError::from(error).into()
+impl From<ReadArchiveError> for Failure {
+    fn from(error: ReadArchiveError) -> Self {
+        match error {
+            ReadArchiveError::Unreadable(error) => stored::archive_failure(error),
+            ReadArchiveError::Invalid { .. } => Self::violation(
+                ErrorName::InvalidArchive,
+                format!("the archive is invalid: {error}"),
+                "list all of its faults with `consortium verify --genesis FILE --archive URL`",
+            ),
+        }
+    }
 }
 
 fn incomplete() -> Failure {
-    ArchiveQueryError::Uncertified.into()
+    let what = "the archive ends before a certificate that can prove this";
+    Failure::refused(ErrorName::AboveArchive, what, ADD_BLOCKS)
 }
 
 impl Archive {
@@ -67,9 +79,12 @@ impl Archive {
         url: &str,
         sequence: impl FnOnce(&ArchiveReader) -> u64,
     ) -> Result<Self, Failure> {
-        let archive = open_archive(common, url)?;
+        let file = genesis_for_archive(common)?;
+        let genesis = read_genesis(&file)?;
         let reader = block_in_place(|| {
-            let mut reader = archive.blocks()?;
+            let objects = Objects::open(url, Access::Read)?;
+            let reader = ArchiveReader::open(objects, genesis.clone(), &file);
+            let mut reader = reader.map_err(stored::archive_failure)?;
 
             let mut meter = None;
 
@@ -79,13 +94,13 @@ impl Archive {
                     meter.set(done);
                 }
             });
-            moved.map(|()| reader).map_err(failure)
+            moved.map(|()| reader).map_err(Failure::from)
         })?;
 
         Ok(Self {
             meter: Meter::on_terminal(common, "bytes of the archive", reader.progress().1),
             reader: Some(reader),
-            genesis: archive.genesis().clone(),
+            genesis,
         })
     }
 
@@ -127,7 +142,7 @@ impl Archive {
 
     /// Executes the next block, and returns whether there was one.
     pub fn advance(&mut self) -> Result<bool, Failure> {
-        let is_more = block_in_place(|| self.reader_mut().advance()).map_err(failure)?;
+        let is_more = block_in_place(|| self.reader_mut().advance())?;
         self.reader_mut().take_warnings().into_iter().for_each(say);
 
         let (done, _) = self.reader().progress();
@@ -205,7 +220,7 @@ impl Archive {
 
     /// Returns the transactions of the last block.
     pub fn transactions(&self) -> Result<Vec<ArchivedTransaction>, Failure> {
-        self.reader().transactions().map_err(failure)
+        Ok(self.reader().transactions()?)
     }
 
     /// Returns the event for a transaction of the last block, if it matches `filter`.
@@ -242,7 +257,7 @@ impl Archive {
     /// Returns the verified proof of a transaction of the last block.
     pub fn prove(&mut self, transaction: &ArchivedTransaction) -> Result<Proof, Failure> {
         let proof = block_in_place(|| self.reader_mut().prove(transaction));
-        let proof = proof.map_err(failure)?.ok_or_else(incomplete)?;
+        let proof = proof?.ok_or_else(incomplete)?;
         check_proof(&proof, &self.genesis)?;
         Ok(proof)
     }
@@ -250,7 +265,7 @@ impl Archive {
 
 /// Returns the genesis file against which an archive is read. It is the one that the command would
 /// use with the members, because the archive's own copy cannot be trusted.
-pub(crate) fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
+pub fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
     if let Some(file) = &common.genesis {
         return Ok(file.clone());
     }
@@ -269,83 +284,5 @@ pub(crate) fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
             "add --genesis FILE with a copy of the ledger's genesis.json that you trust, or --dir \
              with the directory of one of its members",
         )),
-    }
-}
-
-/// Opens the archive at `url`, without reading any of it.
-pub fn open_archive(common: &Common, url: &str) -> Result<consortium_books::Archive, Failure> {
-    let file = genesis_for_archive(common)?;
-    let genesis = read_genesis(&file)?;
-    Ok(block_in_place(|| {
-        consortium_books::Archive::open(url, genesis, &file)
-    })?)
-}
-
-const ADD_BLOCKS: &str = "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`";
-
-const READ_EVENTS: &str =
-    "read its transactions with `consortium tail --genesis FILE --archive URL`";
-
-impl From<ArchiveQueryError> for Failure {
-    fn from(error: ArchiveQueryError) -> Self {
-        match error {
-            ArchiveQueryError::Genesis(error) => Self::from(*error),
-            ArchiveQueryError::Objects(error) => error.into(),
-            ArchiveQueryError::Book(error) => error.into(),
-            ArchiveQueryError::Unproved(error) => error.into(),
-            ArchiveQueryError::Blocks(ReadArchiveError::Unreadable(error)) => {
-                stored::archive_failure(error)
-            }
-            ArchiveQueryError::Blocks(ReadArchiveError::Invalid { .. }) => Self::violation(
-                ErrorName::InvalidArchive,
-                format!("the archive is invalid: {error}"),
-                "list all of its faults with `consortium verify --genesis FILE --archive URL`",
-            ),
-            ArchiveQueryError::Anchor { .. } => {
-                Self::violation(ErrorName::InvalidArchive, error, REPAIR)
-            }
-            ArchiveQueryError::Uncertified | ArchiveQueryError::AboveArchive { .. } => {
-                Self::refused(ErrorName::AboveArchive, error, ADD_BLOCKS)
-            }
-            ArchiveQueryError::AboveBook { certified, .. } => {
-                let next = format!("closed keys never change, so use the height {certified}");
-                Self::refused(ErrorName::AboveArchive, error, next)
-            }
-            ArchiveQueryError::Unanswered(QueryError::Malformed { .. }) => Self::usage(
-                ErrorName::InvalidKey,
-                error,
-                "a key must have 1 to 1024 bytes",
-            ),
-            ArchiveQueryError::NoQueries { .. } | ArchiveQueryError::Unanswered(_) => {
-                Self::refused(ErrorName::Unsupported, error, READ_EVENTS)
-            }
-        }
-    }
-}
-
-/// The advice for a book with a missing or damaged object.
-pub const REPAIR: &str = "copy the directory `books` from another member's archive, or \
-    repeat `consortium space close PREFIX --archive URL` while a member can still serve the keys";
-
-impl From<BookError> for Failure {
-    fn from(error: BookError) -> Self {
-        match error {
-            BookError::Objects(error) => error.into(),
-            BookError::Invalid { .. } => Self::violation(
-                ErrorName::InvalidArchive,
-                format!("the archive is invalid: {error}"),
-                REPAIR,
-            ),
-            BookError::Absent => Self::refused(
-                ErrorName::NoBook,
-                error,
-                "use one of the archives that `consortium space show PREFIX` lists",
-            ),
-            BookError::Unanswered(_) => Self::refused(
-                ErrorName::OutsideBook,
-                error,
-                "closed books have only the keys under their prefix, so ask the members instead",
-            ),
-        }
     }
 }

@@ -10,7 +10,6 @@ use std::path::Path;
 
 use consortium_api::Encoding;
 use consortium_blocks::{Chance, Genesis, Predecessor};
-use consortium_books::ReplayedClosings;
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_engine_client::ClientError;
@@ -64,9 +63,7 @@ pub struct Report {
     /// The number of closed prefixes in an archive, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_books: Option<u64>,
-    /// The closings after an archive's last block.
-    #[serde(skip)]
-    pub closings: Option<ReplayedClosings>,
+
     /// The books that an archive lacks, although that is not a fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub absent_books: Vec<BookElsewhere>,

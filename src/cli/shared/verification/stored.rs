@@ -7,13 +7,12 @@ use std::fmt;
 use std::path::Path;
 
 use consortium_blocks::Genesis;
-use consortium_books::ReplayedClosings;
 use consortium_committee::Height;
 use consortium_datadir::Config;
 use consortium_datadir::member_dir;
 use consortium_datadir::member_dir::folder_access::{self, Purpose};
 use consortium_offline::{
-    Legacy, VerifyArchive, VerifyDir, VerifyError, audit_archive, newest_legacy,
+    ArchiveAudit, Legacy, VerifyArchive, VerifyDir, VerifyError, audit_archive, newest_legacy,
 };
 use consortium_storage::{Access, Objects, without_secrets};
 
@@ -45,6 +44,16 @@ pub enum StoredLedger<'a> {
 impl StoredLedger<'_> {
     /// Verifies all stored data against `genesis`.
     pub fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
+        self.audit(common, genesis, |_| {})
+    }
+
+    /// Like [`Self::verify`], but also passes all findings in an archive to `inspect`.
+    pub fn audit(
+        self,
+        common: &Common,
+        genesis: &Genesis,
+        inspect: impl FnOnce(&ArchiveAudit),
+    ) -> Result<Report, Failure> {
         let advice = self.advice(genesis);
         let (verified, group) = match self {
             Self::Member(dir) => {
@@ -54,11 +63,10 @@ impl StoredLedger<'_> {
             }
             Self::Archive { url, genesis_file } => {
                 let audit = check_archive(common, url, genesis, genesis_file, audit_archive)?;
-                let closings = ReplayedClosings::of(&audit);
+                inspect(&audit);
                 let verified = Report {
                     gaps: Some(audit.gaps),
                     missing_values: Some(audit.missing_values).filter(|count| *count > 0),
-                    closings,
                     ..report(audit.verdict, &advice)
                 };
                 (verified, audit.group)

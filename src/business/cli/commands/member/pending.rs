@@ -11,7 +11,6 @@ use consortium_business_procedures::pending::{self, Item, Matter, Source};
 use consortium_business_procedures::prospects::Prospects;
 use consortium_business_procedures::rulebook::{Error, Plan, Proposed};
 use consortium_cli::commands::member::pending::{Decision, Pending, Unavailable};
-
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::target::Targets;
 use consortium_client::{Api, Members, TrustRoot};

@@ -6,7 +6,6 @@
 mod attach;
 mod check;
 mod dry_run;
-
 mod set;
 
 use std::process::ExitCode;
@@ -122,12 +121,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
                 .with(args.rewrite),
             client,
         };
-        return lines::submit(
-            common,
-            &options.of_lines(&targets, keystore, chance),
-            &sender,
-        )
-        .await;
+        let of_lines = options.of_lines(&targets, keystore, chance);
+        return lines::submit(common, &of_lines, &sender).await;
     };
 
     if args.dry_run {

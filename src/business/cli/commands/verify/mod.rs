@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consortium_blocks::Genesis;
+use consortium_books::ReplayedClosings;
 use consortium_cli::commands::verify::{Checks, of_genesis};
 use consortium_cli::shared::verification::Report;
 use consortium_cli::shared::verification::stored::{self, StoredLedger};
@@ -46,11 +47,15 @@ impl Checks for FileOption {
         genesis_file: &Path,
     ) -> Result<Report, Failure> {
         let books = books::verify_books(common, url, genesis)?;
+        let mut closings = None;
         let mut report = if books.count > 0 && !stored::expects_blocks(url, genesis)? {
             say("note: this archive has closed books, but no blocks");
             of_genesis(genesis)
         } else {
-            StoredLedger::Archive { url, genesis_file }.verify(common, genesis)?
+            let archive = StoredLedger::Archive { url, genesis_file };
+            archive.audit(common, genesis, |audit| {
+                closings = ReplayedClosings::of(audit)
+            })?
         };
 
         if books.missing_values > 0 {
@@ -58,7 +63,7 @@ impl Checks for FileOption {
         }
 
         report.faults.extend(books.faults);
-        if let Some(closings) = report.closings.take() {
+        if let Some(closings) = closings {
             books::report_absent(url, genesis, &closings, &mut report)?;
         }
 

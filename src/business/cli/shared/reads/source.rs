@@ -8,7 +8,7 @@ use consortium_blocks::{Chance, Genesis, time};
 use consortium_books::{ArchiveQueryError, Book};
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::error_probability;
-use consortium_cli::shared::reads::archive::{Archive, ArchiveOption, open_archive};
+use consortium_cli::shared::reads::archive::{Archive, ArchiveOption, genesis_for_archive};
 use consortium_cli::shared::reads::proved;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure};
 use consortium_cli::shell::options::Common;
@@ -18,9 +18,11 @@ use consortium_cli::shell::terminal;
 use consortium_client::Page;
 use consortium_client::confidential::is_possible;
 use consortium_client::entries::Entries;
+use consortium_datadir::member_dir::read_genesis;
 use consortium_records::{Answer, Query, Range, check_answer, references_in};
 use tokio::task::block_in_place;
 
+use crate::shared::explain::Explained;
 use crate::shared::reads::reader::Reader;
 
 /// The advice for a key or a prefix that no query accepts.
@@ -57,7 +59,10 @@ impl ReadSource {
         url: &str,
         executed: Archive,
     ) -> Result<Self, Failure> {
-        let archive = open_archive(common, url)?;
+        let file = genesis_for_archive(common)?;
+        let open = || consortium_books::Archive::open(url, executed.genesis.clone(), &file);
+        let archive = block_in_place(open).explained()?;
+
         let chance = executed.chance();
         archive.answer_from(executed.into_reader());
         Ok(Self::Archive(Arc::new(archive), chance))
@@ -269,4 +274,14 @@ pub(crate) fn peek(archive: &Archive, query: &Query) -> Result<Option<Answer>, F
     let answer = check_answer(&root, &proof.into());
     let (_, answer) = answer.expect("our own proof must match the header that we computed");
     Ok(Some(answer))
+}
+
+/// Opens the archive at `url`, without reading any of it.
+pub(crate) fn open_archive(
+    common: &Common,
+    url: &str,
+) -> Result<consortium_books::Archive, Failure> {
+    let file = genesis_for_archive(common)?;
+    let genesis = read_genesis(&file)?;
+    block_in_place(|| consortium_books::Archive::open(url, genesis, &file)).explained()
 }

@@ -1,4 +1,6 @@
-//! Warns about the entries that rules would freeze, which `consortium_business_procedures::frozen` finds.
+//! Warns about the entries that rules would freeze.
+//!
+//! `consortium_business_procedures::frozen` finds them.
 
 use consortium_business_procedures::frozen::{self, Gap, Report};
 use consortium_cli::shell::output::say;

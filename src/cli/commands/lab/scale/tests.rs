@@ -3,7 +3,6 @@
 use super::*;
 use crate::args::Command;
 use crate::commands::lab::LabCommand;
-
 use crate::tests::parse;
 
 fn parsed(flags: &str) -> Result<ScaleArgs, String> {
