@@ -19,7 +19,6 @@ use crate::help::Layout;
 use crate::shared::keys::Keys;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::options::Common;
-use crate::shell::program;
 use crate::shell::runtime::on_runtime;
 use crate::shell::target::Targets;
 
@@ -87,10 +86,6 @@ impl Extension for Engine {
         rare: &[],
     };
     const NO_CSV: &str = "this program cannot write CSV";
-
-    fn program() -> String {
-        program::called()
-    }
 
     /// Returns the program's own application if it has exactly one, and otherwise `kv`.
     fn application() -> &'static str {

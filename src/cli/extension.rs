@@ -20,7 +20,7 @@ use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::options::Common;
 use crate::shell::target::Targets;
 
-/// What a program adds to the engine's command line.
+/// The commands, options and steps that a program adds to the engine's command line.
 pub trait Extension: Governance + Keys + 'static {
     /// Its commands, which include `submit`, `get` and `tail`.
     type Command: Subcommand;
@@ -31,15 +31,14 @@ pub trait Extension: Governance + Keys + 'static {
     /// Its part of the `archive` job.
     type Keeper: Keeper;
 
+    /// The name by which help and advice refer to the program, unless it is its first argument.
+    const PROGRAM: Option<&str> = None;
     /// The places of its commands in the help.
     const HELP: Layout;
     /// The error for `-o csv` with a command that cannot write CSV.
     const NO_CSV: &str;
     /// Its part of `restore`.
     const INHERITANCE: Option<Inheritance> = None;
-
-    /// Returns the name by which help and advice refer to the program.
-    fn program() -> String;
 
     /// Returns the application of a ledger for which none is named.
     fn application() -> &'static str;
@@ -61,7 +60,7 @@ pub trait Extension: Governance + Keys + 'static {
     }
 }
 
-/// What the engine must know about a command of an extension before it runs.
+/// The properties of an extension's command that the engine needs before it runs that command.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Conduct<'a> {
     /// Whether it only prints data of unbounded length, and so ends when its output is closed.

@@ -253,6 +253,7 @@ fn complete_template(command: &Command, layout: &Layout) -> Result<String, fmt::
 mod tests {
     use super::*;
     use crate::tests::{command, parse};
+    use crate::{Engine, Extension};
 
     /// Returns the help or the error that the arguments in `line` produce.
     fn said(line: &str) -> String {

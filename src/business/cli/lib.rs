@@ -50,13 +50,10 @@ impl Extension for Business {
     type VerifyOptions = verify::FileOption;
     type Keeper = books::Keeping;
 
+    const PROGRAM: Option<&str> = Some("consortium");
     const HELP: Layout = args::HELP;
     const NO_CSV: &str = "only the commands 'list', 'history' and 'tail' can write CSV";
     const INHERITANCE: Option<Inheritance> = Some(Inheritance { losses, closings });
-
-    fn program() -> String {
-        "consortium".into()
-    }
 
     fn application() -> &'static str {
         consortium_records::PLUGIN.name

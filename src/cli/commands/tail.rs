@@ -87,7 +87,7 @@ impl Selection {
     }
 }
 
-/// What the user has asked for.
+/// The options of `tail` that decide which events are read.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The first sequence number to print.

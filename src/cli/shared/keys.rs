@@ -25,7 +25,7 @@ pub trait Keys {
     type ClientCommand: clap::Subcommand;
     /// The line that `client consent` prints.
     type Line: ConsentLine;
-    /// What a handover reports while it runs.
+    /// An event that a handover reports while it runs.
     type Event;
     /// The result of a handover.
     type HandedOver: Clone;

@@ -36,7 +36,7 @@ impl Values for Members {
     }
 }
 
-/// What the user has asked for.
+/// The options of `get` that decide how a value is read.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The key as it was typed.

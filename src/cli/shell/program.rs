@@ -3,6 +3,7 @@
 //! Messages are written for the program `consortium`. A program with another name probably contains
 //! an application that `consortium` lacks, so its users must be told to run that program instead.
 
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -10,15 +11,14 @@ use std::sync::OnceLock;
 use consortium_datadir::shell_quoting::word;
 
 /// The name that the texts of this crate use.
-pub(crate) const USUAL: &str = "consortium";
+const USUAL: &str = "consortium";
 
 static NAME: OnceLock<String> = OnceLock::new();
 
-/// Returns the word that starts this program in a shell.
-pub(crate) fn called() -> String {
-    let called = std::env::args_os().next().map(PathBuf::from);
+/// Returns the shell word that starts the program whose first argument is `first`.
+pub(crate) fn called(first: Option<OsString>) -> String {
     let is_own = |path: &PathBuf| path.file_name().is_some_and(|name| name != USUAL);
-    let called = called.filter(is_own);
+    let called = first.map(PathBuf::from).filter(is_own);
     called.map_or_else(|| USUAL.to_owned(), |path| word(&path))
 }
 

@@ -292,3 +292,11 @@ fn founders_cannot_share_an_address() {
     );
     assert!(found(["b.example.org:7100", "b.example.org:7101"]).is_ok());
 }
+
+#[test]
+fn a_program_without_an_application_of_its_own_founds_ledgers_with_kv() {
+    assert_eq!(parsed("dev").common.application, "kv");
+
+    let help = parse(words("dev --help")).err().expect("help").to_string();
+    assert!(help.contains("[default: kv]"), "{help}");
+}

@@ -171,7 +171,8 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
             served.genesis.display(),
             file.display()
         );
-        let code = crate::main(line.split(' ').map(Into::into));
+        let code =
+            crate::main::<crate::Engine>(line.split(' ').map(Into::into).collect(), "unknown");
         assert_eq!(code, std::process::ExitCode::SUCCESS);
     }
     served.node.shutdown().expect("a clean end");

@@ -29,6 +29,7 @@ use serde_json::json;
 use tokio::task::block_in_place;
 
 use crate::shared::entry_reader::{EntryReader, ReadAs};
+use crate::shared::explain::Explained;
 use crate::shared::listing::Listing;
 use crate::shared::private_fields::{NOT_OPENED, Remarks};
 use crate::shared::reads::gaps::Gap;
@@ -185,7 +186,7 @@ async fn of_archive(
     let source = ReadSource::of_keys(common, &args.source, true, key).await?;
     let mut in_map = None;
     if let ReadSource::Archive(archive, _) = &source {
-        in_map = block_in_place(|| archive.prove_value(key))?;
+        in_map = block_in_place(|| archive.prove_value(key)).explained()?;
     }
 
     let (proof, mut value) = match (in_map, source.genesis()) {

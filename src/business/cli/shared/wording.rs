@@ -180,6 +180,9 @@ fn remark(value: &[u8]) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use consortium_api::Outcome;
+    use consortium_cli::shared::outcome::describe;
+
+    use super::*;
 
     #[test]
     fn results_are_described_in_words() {

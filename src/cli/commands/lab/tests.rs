@@ -8,7 +8,7 @@ fn parsed(line: &str) -> CommitteeArgs {
     let words = std::iter::once("consortium").chain(line.split(' '));
     match parse(words.map(Into::into)).map(|cli| cli.command) {
         Ok(Command::Lab(LabCommand::Committee(args))) => args,
-        other => panic!("{line} is no experiment with committees: {other:?}"),
+        _ => panic!("{line} is no experiment with committees"),
     }
 }
 
@@ -72,7 +72,7 @@ fn an_experiment_with_an_overlay_writes_its_rows_and_pictures_and_an_unknown_one
         words.extend(["--pictures".into(), pictures.clone().into()]);
         let cli = parse(words).expect("the words are right");
         let Command::Lab(command) = &cli.command else {
-            panic!("it is an experiment: {:?}", cli.command);
+            panic!("it is an experiment");
         };
         run(&cli.common, command)
     };

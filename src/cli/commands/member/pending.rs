@@ -46,7 +46,7 @@ pub struct Decision {
     pub proposer: Option<String>,
     /// Those of the selected members that have not decided.
     pub waiting_for: Vec<NamedMember>,
-    /// What is to be decided.
+    /// A description of the proposal.
     pub description: String,
     /// What agreeing would freeze or remove.
     pub effect: Option<String>,

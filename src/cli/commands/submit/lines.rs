@@ -74,7 +74,7 @@ impl LineOptions {
 pub trait Sender {
     /// An operation that may be sent.
     type Checked;
-    /// What the check of a line needs to know about the earlier ones.
+    /// The state that the check of one line leaves for the next.
     type Memory: Default;
 
     /// Checks the operation of the next line.

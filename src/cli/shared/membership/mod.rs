@@ -1,6 +1,6 @@
 //! Finds the members on whose behalf a command acts.
 
-pub(crate) mod lookup;
+pub mod lookup;
 pub(crate) mod small;
 pub(crate) mod submit_operation;
 pub mod vote;

@@ -162,7 +162,7 @@ pub struct Found {
     pub file: String,
     /// The height of the block that is affected.
     pub height: Option<Height>,
-    /// What is wrong.
+    /// A description of the fault.
     pub what: String,
     /// What to do about the thing that has failed this check.
     #[serde(skip)]

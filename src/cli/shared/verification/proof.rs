@@ -56,7 +56,7 @@ pub(crate) enum ProofReport {
     Application(ApplicationProof),
 }
 
-/// What a proof in a form of the application proves.
+/// The facts in a proof whose form belongs to an application.
 #[derive(Clone, Debug, Serialize)]
 #[serde(transparent)]
 pub struct ApplicationProof {

@@ -13,6 +13,7 @@ use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 
 use crate::shared::closing::{book, subject};
+use crate::shared::explain::Explained;
 
 /// The number of books that are kept elsewhere and get a warning of their own.
 const WARNINGS_MAX: usize = 10;
@@ -32,14 +33,14 @@ pub(super) fn verify_books(
     url: &str,
     genesis: &Genesis,
 ) -> Result<VerifiedBooks, Failure> {
-    let books = open_books(url, Access::Read)?;
-    let names = block_in_place(|| books.anchors(Some(&genesis.chain())))?;
+    let books = open_books(url, Access::Read).explained()?;
+    let names = block_in_place(|| books.anchors(Some(&genesis.chain()))).explained()?;
 
     let mut verified = VerifiedBooks::default();
     for name in &names {
         verified.count += 1;
         let progress = progress(common, "bytes of a closed prefix");
-        match block_in_place(|| verify_book(&books, genesis, name, progress))? {
+        match block_in_place(|| verify_book(&books, genesis, name, progress)).explained()? {
             BookVerdict::Intact {
                 missing_values: 0, ..
             } => {}
@@ -68,9 +69,9 @@ pub(super) fn report_absent(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let objects = Objects::open(url, Access::Read)?;
-    let books = open_books(url, Access::Read)?;
+    let books = open_books(url, Access::Read).explained()?;
 
-    for book in block_in_place(|| replayed.absent_books(&objects, &books, genesis))? {
+    for book in block_in_place(|| replayed.absent_books(&objects, &books, genesis)).explained()? {
         let (what, is_fault) = match book.absence {
             Absence::Confirmed => ("was confirmed here, but is gone or incomplete", true),
             Absence::Incomplete => ("is incomplete", true),

@@ -78,7 +78,7 @@ impl ReadSource {
     ) -> Result<Self, Failure> {
         if let Some(url) = &from.archive {
             let archive = open_archive(common, url)?;
-            if let Some(book) = block_in_place(|| archive.book_of(prefix))? {
+            if let Some(book) = block_in_place(|| archive.book_of(prefix)).explained()? {
                 if has_records_with_parts(&book, prefix) {
                     // The rulebook and the private fields lie outside the book.
                     match Self::find(common, from, is_certified).await {
@@ -130,10 +130,10 @@ impl ReadSource {
         encode(&query)?;
         match self {
             Self::Members(reader) => reader.first(query).await,
-            Self::Archive(archive, _) => {
-                Ok(block_in_place(|| archive.query(&query)).inspect(note_future)?)
-            }
-            Self::Book(book) => Ok(block_in_place(|| book.query(&query))?),
+            Self::Archive(archive, _) => Ok(block_in_place(|| archive.query(&query))
+                .inspect(note_future)
+                .explained()?),
+            Self::Book(book) => Ok(block_in_place(|| book.query(&query)).explained()?),
         }
     }
 
@@ -270,7 +270,7 @@ pub(crate) fn peek(archive: &Archive, query: &Query) -> Result<Option<Answer>, F
         .application()
         .reader()
         .query(&encode(query)?);
-    let proof = proof.map_err(ArchiveQueryError::from)?;
+    let proof = proof.map_err(ArchiveQueryError::from).explained()?;
     let answer = check_answer(&root, &proof.into());
     let (_, answer) = answer.expect("our own proof must match the header that we computed");
     Ok(Some(answer))

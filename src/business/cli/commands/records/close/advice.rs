@@ -193,8 +193,8 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
         AccessError::Query(why) => Failure::usage(ErrorName::InvalidKey, why, KEY_LIMITS),
         AccessError::Unproved(error) => proved::failure(targets, &error),
         AccessError::Rulebook(error) => entry_advice::of_entries(*error, Some(targets), None),
-        AccessError::Book(error) => error.into(),
-        AccessError::Anchor(error) => error.into(),
+        AccessError::Book(error) => error.explain(),
+        AccessError::Anchor(error) => error.explain(),
     }
 }
 
