@@ -9,6 +9,7 @@ use consortium_membership::register::{self, Act, is_own};
 use serde_json::Value;
 
 use crate::shared::wording;
+pub use crate::shared::wording::KeyUse;
 use crate::shell::output::short;
 
 /// The operations of the built-in applications that act on one key.
@@ -20,16 +21,6 @@ pub struct Explainer {
     /// The application, if this program includes it.
     application: Option<Box<dyn Application>>,
     founders: Vec<(MemberId, String)>,
-}
-
-/// What an operation does to one key.
-pub struct KeyUse {
-    /// The name of the operation, such as `put` or `del`.
-    pub action: String,
-    /// The key.
-    pub key: Vec<u8>,
-    /// The value that it writes.
-    pub value: Option<Vec<u8>>,
 }
 
 impl KeyUse {

@@ -10,24 +10,12 @@ use consortium_membership::register::upgrade::Payload;
 use consortium_membership::register::{self, Done, LimitRefusal, Refusal};
 use serde_json::Value;
 
+pub use crate::shared::wording::Kind;
 use crate::shared::{operation_words, wording};
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_ledger};
 use crate::shell::output::{or_dash, pairs, short};
 use crate::shell::terminal;
-
-/// The kinds of operation whose successful result has a known encoding.
-#[derive(Clone, Copy, Debug)]
-pub enum Kind {
-    /// A `put` of `kv`.
-    Put,
-    /// An operation of the ledger itself, such as a vote.
-    Ledger,
-    /// An operation of an application, with the function that explains its successful result.
-    Worded(fn(&[u8]) -> Option<String>),
-    /// Any other operation.
-    Other,
-}
 
 impl Kind {
     /// Classifies an encoded operation.

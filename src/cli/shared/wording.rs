@@ -5,9 +5,6 @@
 
 use serde_json::Value;
 
-use crate::shared::operation_words::KeyUse;
-use crate::shared::outcome::Kind;
-
 /// The words for what an application adds to `kv`. Register it with `inventory::submit!`.
 pub struct Wording {
     /// Classifies an encoded operation, if it has a special result.
@@ -27,4 +24,27 @@ inventory::collect!(Wording);
 /// Returns the first answer that a registered wording has to `question`.
 pub(crate) fn find<T>(question: impl FnMut(&Wording) -> Option<T>) -> Option<T> {
     inventory::iter::<Wording>().find_map(question)
+}
+
+/// The kinds of operation whose successful result has a known encoding.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    /// A `put` of `kv`.
+    Put,
+    /// An operation of the ledger itself, such as a vote.
+    Ledger,
+    /// An operation of an application, with the function that explains its successful result.
+    Worded(fn(&[u8]) -> Option<String>),
+    /// Any other operation.
+    Other,
+}
+
+/// What an operation does to one key.
+pub struct KeyUse {
+    /// The name of the operation, such as `put` or `del`.
+    pub action: String,
+    /// The key.
+    pub key: Vec<u8>,
+    /// The value that it writes.
+    pub value: Option<Vec<u8>>,
 }

@@ -49,6 +49,7 @@ pub(crate) fn run<K: Keys>(common: &Common, args: &RejoinArgs) -> Result<(), Fai
     // Any `--pin` option has already been saved in member.toml.
     let start = StartArgs {
         pin: None,
+        from_checkpoint: false,
         until_input_ends: false,
     };
     start::run::<K>(common, &start)

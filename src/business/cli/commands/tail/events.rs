@@ -56,7 +56,9 @@ pub(super) enum Layout {
 
 impl Printer for EventPrinter<'_> {
     async fn start(&mut self, targets: Option<&Targets>) -> Result<(), Failure> {
-        if let Some(targets) = targets.filter(|_| self.args.rows) {
+        if self.args.rows
+            && let Some(targets) = targets
+        {
             let rules = targets.rules().await?;
             let targets = targets.clone();
             self.layout = Layout::Rows(Box::new(Reader { targets, rules }));
