@@ -8,6 +8,8 @@ use std::fs::File;
 use std::io;
 
 use consortium_crypto::{Digest, Domain};
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 use super::advice::{DELETION, LOCKED, PLAIN, RIGHTS};
 use super::{Objects, ObjectsError};
@@ -141,7 +143,8 @@ impl Objects {
 
         // To save requests, this stops at the first version that remains. It begins at a random
         // note, so that such a version does not keep the notes after it from being removed.
-        let start = usize::from(rand::random::<u16>()) * listed.len() / (1 << 16);
+        let random = SysRng.try_next_u32().unwrap_or_default();
+        let start = random as usize % listed.len().max(1);
         listed.rotate_left(start);
 
         for (removed, note) in listed.iter().enumerate() {
