@@ -33,6 +33,7 @@ use self::commands::{
     rules, submit, tables, tail, verify,
 };
 
+use self::shared::Business;
 #[cfg(feature = "lab")]
 use {consortium_admin::Cluster, consortium_cli::shell::target::Targets};
 
@@ -41,8 +42,6 @@ use {consortium_admin::Cluster, consortium_cli::shell::target::Targets};
 pub fn main(arguments: Vec<OsString>, commit: &str) -> ExitCode {
     consortium_cli::main::<Business>(arguments, commit)
 }
-
-struct Business;
 
 impl Extension for Business {
     type Command = Command;

@@ -13,7 +13,7 @@ use consortium_cli::shell::output_files::is_output;
 use consortium_datadir::config::{Config, VARIABLE_PREFIX};
 use consortium_records::{Code, Who};
 
-use crate::Business;
+use crate::shared::Business;
 
 fn command() -> Command {
     args::command::<Business>()

@@ -30,3 +30,6 @@ pub(crate) mod value;
 pub(crate) mod verification;
 pub(crate) mod wording;
 pub(crate) mod writer;
+
+/// The extension of the engine's command line. Each command implements its own part of it.
+pub(crate) struct Business;

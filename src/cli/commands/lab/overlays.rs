@@ -1,6 +1,7 @@
 //! `lab swim` and the other overlay experiments, which print our results next to the published
 //! ones.
-//!  The experiments themselves are in `consortium_lab`. A missed target is shown but does not fail
+//!
+//! The experiments themselves are in `consortium_lab`. A missed target is shown but does not fail
 //! the command.
 
 use std::path::{Path, PathBuf};

@@ -27,7 +27,7 @@ use serde_json::{Map, json};
 
 use self::accept::AcceptArgs;
 use self::readers::ReadersArgs;
-use crate::Business;
+use crate::shared::Business;
 use crate::shared::agreements::prospects::withdraw_orphans;
 use crate::shared::confidential::accept::{Request, remains};
 use crate::shared::confidential::blocked::blocked_by;

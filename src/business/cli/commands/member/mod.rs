@@ -18,10 +18,9 @@ use consortium_client::Api;
 use consortium_committee::MemberId;
 use tokio::time::timeout;
 
-use crate::Business;
-use crate::shared::application_ballot;
 use crate::shared::closing::subject;
 use crate::shared::confidential::blocked::warn_of_departure;
+use crate::shared::{Business, application_ballot};
 
 /// The number of closed books that a warning names.
 const NAMED_BOOKS_MAX: usize = 10;

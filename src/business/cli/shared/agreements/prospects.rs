@@ -4,11 +4,12 @@ use consortium_business_procedures::ledger::Scan;
 use consortium_business_procedures::prospects::Prospects;
 use consortium_business_procedures::{agreements, survey};
 use consortium_cli::shell::failure::Failure;
-use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
-use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_crypto::{PublicKey, SecretKey};
 use consortium_records::Agreement;
+
+use crate::shared::confidential::repair::note_withdrawal;
 
 /// Returns why the open `agreement` cannot execute, if it cannot.
 pub(crate) async fn obstacle(
@@ -32,10 +33,4 @@ pub(crate) async fn withdraw_orphans(
     old: &PublicKey,
 ) -> Result<(), Failure> {
     Ok(agreements::withdraw_orphans(targets, identity, old, note_withdrawal).await?)
-}
-
-pub(crate) fn note_withdrawal(id: Digest) {
-    say(format!(
-        "note: withdrew the agreement {id}, whose proposer's key has lost its name"
-    ));
 }

@@ -12,13 +12,12 @@ use consortium_cli::shell::output::{Output, say};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
 use consortium_client::confidential::ConfidentialError;
-use consortium_crypto::PublicKey;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::shell_quoting;
 use consortium_procedures::home::Home;
 use consortium_records::is_for_fields;
 use serde::Serialize;
 
-use crate::shared::agreements::prospects::note_withdrawal;
 use crate::shared::confidential::{accept, advice, blocked};
 use crate::shared::explain::{Explain, Explained};
 use crate::shared::private_fields::in_words;
@@ -297,4 +296,10 @@ impl Explain for handover::Error {
             handover::Error::Spaces(error) => error.explain(),
         }
     }
+}
+
+pub(crate) fn note_withdrawal(id: Digest) {
+    say(format!(
+        "note: withdrew the agreement {id}, whose proposer's key has lost its name"
+    ));
 }
