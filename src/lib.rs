@@ -63,6 +63,9 @@ pub use consortium_business_procedures::documents::api as documents;
 #[cfg(not(feature = "business"))]
 #[doc(inline)]
 pub use consortium_engine_client as client;
+#[cfg(feature = "simulator")]
+#[doc(inline)]
+pub use consortium_sim::user as simulator;
 #[doc(inline)]
 pub use {
     consortium_api as api, consortium_blocks as blocks, consortium_committee as committee,

@@ -4,7 +4,8 @@ mod book;
 
 pub use self::book::{Bid, Operation, OrderBook, Rejection};
 
-/// Runs the Rust examples of the page that embeds the order book as documentation tests.
+/// Runs the Rust examples of the pages that use the order book as documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/use/embed.md")]
-mod page {}
+#[doc = include_str!("../../../docs/use/simulate.md")]
+mod pages {}

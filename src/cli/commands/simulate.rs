@@ -21,6 +21,7 @@ use crate::shared::plugins;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::options::Common;
 use crate::shell::output::{Meter, Output, pairs, warn};
+use crate::shell::program;
 
 /// The application that the simulator runs without a workload.
 const KV: &str = "kv";
@@ -200,8 +201,8 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         None => one(common, &options)?,
     };
     match violations.into_iter().next() {
-        Some(first) if args.shrink => Err(failure_of(&shrunk(common, &options, first))),
-        Some(first) => Err(failure_of(&first)),
+        Some(first) if args.shrink => Err(failure_of(&options, &shrunk(common, &options, first))),
+        Some(first) => Err(failure_of(&options, &first)),
         None => Ok(ExitCode::SUCCESS),
     }
 }
@@ -377,9 +378,19 @@ fn twins(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-fn failure_of(first: &Violation) -> Failure {
+fn failure_of(options: &Options, first: &Violation) -> Failure {
     let what = format!("seed {}: {}: {}", first.seed, first.oracle, first.what);
-    Failure::violation(ErrorName::InvariantViolated, what, first.replay.clone())
+
+    // The standard program does not have a user's application.
+    let mut replay = first.replay.clone();
+    if options.has_users_application() {
+        replay = replay.replacen(
+            "consortium",
+            &program::called(std::env::args_os().next()),
+            1,
+        );
+    }
+    Failure::violation(ErrorName::InvariantViolated, what, replay)
 }
 
 fn table(report: &Report) -> String {

@@ -115,6 +115,7 @@ pages! {
     application: "docs/application.md",
     threat_model: "docs/threat-model.md",
     use_embed: "docs/use/embed.md",
+    use_simulate: "docs/use/simulate.md",
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
     use_rulebook: "docs/use/rulebook.md",
