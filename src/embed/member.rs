@@ -194,9 +194,7 @@ impl Member {
     pub async fn checkpoint(&self) -> Result<Height, Error> {
         let requesting = async {
             let ledger = connect(&self.dir, &self.genesis, &[&self.url]).await?;
-            let dirs = slice::from_ref(&self.dir);
-            let asked = votes::submit(&ledger, dirs, &Operation::Snapshot).await?;
-            await_checkpoint(&ledger, asked.height).await
+            take_checkpoint(&ledger, &self.dir).await
         };
         let failed = Error::at("take a checkpoint as", &self.dir);
         Box::pin(requesting).await.map_err(failed)
@@ -273,16 +271,23 @@ async fn connect(
     ))
 }
 
-/// Waits until a member reports a certified checkpoint at or above `height`.
-async fn await_checkpoint(ledger: &Ledger, height: Height) -> Result<Height, Source> {
+/// Requests a snapshot as the member in `dir`, and waits until a member reports it as certified.
+async fn take_checkpoint(ledger: &Ledger, dir: &Path) -> Result<Height, Source> {
+    let request = async || votes::submit(ledger, &[dir.into()], &Operation::Snapshot).await;
+    let height = request().await?.height;
+
     let deadline = Instant::now() + LIMIT;
     while Instant::now() < deadline {
-        let lists = ledger
-            .every(async |api: Api, limit| api.checkpoints(limit).await)
-            .await;
-        let mut entries = lists.iter().flatten().flat_map(|list| &list.checkpoints);
+        let list = async |api: Api, limit| api.checkpoints(limit).await;
+        let lists = ledger.responses(ledger.every(list).await)?;
+        let mut entries = lists.iter().flat_map(|list| &list.checkpoints);
         if let Some(entry) = entries.find(|entry| entry.certified && entry.height >= height) {
             return Ok(entry.height);
+        }
+
+        // Snapshots must be some blocks apart, and an idle ledger creates none by itself.
+        if lists.iter().all(|list| list.next.asked) {
+            request().await?;
         }
         sleep(PAUSE).await;
     }
