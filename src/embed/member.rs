@@ -11,7 +11,7 @@ use consortium_application::typed::Interface;
 use consortium_blocks::{Clients, Founder, Genesis, Parameters};
 use consortium_committee::Height;
 use consortium_datadir::{Config, keys, member_dir};
-use consortium_engine_client::{Api, Keystore};
+use consortium_engine_client::{Api, Discovery, Keystore};
 use consortium_membership::register::Operation;
 use consortium_node::{Node, Options};
 use consortium_procedures::join::{self, Join, Newcomer};
@@ -147,6 +147,14 @@ impl Member {
         })
     }
 
+    /// Waits until the member serves clients, which it does only once it has caught up.
+    pub(crate) async fn until_serving(&self) -> Result<(), Error> {
+        let key = keys::identity(&self.dir).map_err(Error::at("sign as", &self.dir))?;
+        let discovery = Discovery::new(&self.genesis, key);
+        let probed = retry(|| discovery.probe(&self.url)).await;
+        probed.map(drop).map_err(Error::at("reach", &self.dir))
+    }
+
     /// Returns the address at which clients on this machine reach the member.
     pub fn url(&self) -> &str {
         &self.url
@@ -255,20 +263,28 @@ async fn connect(
     urls: &[impl AsRef<str>],
 ) -> Result<Ledger, Source> {
     let key = keys::identity(dir)?;
-    let deadline = Instant::now() + LIMIT;
-    let apis = loop {
-        match find_members(urls, genesis, &key).await {
-            Ok(apis) => break apis,
-            Err(error) if Instant::now() >= deadline => return Err(error.into()),
-            Err(_) => sleep(PAUSE).await,
-        }
-    };
+    let apis = retry(|| find_members(urls, genesis, &key)).await?;
     Ok(Ledger::new(
         apis,
         Origin::Discovered,
         Some(genesis.clone()),
         LIMIT,
     ))
+}
+
+/// Repeats `attempt` until it succeeds or [`LIMIT`] has passed.
+async fn retry<T, E, F>(attempt: impl Fn() -> F) -> Result<T, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        let result = attempt().await;
+        if result.is_ok() || Instant::now() >= deadline {
+            return result;
+        }
+        sleep(PAUSE).await;
+    }
 }
 
 /// Requests a snapshot as the member in `dir`, and waits until a member reports it as certified.

@@ -87,7 +87,8 @@ impl TestLedger {
         }
     }
 
-    /// Stops the member `number` if it is running, and starts it again from its data.
+    /// Stops the member `number` if it is running, starts it again from its data, and waits until
+    /// it serves clients.
     ///
     /// # Errors
     ///
@@ -95,6 +96,7 @@ impl TestLedger {
     pub async fn restart(&mut self, number: usize) -> Result<(), Error> {
         self.stop(number).await?;
         let member = Member::start(self.dir(number), &self.genesis).await?;
+        member.until_serving().await?;
         self.running.insert(number, member);
         Ok(())
     }

@@ -164,6 +164,18 @@ async fn a_client_gets_typed_results_and_proofs_and_retries_with_an_id() -> Resu
     Ok(())
 }
 
+/// A program may pass these calls to `tokio::spawn`.
+#[expect(dead_code, reason = "it only has to compile")]
+fn the_everyday_calls_are_send(client: &Client<Seats>, member: &Member, ledger: &TestLedger) {
+    fn check(_: impl Future + Send) {}
+    check(Member::start("", ledger.genesis()));
+    check(member.client::<Seats>());
+    check(member.wait());
+    check(client.query(&()));
+    check(client.submit(&reserve(1)).proved());
+    check(client.follow(0).next());
+}
+
 #[tokio::test]
 async fn a_follower_sees_only_operations_and_resumes_from_its_position() -> Result<(), Error> {
     let ledger = TestLedger::start(Seats::NAME, 1).await?;
