@@ -165,7 +165,8 @@ impl Worker {
         findings.set_failure("forgettable", action, deleted.err());
 
         while self.is_retired() {
-            std::thread::sleep(TICK);
+            // Changed keys can be ignored, because all keys are scanned if the member returns.
+            self.holdings.inbox.next(TICK);
         }
     }
 
