@@ -352,7 +352,6 @@ impl Meter {
     }
 
     /// Removes the bar from the terminal. Dropping the meter has the same effect.
-
     pub fn finish(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();
