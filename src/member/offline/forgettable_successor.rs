@@ -14,7 +14,7 @@ use consortium_datadir::forgettable::files::{Files, Place, Salted};
 pub use consortium_datadir::forgettable::successor_folder as folder;
 use consortium_storage::{Objects, in_parallel};
 
-use crate::stored_values::{FETCHED_AT_ONCE, StoredValues, final_values, proposed_in};
+use crate::stored_values::{FETCHED_AT_ONCE, FinalValues, StoredValues, final_values, proposed_in};
 use crate::verify::Legacy;
 
 /// The number in the file name of a value that an open agreement proposes. Versions begin at 1.
@@ -40,7 +40,7 @@ pub struct Carried {
 /// Copies the erasable values that a new ledger inherits with its predecessor's final state
 /// (`legacy`). They are written to a directory next to the genesis file at the path `document`.
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
-    let Some((values, state)) = final_values(legacy)? else {
+    let Some(FinalValues { values, state }) = final_values(legacy)? else {
         return Ok(Carried::default());
     };
 

@@ -135,11 +135,14 @@ impl<'a> StoredValues<'a> {
     }
 }
 
-/// Returns the final state in `legacy` with the means to find its values, or `None` if its
-/// application has no erasable values.
-pub(crate) fn final_values(
-    legacy: &Legacy,
-) -> io::Result<Option<(&'static dyn Forgettable, Arc<dyn Reader>)>> {
+/// A ledger's final state, with the means to find its erasable values.
+pub(crate) struct FinalValues {
+    pub(crate) values: &'static dyn Forgettable,
+    pub(crate) state: Arc<dyn Reader>,
+}
+
+/// Returns the final state in `legacy`, or `None` if its application has no erasable values.
+pub(crate) fn final_values(legacy: &Legacy) -> io::Result<Option<FinalValues>> {
     let plugin = Registry::standard()
         .and_then(|registry| registry.get(legacy.parameters.application_name()));
     let application = (plugin.map_err(io::Error::other)?.make)();
@@ -149,7 +152,7 @@ pub(crate) fn final_values(
 
     let state = legacy.carried.reader();
     let state = state.expect("a legacy must be captured from an application");
-    Ok(Some((values, state)))
+    Ok(Some(FinalValues { values, state }))
 }
 
 /// Returns the salted digests of the values that the open agreements in `legacy` propose, and that
@@ -159,7 +162,7 @@ pub fn missing_proposed_values(
     legacy: &Legacy,
 ) -> io::Result<BTreeSet<Digest>> {
     let mut missing = BTreeSet::new();
-    let Some((values, state)) = final_values(legacy)? else {
+    let Some(FinalValues { values, state }) = final_values(legacy)? else {
         return Ok(missing);
     };
 
