@@ -80,20 +80,9 @@ fn applied<A: Interface>(event: Event) -> Result<Option<Applied<A>>, Error> {
         return Ok(None);
     }
 
-    let operation = match event.operation {
-        Value::String(digits) if let Ok(bytes) = hex::decode(&digits) => {
-            if typed::as_query(&bytes).is_some() {
-                return Ok(None);
-            }
-            serde_json::from_slice(&bytes)?
-        }
-        json if json.get("ledger").is_some() || typed::query_from_json(&json).is_some() => {
-            return Ok(None);
-        }
-        // A member may ignore the request for hex.
-        json => serde_json::from_value(json)?,
+    let Some(operation) = operation_in::<A>(&event.operation)? else {
+        return Ok(None);
     };
-
     Ok(Some(Applied {
         operation,
         result: verdict::<A>(&outcome)?,
@@ -101,4 +90,28 @@ fn applied<A: Interface>(event: Event) -> Result<Option<Applied<A>>, Error> {
         signer: event.signer,
         height: event.height,
     }))
+}
+
+/// Decodes an event's operation, or returns `None` for a query or one of the ledger's own.
+fn operation_in<A: Interface>(json: &Value) -> serde_json::Result<Option<A::Operation>> {
+    if let Some(Ok(bytes)) = json.as_str().map(hex::decode) {
+        if typed::as_query(&bytes).is_some() {
+            return Ok(None);
+        }
+        return serde_json::from_slice(&bytes).map(Some);
+    }
+    if typed::query_from_json(json).is_some() {
+        return Ok(None);
+    }
+
+    // A member may ignore the request for hex. The ledger's own operations have the field `ledger`,
+    // but so can those of an application.
+    let operation = serde_json::from_value::<A::Operation>(json.clone());
+    if json.get("ledger").is_none() {
+        return operation.map(Some);
+    }
+    let has_field = |operation: &A::Operation| {
+        serde_json::to_value(operation).is_ok_and(|fields| fields.get("ledger").is_some())
+    };
+    Ok(operation.ok().filter(has_field))
 }
