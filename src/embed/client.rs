@@ -43,6 +43,8 @@ pub struct Client<A> {
 struct Ledger {
     members: Members,
     trust: TrustRoot,
+    /// Signs each operation alone, because a proof shows all operations that share a signature.
+    ungrouped: engine::Client,
 }
 
 impl<A> Clone for Client<A> {
@@ -93,19 +95,31 @@ impl<A: Interface> Client<A> {
             return Err(Error::OtherApplication { expected, found });
         }
 
-        let options = Options {
-            groups_under_way_max: REQUESTS_MAX,
-            limit: LIMIT,
-            ..Options::grouping()
-        };
         let trust = TrustRoot::of(genesis)?;
-        let ledger = Ledger {
-            members: Members::new(members.clone(), LIMIT),
-            trust: trust.clone(),
+        let transport = Arc::new(HttpTransport(members.clone()));
+        let engine_with = |options| {
+            let options = Options {
+                groups_under_way_max: REQUESTS_MAX,
+                limit: LIMIT,
+                ..options
+            };
+            let parameters = &genesis.parameters;
+            engine::Client::new(
+                transport.clone(),
+                trust.clone(),
+                parameters,
+                key.clone(),
+                options,
+            )
         };
-        let transport = Arc::new(HttpTransport(members));
+
+        let ledger = Ledger {
+            members: Members::new(members, LIMIT),
+            trust: trust.clone(),
+            ungrouped: engine_with(Options::default()),
+        };
         Ok(Self {
-            engine: engine::Client::new(transport, trust, &genesis.parameters, key, options),
+            engine: engine_with(Options::grouping()),
             ledger: Arc::new(ledger),
             keystore: None,
             application: PhantomData,
@@ -198,13 +212,14 @@ impl<A: Interface> Submission<A> {
     }
 
     /// Submits the operation, and also returns a proof of its result, which anybody can verify
-    /// offline against the genesis file. Unless the operation has an id, the proof also shows the
-    /// concurrent operations that shared its signature.
+    /// offline against the genesis file. The operation gets a signature of its own, so that the
+    /// proof shows no other.
     ///
     /// # Errors
     ///
     /// Fails if the members give no verified result or proof. The operation may have executed.
-    pub async fn proved(self) -> Result<(Verdict<A>, Proof), Error> {
+    pub async fn proved(mut self) -> Result<(Verdict<A>, Proof), Error> {
+        self.client.engine = self.client.ledger.ungrouped.clone();
         let (client, submitted) = self.send().await?;
         let (outcome, proof) = client.prove(&submitted).await?;
         Ok((verdict::<A>(&outcome)?, proof))

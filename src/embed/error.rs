@@ -19,6 +19,16 @@ pub enum Error {
     /// No member could supply the next verified result to a follower.
     #[error("cannot follow the ledger: {0}")]
     Follow(#[from] AskError),
+    /// A vote has executed an operation whose proposal the follower has not seen, because it has
+    /// started after that.
+    #[error(
+        "the vote at position {position} has executed an operation that was proposed before the \
+         follower started; follow from an earlier position"
+    )]
+    UnknownBallot {
+        /// The position of the deciding vote.
+        position: u64,
+    },
     /// The request was ordered, but its certified outcome is not a result of the application.
     ///
     /// With the code [`UNREPORTABLE`](consortium_application::typed::UNREPORTABLE), the operation

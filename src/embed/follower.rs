@@ -1,17 +1,24 @@
 //! Turns the ledger's verified events into an application's operations and results.
 
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 
+use bytes::Bytes;
 use consortium_api::{Event, EventFilter};
 use consortium_application::kv::UNFIT;
 use consortium_application::typed::{self, Interface};
+use consortium_blocks::Outcome;
 use consortium_committee::Height;
-use consortium_crypto::PublicKey;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_engine_client::{ClientError, Tail};
+use consortium_membership::register::{self, Act, Done, is_own};
 use serde_json::Value;
 
 use crate::Error;
 use crate::client::{Verdict, decode, verdict};
+
+/// The number of ballots that are remembered, which is several times as many as can be open.
+const BALLOTS_MAX: usize = 1024;
 
 /// An operation that the application `A` has executed.
 #[non_exhaustive]
@@ -20,8 +27,8 @@ pub struct Applied<A: Interface> {
     pub operation: A::Operation,
     /// The application's reply or its error.
     pub result: Verdict<A>,
-    /// The key that has signed the operation.
-    pub key: PublicKey,
+    /// The key that has signed the operation, or `None` if the members have approved it by ballot.
+    pub key: Option<PublicKey>,
     /// The name that the key had, such as `alice` or `alice/billing`.
     pub signer: Option<String>,
     /// The height of the operation's block.
@@ -31,10 +38,10 @@ pub struct Applied<A: Interface> {
 /// The operations of all clients in the ledger's order. See [`crate::Client::follow`].
 ///
 /// Each one is verified, so a member can neither invent, change nor omit one. Queries and the
-/// ledger's own transactions are skipped. The latter include ballots, even one that makes the
-/// application execute an operation.
+/// ledger's own transactions are skipped.
 pub struct Follower<A> {
     tail: Tail,
+    ballots: Ballots,
     application: PhantomData<fn() -> A>,
 }
 
@@ -45,6 +52,7 @@ impl<A: Interface> Follower<A> {
         all.has_hex_operations = true;
         Self {
             tail: tail.only(all),
+            ballots: Ballots::default(),
             application: PhantomData,
         }
     }
@@ -61,57 +69,109 @@ impl<A: Interface> Follower<A> {
     ///
     /// Returns [`Error::Follow`] if no member supplies it, for example because they have pruned its
     /// block. Another call then tries again. Other errors mean that the operation or its result
-    /// cannot be decoded, and another call continues after it.
+    /// is unknown or cannot be decoded, and another call continues after it.
     pub async fn next(&mut self) -> Result<Applied<A>, Error> {
         loop {
-            if let Some(applied) = applied(self.tail.next().await?)? {
+            let event = self.tail.next().await?;
+            if let Some(applied) = self.applied(event)? {
                 return Ok(applied);
             }
         }
     }
-}
 
-/// Decodes `event`, or returns `None` if the application has not executed an operation in it.
-fn applied<A: Interface>(event: Event) -> Result<Option<Applied<A>>, Error> {
-    let outcome = decode(&event.result).ok_or_else(|| ClientError::Unproved {
-        reason: "the result is not in the stated encoding".into(),
-    })?;
-    if outcome.code >= UNFIT && A::decode(&outcome).is_none() {
-        return Ok(None);
-    }
+    /// Decodes `event`, or returns `None` if the application has not executed an operation in it.
+    fn applied(&mut self, event: Event) -> Result<Option<Applied<A>>, Error> {
+        let outcome = decode(&event.result).ok_or_else(|| ClientError::Unproved {
+            reason: "the result is not in the stated encoding".into(),
+        })?;
+        if outcome.code >= UNFIT && A::decode(&outcome).is_none() {
+            return Ok(None);
+        }
 
-    let Some(operation) = operation_in::<A>(&event.operation)? else {
-        return Ok(None);
-    };
-    Ok(Some(Applied {
-        operation,
-        result: verdict::<A>(&outcome)?,
-        key: event.client,
-        signer: event.signer,
-        height: event.height,
-    }))
-}
-
-/// Decodes an event's operation, or returns `None` for a query or one of the ledger's own.
-fn operation_in<A: Interface>(json: &Value) -> serde_json::Result<Option<A::Operation>> {
-    if let Some(Ok(bytes)) = json.as_str().map(hex::decode) {
+        let mut bytes = bytes_of(&event.operation)?;
+        let mut key = Some(event.client);
+        let mut signer = event.signer;
+        if is_own(&bytes) {
+            let Some(approved) = self.ballots.approved(&bytes, &outcome, event.sequence)? else {
+                return Ok(None);
+            };
+            bytes = approved.into();
+            key = None;
+            signer = None;
+        }
         if typed::as_query(&bytes).is_some() {
             return Ok(None);
         }
-        return serde_json::from_slice(&bytes).map(Some);
+
+        Ok(Some(Applied {
+            operation: serde_json::from_slice(&bytes)?,
+            result: verdict::<A>(&outcome)?,
+            key,
+            signer,
+            height: event.height,
+        }))
     }
-    if typed::query_from_json(json).is_some() {
-        return Ok(None);
+}
+
+/// Returns the bytes of an event's operation.
+fn bytes_of(operation: &Value) -> serde_json::Result<Vec<u8>> {
+    let in_hex = |digits: &Value| hex::decode(digits.as_str()?).ok();
+    if let Some(bytes) = in_hex(operation) {
+        return Ok(bytes);
+    }
+    if operation.get("ledger").is_some()
+        && let Some(bytes) = in_hex(&operation["bytes"])
+        && is_own(&bytes)
+    {
+        return Ok(bytes);
     }
 
-    // A member may ignore the request for hex. The ledger's own operations have the field `ledger`,
-    // but so can those of an application.
-    let operation = serde_json::from_value::<A::Operation>(json.clone());
-    if json.get("ledger").is_none() {
-        return operation.map(Some);
+    // A member may ignore the request for hex.
+    match typed::query_from_json(operation) {
+        Some(query) => typed::encode_query(query),
+        None => typed::encode_operation(operation),
     }
-    let has_field = |operation: &A::Operation| {
-        serde_json::to_value(operation).is_ok_and(|fields| fields.get("ledger").is_some())
-    };
-    Ok(operation.ok().filter(has_field))
+}
+
+/// The newest ballots on the application's operations. The deciding vote executes the operation and
+/// returns the application's result, but it contains only the ballot's id.
+#[derive(Default)]
+struct Ballots(VecDeque<(Digest, Bytes)>);
+
+impl Ballots {
+    /// Returns the application's operation that the ledger's `own` one has executed, if any.
+    fn approved(
+        &mut self,
+        own: &[u8],
+        outcome: &Outcome,
+        position: u64,
+    ) -> Result<Option<Bytes>, Error> {
+        let id = if let Ok(register::Operation::Approve(id)) = register::Operation::from_bytes(own)
+        {
+            id
+        } else if let Ok(act) = Act::from_bytes(own)
+            && let Some(id) = act.ballot()
+            && let Act::MoveApplication(operation) = act
+        {
+            self.0.retain(|(known, _)| *known != id);
+            self.0.push_front((id, operation));
+            self.0.truncate(BALLOTS_MAX);
+            id
+        } else {
+            return Ok(None);
+        };
+
+        let done = if outcome.code == 0 {
+            Done::from_bytes(&outcome.bytes)
+        } else {
+            None
+        };
+        match (self.0.iter().find(|(known, _)| *known == id), done) {
+            (_, Some(Done::Open { ballot, .. })) if ballot == id => Ok(None),
+            (Some((_, operation)), _) => Ok(Some(operation.clone())),
+            // The ballot was about the membership.
+            (None, Some(_)) => Ok(None),
+            (None, None) => Err(Error::UnknownBallot { position }),
+        }
+    }
 }

@@ -257,7 +257,7 @@ pub(crate) async fn client_of<A: Interface>(
 
 /// Finds the members with the key of the member in `dir`. It retries, because the members may still
 /// be starting, or may only just have invited that key.
-async fn connect(
+pub(crate) async fn connect(
     dir: &Path,
     genesis: &Genesis,
     urls: &[impl AsRef<str>],

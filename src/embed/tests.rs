@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use bytes::Bytes;
-use consortium_application::typed::UNREPORTABLE;
+use consortium_application::typed::{UNREPORTABLE, encode_operation};
 use consortium_application::{Context, Handled, Handler, Outcome, QueryHandler, State};
 use consortium_application::{Plugin, Registration, StateMachine, inventory, register};
+use consortium_blocks::proof::Proof;
 use consortium_crypto::SecretKey;
 use consortium_datadir::Config;
 use consortium_datadir::config::CONFIG_FILE;
 use consortium_engine_client::{ClientError, Shown, check_proof};
 use consortium_offline::{Verdict, VerifyDir, verify_group};
+use consortium_procedures::votes;
 use consortium_testing::until_async;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -193,6 +195,55 @@ async fn a_follower_sees_only_operations_and_resumes_from_its_position() -> Resu
 
     let second = client.follow(follower.position()).next().await?;
     assert_eq!(second.result, Err(TakenBy("member-0".into())));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_follower_delivers_an_operation_that_a_ballot_has_executed() -> Result<(), Error> {
+    let ledger = TestLedger::start(Seats::NAME, 2).await?;
+    let dirs = [ledger.dir(0), ledger.dir(1)];
+    let members = member::connect(&dirs[0], ledger.genesis(), &ledger.urls()).await;
+    let members = members.expect("members");
+    let operation = encode_operation(&reserve(1))?;
+    let act = votes::application_motion(&members, operation.into()).expect("a motion");
+    votes::move_act(&members, &dirs[..1], &act)
+        .await
+        .expect("opened");
+    let id = act.ballot().expect("an id");
+    votes::approve_application(&members, &dirs[1..], id)
+        .await
+        .expect("passed");
+
+    let client = ledger.client::<Seats>(0).await?;
+    let mut follower = client.follow(0);
+    let applied = follower.next().await?;
+    assert_eq!(applied.operation, reserve(1));
+    assert_eq!(applied.result, Ok("1".into()));
+    assert_eq!(applied.key, None);
+
+    let late = client.follow(follower.position() - 1).next().await.err();
+    assert!(
+        matches!(late, Some(Error::UnknownBallot { .. })),
+        "{late:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_proof_shows_no_concurrent_operation() -> Result<(), Error> {
+    let ledger = TestLedger::start(Seats::NAME, 1).await?;
+    let client = ledger.client::<Seats>(0).await?;
+
+    let submissions = (0..30).map(|seat| client.submit(&reserve(seat)).proved());
+    for (_, proof) in try_join_all(submissions).await? {
+        let Proof::Transaction(proof) = proof else {
+            panic!("the proof must be about a transaction");
+        };
+        let shown = proof
+            .group
+            .transactions(&ledger.genesis().parameters.bounds());
+        assert_eq!(shown.expect("a valid group").len(), 1);
+    }
     Ok(())
 }
 
