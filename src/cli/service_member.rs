@@ -81,6 +81,10 @@ enum Role {
     Service,
 }
 
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other commands act as clients"
+)]
 fn role<E: Extension>(cli: &Cli<E>) -> Role {
     use MemberCommand::{List, Log, Pending};
     match &cli.command {

@@ -84,7 +84,7 @@ fn search(archive: &mut Archive, id: Digest) -> Result<(Agreement, u64), Failure
             is_uncertain = found.as_ref().is_some_and(|last| !is_closed(last));
         }
 
-        if let Some(mut answer) = peek(&archive, &Query::AgreementTerms(id))? {
+        if let Some(mut answer) = peek(archive, &Query::AgreementTerms(id))? {
             is_uncertain &= answer.agreements.is_empty();
             let newest = answer
                 .agreements
