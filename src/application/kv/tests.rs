@@ -570,7 +570,7 @@ inventory::submit!(Registration(&THIRD));
 fn applications_are_found_by_name_in_sorted_order() {
     let mut registry = Registry::standard().expect("our names are unique");
     let names: Vec<_> = registry.iter().map(|plugin| plugin.name).collect();
-    assert_eq!(names, ["a-third-party", "kv"]);
+    assert_eq!(names, ["a-third-party", "kv", "notes"]);
     let mut made = (registry.get("kv").expect("kv is ours").make)();
     assert_eq!(
         execute(&mut *made, true, &[]).state_root,
@@ -588,7 +588,7 @@ fn applications_are_found_by_name_in_sorted_order() {
     let error = registry.get("sql").expect_err("nobody registered it");
     assert_eq!(
         error.to_string(),
-        "no application is named 'sql' (available: a-third-party, kv)"
+        "no application is named 'sql' (available: a-third-party, kv, notes)"
     );
 }
 
