@@ -6,6 +6,7 @@ mod document;
 mod events;
 mod fake;
 mod freshness;
+mod language;
 mod sockets;
 mod startup;
 
