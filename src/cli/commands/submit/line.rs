@@ -156,10 +156,10 @@ mod tests {
 
     #[test]
     fn an_operation_that_repeats_a_field_is_rejected() {
-        let line = r#"{"transact": {"if": [{"absent": {"key": "a"}}], "if": [], "do": []}}"#;
-        let failure = operation_of_line(line, "records").expect_err("a condition would be lost");
+        let line = r#"{"cas": {"key": "a", "old": "1", "old": null, "new": "2"}}"#;
+        let failure = operation_of_line(line, "kv").expect_err("a condition would be lost");
         assert!(
-            failure.what.contains("duplicate field `if`"),
+            failure.what.contains("duplicate field `old`"),
             "{}",
             failure.what
         );
