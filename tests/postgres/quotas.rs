@@ -48,7 +48,7 @@ fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
 
 #[test]
 fn a_vote_that_removes_the_rows_of_a_table_empties_its_copy() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = destination_of(&["alice", "bob", "carol"]) else {
         return;
     };
     let share = |rig: &Rig, owner: &str, id: &str| {
@@ -64,7 +64,7 @@ fn a_vote_that_removes_the_rows_of_a_table_empties_its_copy() {
     };
 
     share(&rig, "alice", "1");
-    share(&rig, "bob", "1");
+    share(&rig, "carol", "1");
     rig.apply(&[]);
     rig.copy_is("alice.t", "(1)");
     remove(&rig);
@@ -80,5 +80,5 @@ fn a_vote_that_removes_the_rows_of_a_table_empties_its_copy() {
     rig.apply(&[]);
     rig.copy_is("alice.t", "(3)");
     rig.copy_becomes("alice.t", "current");
-    rig.copy_is("bob.t", "(1)");
+    rig.copy_is("carol.t", "(1)");
 }
