@@ -48,7 +48,7 @@ pub use self::kv::{Handled, Handler, QueryHandler, State};
 pub use self::read::ReadError;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 pub use self::registry::{code_name, offers};
-pub use self::services::{KeyAccess, ProvedQuery, Reach, Service, Unprovided};
+pub use self::services::{KeyAccess, Reach, Service, Unprovided};
 pub use self::state_machine::{Context, Replicated, StateMachine};
 pub use self::store::{Image, Piece, Store, Stored, UnstoredPages};
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
@@ -295,18 +295,6 @@ pub trait Application: Send + Sync {
     /// Fails if the proof is invalid.
     fn verify(&self, root: &Digest, key: &[u8], proof: &[u8])
     -> Result<Option<Bytes>, VerifyError>;
-
-    /// Verifies the proof of a query against `root`, and returns what any client must know about
-    /// it. It is called only if the application offers [`Service::Queries`].
-    ///
-    /// # Errors
-    ///
-    /// Fails if the proof is invalid. The default always fails.
-    fn proved_query(&self, root: &Digest, proof: &Bytes) -> Result<ProvedQuery, VerifyError> {
-        let _ = (root, proof);
-        let reason = "the application has no proofs of queries".to_owned();
-        Err(VerifyError { reason })
-    }
 
     /// Converts an operation to the JSON form that blocks and events show. The default is a hex
     /// string.

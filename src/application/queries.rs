@@ -1,15 +1,16 @@
 //! Lets the HTTP API interpret the requests whose form an application defines.
 //!
 //! The server must know what a query reveals before it runs the query for a caller with limited
-//! scopes, and a client must check that a member has filtered an event stream correctly. Neither
-//! needs a state for that. Like [`forgettable`](crate::forgettable), the implementation is
+//! scopes, and a client must check the proof of a query and the filtering of an event stream.
+//! Neither needs a state for that. Like [`forgettable`](crate::forgettable), the implementation is
 //! registered with `inventory`, so that it also serves an application that wraps another one.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
-use crate::QueryError;
+use crate::{QueryError, VerifyError};
 
 /// The syntax of the queries of [`Service::Queries`](crate::Service::Queries), and of the filter
 /// for the events that concern one party.
@@ -27,6 +28,13 @@ pub trait Language: Sync {
         name: &str,
         parameters: &BTreeMap<String, String>,
     ) -> Result<Outline, QueryError>;
+
+    /// Verifies the proof of a query against the state root `root`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the proof is invalid.
+    fn verify(&self, root: &Digest, proof: &Bytes) -> Result<ProvedQuery, VerifyError>;
 
     /// Checks that events can be selected for `party`.
     ///
@@ -46,6 +54,18 @@ pub struct Outline {
     pub reveals: Reveals,
     /// The key at which the query starts to read entries. It is empty if there is none.
     pub first_key: Bytes,
+}
+
+/// The facts about a verified query that a client needs, even if it lacks the application's types.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProvedQuery {
+    /// The greatest height that the query names, which the proved state must have reached.
+    pub height: Option<u64>,
+    /// The key, if the query reads the current value of a single one.
+    pub key: Option<Bytes>,
+    /// The value of that key, or `None` if it does not exist.
+    pub value: Option<Bytes>,
 }
 
 /// The part of the state that the answer to a query reveals.

@@ -63,18 +63,6 @@ pub struct Unprovided {
     pub count: usize,
 }
 
-/// What the proof of a query shows, as far as a client without the application's types can use it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ProvedQuery {
-    /// The greatest height that the query names, which the proved state must have reached.
-    pub height: Option<u64>,
-    /// The key, if the query reads the current value of a single one.
-    pub key: Option<Bytes>,
-    /// The value of that key, or `None` if it does not exist.
-    pub value: Option<Bytes>,
-}
-
 /// The keys that one operation uses. A key prefix stands for all keys that start with it.
 ///
 /// A token may submit the operation if it may read `reads` and `later_reads`. It sees the same

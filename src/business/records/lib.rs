@@ -44,9 +44,8 @@ use bytes::Bytes;
 use consortium_application::kv::{self, Kv, ROOTS_MAX, check_error};
 use consortium_application::{
     Application, Block, Change, CheckError, Chunks, Executed, Image, KeyAccess, LedgerRules,
-    Outcome, Paged, Piece, Pieces, Plugin, ProvedQuery, Reach, Reader, Registration, ResourceUse,
-    RestoreError, SavedEntries, Service, Signers, Snapshot, Store, TableEntries, Usage,
-    VerifyError,
+    Outcome, Paged, Piece, Pieces, Plugin, Reach, Reader, Registration, ResourceUse, RestoreError,
+    SavedEntries, Service, Signers, Snapshot, Store, TableEntries, Usage, VerifyError,
 };
 use consortium_blocks::Feature;
 use consortium_crypto::{Digest, Domain, Hasher};
@@ -456,17 +455,6 @@ impl Application for Records {
 
         let (tree, ..) = proof::check(root, &Bytes::copy_from_slice(proof))?;
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
-    }
-
-    fn proved_query(&self, root: &Digest, proof: &Bytes) -> Result<ProvedQuery, VerifyError> {
-        let (query, mut answer) = check_answer(root, proof)?;
-        let mut proved = ProvedQuery::default();
-        proved.height = query.height();
-        if let Query::Get(key, None) = query {
-            proved.key = Some(key);
-            proved.value = answer.entries.pop().and_then(|entry| entry.version?.value);
-        }
-        Ok(proved)
     }
 
     /// The operations that came after format 2 are shown in hex, because clients reject an event

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted, Wait, reply_statement};
-use consortium_application::{Registry, Service};
+use consortium_application::{Registry, Service, queries};
 use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
 use consortium_blocks::{Bounds, Genesis, Header, SignedGroup, Step, ViewChain, codec};
@@ -608,8 +608,10 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
                 .map_err(unproved)?;
             if application.offers(Service::Queries) && proof.key.is_empty() {
                 // The application's proof check does not know the height of the certified header.
-                let query = application.proved_query(&root, &proof.map);
-                let query = query.map_err(unproved)?;
+                let Some(language) = queries::language() else {
+                    return Err(unproved("this program cannot verify the proof of a query"));
+                };
+                let query = language.verify(&root, &proof.map).map_err(unproved)?;
                 if query.height > Some(header.height.0) {
                     return Err(unproved(
                         "the query's height is above the proved state's height",

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::QueryError;
-use consortium_application::queries::{Language, Outline, Registration, Reveals};
+use consortium_application::queries::{Language, Outline, ProvedQuery, Registration, Reveals};
+use consortium_application::{QueryError, VerifyError};
+use consortium_crypto::Digest;
 
 struct AcceptsAll;
 
@@ -21,6 +22,10 @@ impl Language for AcceptsAll {
             reveals: Reveals::Anything,
             first_key: Bytes::new(),
         })
+    }
+
+    fn verify(&self, _: &Digest, _: &Bytes) -> Result<ProvedQuery, VerifyError> {
+        Ok(ProvedQuery::default())
     }
 
     fn check_party(&self, _: &str) -> Result<(), QueryError> {

@@ -1,11 +1,13 @@
-//! Tells the HTTP API what a query reveals, and which events concern a party.
+//! Tells the engine what a query reveals or proves, and which events concern a party.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::QueryError;
-use consortium_application::queries::{Language, Outline, Registration, Reveals};
+use consortium_application::queries::{Language, Outline, ProvedQuery, Registration, Reveals};
+use consortium_application::{QueryError, VerifyError};
+use consortium_crypto::Digest;
 
+use super::proof::check_answer;
 use crate::encoding::operation::Operation;
 use crate::encoding::query::Query;
 use crate::encoding::space::Who;
@@ -57,6 +59,17 @@ impl Language for RecordsLanguage {
             first_key: first_key(&query).cloned().unwrap_or_default(),
             reveals: reveals(query),
         })
+    }
+
+    fn verify(&self, root: &Digest, proof: &Bytes) -> Result<ProvedQuery, VerifyError> {
+        let (query, mut answer) = check_answer(root, proof)?;
+        let mut proved = ProvedQuery::default();
+        proved.height = query.height();
+        if let Query::Get(key, None) = query {
+            proved.key = Some(key);
+            proved.value = answer.entries.pop().and_then(|entry| entry.version?.value);
+        }
+        Ok(proved)
     }
 
     fn check_party(&self, party: &str) -> Result<(), QueryError> {
