@@ -106,10 +106,10 @@ async fn open(
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
     let mut filter = EventFilter::new(prefix, query.signer.clone());
-    if let Some(party) = &query.party {
-        let unknown = || Problem::malformed("party needs an application that has agreements");
-        let checked = language().ok_or_else(unknown)?.check_party(party);
-        checked.map_err(Refusal::from)?;
+    if let Some(party) = &query.party
+        && let Some(language) = language()
+    {
+        language.check_party(party).map_err(Refusal::from)?;
     }
     filter.party.clone_from(&query.party);
     filter.has_hex_operations = matches!(query.format, Format::Hex);

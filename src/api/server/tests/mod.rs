@@ -6,7 +6,6 @@ mod document;
 mod events;
 mod fake;
 mod freshness;
-mod language;
 mod sockets;
 mod startup;
 
