@@ -79,7 +79,7 @@ pub use {consortium_client as client, consortium_tables as tables};
 #[doc(inline)]
 pub use {
     consortium_application::{Context, StateMachine, register},
-    consortium_embed::{Applied, Client, Error, Follower, Member, Submission, TestLedger},
+    consortium_embed::{Applied, Client, Error, Follower, Member, Submission, TestLedger, verify},
 };
 
 /// The command line, described in `docs/reference/command-line.md`. A program with its own

@@ -87,13 +87,7 @@ impl<A: Interface> Client<A> {
     ///
     /// Panics outside a Tokio runtime, because it spawns a background task.
     pub fn new(members: Vec<Api>, genesis: &Genesis, key: SecretKey) -> Result<Self, Error> {
-        let found = genesis.parameters.application_name();
-        if let Some(expected) = A::APPLICATION
-            && expected != found
-        {
-            let found = found.to_owned();
-            return Err(Error::OtherApplication { expected, found });
-        }
+        check_application::<A>(genesis)?;
 
         let trust = TrustRoot::of(genesis)?;
         let transport = Arc::new(HttpTransport(members.clone()));
@@ -256,6 +250,18 @@ impl<A: Interface> IntoFuture for Submission<A> {
             verdict::<A>(&outcome)
         })
     }
+}
+
+/// Fails if the ledger of `genesis` is known to run another application than `A`.
+pub(crate) fn check_application<A: Interface>(genesis: &Genesis) -> Result<(), Error> {
+    let found = genesis.parameters.application_name();
+    if let Some(expected) = A::APPLICATION
+        && expected != found
+    {
+        let found = found.to_owned();
+        return Err(Error::OtherApplication { expected, found });
+    }
+    Ok(())
 }
 
 pub(crate) fn verdict<A: Interface>(outcome: &Outcome) -> Result<Verdict<A>, Error> {

@@ -11,7 +11,7 @@ use consortium_blocks::proof::Proof;
 use consortium_crypto::SecretKey;
 use consortium_datadir::Config;
 use consortium_datadir::config::CONFIG_FILE;
-use consortium_engine_client::{ClientError, Shown, check_proof};
+use consortium_engine_client::ClientError;
 use consortium_offline::{Verdict, VerifyDir, verify_group};
 use consortium_procedures::votes;
 use consortium_testing::until_async;
@@ -112,7 +112,7 @@ async fn reserve_all(client: &Client<Seats>, seats: impl Iterator<Item = String>
 }
 
 /// Stops the member `number`, and replays its directory as `verify --dir` does.
-async fn verify(ledger: &mut TestLedger, number: usize) -> Verdict {
+async fn replay(ledger: &mut TestLedger, number: usize) -> Verdict {
     ledger.stop(number).await.expect("no failure");
     let verdict = verify_group(VerifyDir {
         dir: ledger.dir(number),
@@ -145,10 +145,13 @@ async fn a_client_gets_typed_results_and_proofs_and_retries_with_an_id() -> Resu
 
     let (result, proof) = client.submit(&reserve(2)).with_id("two").proved().await?;
     assert_eq!(result, Ok("2".into()));
-    let Shown::Transaction(proved) = check_proof(&proof, ledger.genesis())? else {
-        panic!("the proof must be about a transaction");
-    };
-    assert_eq!(proved.outcome.bytes, r#""2""#);
+    let proved = verify::<Seats>(&proof.to_json(), ledger.genesis())?;
+    assert_eq!(proved.operation, reserve(2));
+    assert_eq!(proved.result, Ok("2".into()));
+    let mut other_ledger = ledger.genesis().clone();
+    other_ledger.founded_us += 1;
+    let foreign = verify::<Seats>(&proof.to_json(), &other_ledger);
+    assert!(matches!(foreign, Err(Error::Client(_))));
 
     let shout = || client.submit(&Operation::Shout(1000)).with_id("shout");
     assert_eq!(shout().await?, Ok("a".repeat(1000)));
@@ -162,7 +165,7 @@ async fn a_client_gets_typed_results_and_proofs_and_retries_with_an_id() -> Resu
     assert!(matches!(other, Err(Error::Client(ClientError::Conflict))));
 
     assert_eq!(client.query(&()).await?, 2);
-    verify(&mut ledger, 0).await;
+    replay(&mut ledger, 0).await;
     Ok(())
 }
 
@@ -261,7 +264,7 @@ async fn a_new_member_starts_from_a_checkpoint_and_its_vote_counts() -> Result<(
 
     let newcomer = ledger.add_member().await?;
     // Five members need four votes, so nothing is certified without the newcomer.
-    verify(&mut ledger, 0).await;
+    replay(&mut ledger, 0).await;
     let client = ledger.client::<Seats>(newcomer).await?;
     assert_eq!(
         client.submit(&reserve("late")).await?,
@@ -269,7 +272,7 @@ async fn a_new_member_starts_from_a_checkpoint_and_its_vote_counts() -> Result<(
     );
     assert_eq!(client.query(&()).await?, 501);
 
-    let verdict = verify(&mut ledger, newcomer).await;
+    let verdict = replay(&mut ledger, newcomer).await;
     assert!(
         verdict.blocks <= verdict.height.0 - checkpoint.0,
         "{verdict:?}"
@@ -299,7 +302,7 @@ async fn a_member_that_has_pruned_its_blocks_restarts_with_the_whole_state() -> 
 
     ledger.restart(0).await?;
     assert_eq!(client.query(&()).await?, 160);
-    verify(&mut ledger, 0).await;
+    replay(&mut ledger, 0).await;
     Ok(())
 }
 
