@@ -52,7 +52,10 @@ Operations:
   JSON                   Submit any operation in the JSON form of the ledger's application
   -                      Read one operation per line from standard input
 
+Only `kv` takes operations in words. Your own application takes them in JSON.
+
 Examples:
+  consortium submit '{\"add\": 5}'
   consortium submit put greeting hello
   consortium submit put order/17 --value-file order.json
   consortium submit --id order-17 --wait durable --proof paid.proof put order/17 paid

@@ -31,8 +31,6 @@ pub trait Extension: Governance + Keys + 'static {
     /// Its part of the `archive` job.
     type Keeper: Keeper;
 
-    /// The name by which help and advice refer to the program, unless it is its first argument.
-    const PROGRAM: Option<&str> = None;
     /// The places of its commands in the help.
     const HELP: Layout;
     /// The error for `-o csv` with a command that cannot write CSV.

@@ -61,10 +61,7 @@ use self::shell::{output, program};
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 /// `commit` is the version of the source that `--version` reports.
 pub fn main<E: Extension>(arguments: Vec<OsString>, commit: &str) -> ExitCode {
-    program::set_name(match E::PROGRAM {
-        Some(name) => name.into(),
-        None => program::called(arguments.first().cloned()),
-    });
+    program::set_name(arguments.first());
 
     let cli = match args::parse::<E>(arguments.clone()) {
         Ok(cli) => service_member::select(cli),

@@ -49,7 +49,6 @@ impl Extension for Business {
     type VerifyOptions = verify::FileOption;
     type Keeper = books::Keeping;
 
-    const PROGRAM: Option<&str> = Some("consortium");
     const HELP: Layout = args::HELP;
     const NO_CSV: &str = "only the commands 'list', 'history' and 'tail' can write CSV";
     const INHERITANCE: Option<Inheritance> = Some(Inheritance { losses, closings });

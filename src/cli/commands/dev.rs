@@ -189,7 +189,7 @@ fn note_temporary_dir(common: &Common, dir: &Path) {
         say(format!(
             "note: the ledger is kept in {dir}. Resume it with `{} dev --dir {dir}`, or delete it \
              with `rm -r {dir}`",
-            program::called(std::env::args_os().next())
+            program::name()
         ));
     }
 }
@@ -225,11 +225,7 @@ fn print_ready(common: &Common, processes: &Processes, invitation: Option<Invita
 /// Returns the commands to try first: the application's sample operation on a scratch pad, and
 /// otherwise `status`.
 fn first_steps(cluster: &Cluster, dir: &Path) -> String {
-    let command = format!(
-        "  {} --dir {}",
-        program::called(std::env::args_os().next()),
-        word(dir)
-    );
+    let command = format!("  {} --dir {}", program::name(), word(dir));
     let genesis = read_genesis(&cluster.genesis).ok();
     let Some(genesis) = genesis.filter(|genesis| genesis.parameters.is_scratch_pad()) else {
         return format!("{command} status\n");

@@ -9,7 +9,8 @@ use consortium_procedures::ledger::RequestError;
 
 use crate::shared::operations::operation_of_json;
 use crate::shared::outcome::rejection;
-use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::failure::{ErrorName, Exit, Failure};
+use crate::shell::next_step::{next, on_ledger};
 use crate::shell::options::{Common, Signing};
 use crate::shell::output::Output;
 use crate::shell::target::Targets;
@@ -36,9 +37,9 @@ pub(crate) async fn run(common: &Common, args: &QueryArgs) -> Result<(), Failure
     let targets = Targets::find(common)?;
     let query = operation_of_json(&query_to_json(query).to_string(), targets.application())?;
 
-    let submitted = targets
-        .submit(args.signing.secret(common)?, query.clone())
-        .await?;
+    let secret = args.signing.secret(common)?;
+    let submitted = targets.submit(secret, query.clone()).await;
+    let submitted = submitted.map_err(explain)?;
     let Some(outcome) = submitted.result else {
         let reason = "the members' response has no answer".into();
         return Err(RequestError::Unverified { reason }.into());
@@ -50,4 +51,17 @@ pub(crate) async fn run(common: &Common, args: &QueryArgs) -> Result<(), Failure
     // The answer is JSON already, and parsing it could round its numbers.
     let answer = outcome.encoding.read(&outcome.value).unwrap_or_default();
     Output::new(common).lines(&terminal::line(&String::from_utf8_lossy(&answer)))
+}
+
+/// Replaces the advice for a write that has timed out, because a query is always safe to repeat.
+fn explain(error: RequestError) -> Failure {
+    let mut failure = Failure::from(error);
+    if failure.exit == Exit::TimedOut {
+        failure.next = next![
+            "a query needs a quorum of the members, so see which are missing with ",
+            on_ledger("status"),
+            ". It changes nothing, and is safe to repeat",
+        ];
+    }
+    failure
 }

@@ -1,11 +1,14 @@
 //! Builds an operation from its words or from its JSON form.
 
 use bytes::Bytes;
-use consortium_application::Registry;
 use consortium_application::kv::{KEY_BYTES_MAX, Operation};
+use consortium_application::words::is_built_in;
+use consortium_application::{Application, Registry};
 use consortium_blocks::json;
 
 use crate::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
+use crate::shell::options::Common;
+use crate::shell::target::Targets;
 use crate::shell::values::key_of;
 
 /// Encodes a JSON operation with the parser of the application whose name is `application`.
@@ -19,10 +22,7 @@ pub fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure
     })?;
 
     let application = (plugin.make)();
-    let next = || match application.first_operation() {
-        Some(operation) => format!("a valid operation looks like this: {operation}"),
-        None => "check the JSON format of this ledger's application".to_owned(),
-    };
+    let next = || advice_on_json(&*application);
 
     let value = json::parse(text.as_bytes())
         .map_err(|error| Failure::usage(ErrorName::InvalidOperation, error, next()))?;
@@ -83,4 +83,43 @@ pub fn operation_of(
     bytes
         .map(Bytes::from)
         .map_err(|error| Failure::usage(ErrorName::InvalidOperation, error, next))
+}
+
+fn advice_on_json(application: &dyn Application) -> String {
+    match application.first_operation() {
+        Some(operation) => format!("a valid operation looks like this: {operation}"),
+        None => "check the JSON format of this ledger's application".to_owned(),
+    }
+}
+
+/// Fails if the ledger's application does not have the operations of `kv`, which are the only ones
+/// that can be written in words. `operation` is what the words encode, if they are valid.
+pub(crate) fn check_takes_words(common: &Common, operation: Option<&[u8]>) -> Result<(), Failure> {
+    let Ok(registry) = Registry::standard() else {
+        return Ok(());
+    };
+    let put = Operation::Put {
+        key: b"key",
+        value: b"value",
+    };
+    let put = put.to_bytes().expect("it is within the size limits");
+
+    // The ledger is looked up only if this program has such an application at all.
+    for plugin in registry.iter().filter(|plugin| !is_built_in(plugin.name)) {
+        let application = (plugin.make)();
+        let takes = |operation: &[u8]| application.check(operation).is_ok();
+        if takes(&put) || operation.is_some_and(takes) {
+            continue;
+        }
+
+        let name = plugin.name;
+        if Targets::find(common)?.application() == name {
+            return Err(Failure::usage(
+                ErrorName::InvalidOperation,
+                format!("the application '{name}' takes each operation as one argument in JSON"),
+                advice_on_json(&*application),
+            ));
+        }
+    }
+    Ok(())
 }

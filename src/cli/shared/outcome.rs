@@ -8,6 +8,7 @@ use consortium_api::{Outcome, Submitted, Wait};
 use consortium_application::{code_name, kv};
 use consortium_membership::register::upgrade::Payload;
 use consortium_membership::register::{self, Done, LimitRefusal, Refusal};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 pub use crate::shared::wording::Kind;
@@ -103,6 +104,11 @@ pub fn describe(kind: Kind, outcome: &Outcome) -> String {
     let name = known.map_or_else(|| format!("code {}", outcome.code), str::to_owned);
     match remark {
         Some(remark) if !remark.is_empty() => format!("{name} ({remark})"),
+        // A state machine's reply or error is JSON, which is quoted already.
+        None if known.is_none() && serde_json::from_slice::<IgnoredAny>(&bytes).is_ok() => format!(
+            "{name} {}",
+            terminal::line(&String::from_utf8_lossy(&bytes))
+        ),
         None if !bytes.is_empty() => format!("{name} {}", terminal::value(&bytes)),
         Some(_) | None => name,
     }

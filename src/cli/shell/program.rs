@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::OnceLock;
 
 use consortium_datadir::shell_quoting::word;
@@ -15,18 +15,16 @@ const USUAL: &str = "consortium";
 
 static NAME: OnceLock<String> = OnceLock::new();
 
-/// Returns the shell word that starts the program whose first argument is `first`.
-pub(crate) fn called(first: Option<OsString>) -> String {
-    let is_own = |path: &PathBuf| path.file_name().is_some_and(|name| name != USUAL);
-    let called = first.map(PathBuf::from).filter(is_own);
-    called.map_or_else(|| USUAL.to_owned(), |path| word(&path))
+/// Takes the name for all messages of this process from the program's `first` argument.
+pub(crate) fn set_name(first: Option<&OsString>) {
+    if let Some(path) = first.map(Path::new)
+        && path.file_name().is_some_and(|name| name != USUAL)
+    {
+        NAME.get_or_init(|| word(path));
+    }
 }
 
-/// Chooses the name for all messages of this process.
-pub(crate) fn set_name(name: String) {
-    NAME.get_or_init(|| name);
-}
-
+/// Returns the shell word that starts this program.
 pub(crate) fn name() -> &'static str {
     NAME.get().map_or(USUAL, String::as_str)
 }

@@ -199,6 +199,7 @@ mod tests {
             (Kind::Other, 1, b"", "absent"),
             (Kind::Other, 2, b"", "mismatch (the key does not exist)"),
             (Kind::Other, 200, b"no funds", "code 200 no funds"),
+            (Kind::Other, 200, br#""late""#, r#"code 200 "late""#),
             (
                 Kind::Put,
                 6,

@@ -19,6 +19,9 @@ pub(super) fn margin(committee: &CommitteeHealth) -> String {
     }
 
     let more = match committee.failures_survivable {
+        0 if committee.seats == 1 => {
+            return "the ledger stops if its only committee member fails".into();
+        }
         0 => return "the ledger is not certain to survive another failure".into(),
         1 => "1 more failure".into(),
         count => format!("{count} more failures"),

@@ -22,7 +22,7 @@ use serde::Serialize;
 
 use self::lines::LineOptions;
 use crate::shared::error_probability;
-use crate::shared::operations::{operation_of, operation_of_json};
+use crate::shared::operations::{check_takes_words, operation_of, operation_of_json};
 use crate::shared::outcome::{Kind, describe, persistence, rejection, table_with};
 use crate::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
 use crate::shell::options::{Common, Signing, WaitFor};
@@ -103,7 +103,7 @@ impl From<WaitFor> for Wait {
 
 pub(crate) async fn run(common: &Common, options: &SubmitOptions) -> Result<ExitCode, Failure> {
     let value = options.check()?;
-    let mut operation = options.operation_in_words(value)?;
+    let mut operation = options.operation_in_words(common, value)?;
     let targets = Targets::find(common)?;
     if let Some(text) = options.json() {
         operation = Some(operation_of_json(text, targets.application())?);
@@ -205,11 +205,18 @@ impl SubmitOptions {
     }
 
     /// Encodes the operation if it is given in words. A `value` follows the last word.
-    pub fn operation_in_words(&self, value: Option<Bytes>) -> Result<Option<Bytes>, Failure> {
+    pub fn operation_in_words(
+        &self,
+        common: &Common,
+        value: Option<Bytes>,
+    ) -> Result<Option<Bytes>, Failure> {
         if self.is_lines() || self.json().is_some() {
             return Ok(None);
         }
-        operation_of(&self.words, value, self.absent, self.hex).map(Some)
+
+        let operation = operation_of(&self.words, value, self.absent, self.hex);
+        check_takes_words(common, operation.as_deref().ok())?;
+        operation.map(Some)
     }
 
     /// Returns the options of the client that submits to `targets`.

@@ -61,7 +61,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         .read(&options.words, options.hex, args.attach.is_given())?;
     let mut operation = None;
     if requested_set.is_none() {
-        operation = options.operation_in_words(value.clone())?;
+        operation = options.operation_in_words(common, value.clone())?;
     }
     let targets = Targets::find(common)?;
     if let Some(text) = options.json() {
@@ -78,7 +78,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     if let Some(saved) = &value
         && let Some(record) = decoded_record(&writer, options, saved).await
     {
-        operation = options.operation_in_words(Some(record))?;
+        operation = options.operation_in_words(common, Some(record))?;
     }
 
     let id = options.id.as_deref();
