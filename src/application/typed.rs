@@ -19,8 +19,8 @@ use crate::{CheckError, Outcome, Reach, Signer};
 /// The result code of an operation for which a state machine has returned its own error.
 pub const REJECTED: u16 = 1;
 
-/// The result code of an operation or query that has executed, but whose result is longer than
-/// [`RESULT_BYTES_MAX`] or cannot be written as JSON.
+/// The result code of a query whose answer is longer than [`RESULT_BYTES_MAX`] or cannot be written
+/// as JSON. An operation with such a result keeps its code, and has empty bytes.
 pub const UNREPORTABLE: u16 = 253;
 
 /// The maximum length of the JSON of a reply, an error or an answer.
@@ -144,20 +144,29 @@ impl<'a> ResultBudget<'a> {
     }
 }
 
-/// Returns the outcome with `code` and the JSON of `value`, or else one with [`UNREPORTABLE`].
+/// Returns the outcome of an operation, with `code` and the JSON of `value`. If that cannot be
+/// reported, the bytes are empty, but the code still says whether the operation has succeeded.
 pub(crate) fn outcome(code: u16, value: &impl Serialize) -> Outcome {
-    let mut json = BoundedResult(Vec::new());
-    if serde_json::to_writer(&mut json, value).is_err() {
-        // Results are certified, so they must not quote a library, whose wording can change.
-        let reason = "the request has executed, but its result exceeds 128 KiB or is not JSON";
-        return Outcome {
-            code: UNREPORTABLE,
-            bytes: Bytes::from_static(reason.as_bytes()),
-        };
-    }
-
-    let bytes = json.0.into();
+    let bytes = bounded_json(value).unwrap_or_default();
     Outcome { code, bytes }
+}
+
+/// Returns the outcome of a query, which is the JSON of `value` or else [`UNREPORTABLE`].
+pub(crate) fn answer(value: &impl Serialize) -> Outcome {
+    match bounded_json(value) {
+        Some(bytes) => Outcome { code: 0, bytes },
+        // Results are certified, so they must not quote a library, whose wording can change.
+        None => Outcome {
+            code: UNREPORTABLE,
+            bytes: Bytes::from_static(b"the answer exceeds 128 KiB or is not JSON"),
+        },
+    }
+}
+
+fn bounded_json(value: &impl Serialize) -> Option<Bytes> {
+    let mut json = BoundedResult(Vec::new());
+    serde_json::to_writer(&mut json, value).ok()?;
+    Some(json.0.into())
 }
 
 /// A buffer that ends the encoding of a result as soon as it is too long.

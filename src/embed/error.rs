@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use consortium_application::typed::{REJECTED, UNREPORTABLE};
 use consortium_blocks::Outcome;
 use consortium_engine_client::{AskError, ClientError};
 use consortium_membership::register::{LimitRefusal, Refusal};
@@ -29,11 +30,17 @@ pub enum Error {
         /// The position of the deciding vote.
         position: u64,
     },
+    /// The operation has executed, but its reply or its error is longer than 128 KiB or cannot be
+    /// written as JSON. Do not submit it again.
+    #[error("the operation has executed, but its result exceeds 128 KiB or is not JSON")]
+    NoResult {
+        /// Whether the application has returned a reply, and not an error.
+        has_succeeded: bool,
+    },
     /// The request was ordered, but its certified outcome is not a result of the application.
     ///
-    /// With the code [`UNREPORTABLE`](consortium_application::typed::UNREPORTABLE), the operation
-    /// has executed. With a higher code, it has changed nothing. With a lower one, it has executed,
-    /// but this program's types do not match those of the members.
+    /// With the code [`UNREPORTABLE`] or a higher one, it has changed nothing. With a lower one, it
+    /// has executed, but this program's types do not match those of the members.
     #[error("the request has the result code {code}: {reason}")]
     Outcome {
         /// The result code.
@@ -74,12 +81,17 @@ impl Error {
     /// Explains an outcome that the application's types cannot express.
     pub(crate) fn of_outcome(outcome: &Outcome) -> Self {
         let code = outcome.code;
+        if code <= REJECTED && outcome.bytes.is_empty() {
+            let has_succeeded = code == 0;
+            return Self::NoResult { has_succeeded };
+        }
+
         let text = String::from_utf8_lossy(&outcome.bytes);
         let reason = if let Some(refusal) = Refusal::of(code) {
             refusal.to_string()
         } else if let Some(refusal) = LimitRefusal::of(code) {
             refusal.to_string()
-        } else if code < consortium_application::typed::UNREPORTABLE {
+        } else if code < UNREPORTABLE {
             format!("this program's types cannot decode {text}")
         } else {
             text.into_owned()

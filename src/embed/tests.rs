@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use bytes::Bytes;
-use consortium_application::typed::{UNREPORTABLE, encode_operation};
+use consortium_application::typed::encode_operation;
 use consortium_application::{Context, Handled, Handler, Outcome, QueryHandler, State};
 use consortium_application::{Plugin, Registration, StateMachine, inventory, register};
 use consortium_blocks::proof::Proof;
@@ -137,9 +137,8 @@ async fn a_client_gets_typed_results_and_proofs_and_retries_with_an_id() -> Resu
     let too_long = client.submit(&Operation::Shout(1 << 20)).await;
     assert!(matches!(
         too_long,
-        Err(Error::Outcome {
-            code: UNREPORTABLE,
-            ..
+        Err(Error::NoResult {
+            has_succeeded: true
         })
     ));
 

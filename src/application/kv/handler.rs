@@ -276,7 +276,7 @@ impl<H: QueryHandler> Handled<H> {
         let queries = Queries::<H> {
             check: |handler, rules, query| read_query(handler, rules, query).map(drop),
             answer: |handler, query, state| match read_query(handler, state.rules(), query) {
-                Ok(query) => typed::outcome(0, &handler.query(query, state)),
+                Ok(query) => typed::answer(&handler.query(query, state)),
                 Err(_) => refused(UNFIT, "the query is invalid".to_owned()),
             },
         };

@@ -92,7 +92,7 @@ impl<M: StateMachine> Replicated<M> {
     fn respond(&mut self, bytes: &[u8], context: &Context<'_>, journal: &mut Vec<u8>) -> Outcome {
         let operation = match Request::<M>::read(bytes, context.rules) {
             Ok(Request::Operation(operation)) => operation,
-            Ok(Request::Query(query)) => return typed::outcome(0, &self.machine.query(query)),
+            Ok(Request::Query(query)) => return typed::answer(&self.machine.query(query)),
             Err(_) => {
                 let bytes = "the operation is invalid".into();
                 return Outcome { code: UNFIT, bytes };
