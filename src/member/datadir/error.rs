@@ -63,6 +63,12 @@ pub enum NodeError {
     /// The application offers a service that this program lacks.
     #[error(transparent)]
     Service(#[from] Unprovided),
+    /// The application has panicked, or cannot decode a state that is intact. No data was changed.
+    #[error("{reason}")]
+    Program {
+        /// What the application has failed to do.
+        reason: String,
+    },
     /// The network did not start.
     #[error(transparent)]
     Net(#[from] NetError),

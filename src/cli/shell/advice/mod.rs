@@ -91,7 +91,7 @@ fn name_of(error: &NodeError) -> ErrorName {
             ErrorName::NeedsNewerProgram
         }
         NodeError::System { .. } => ErrorName::SystemError,
-        NodeError::Failed { .. } => ErrorName::MemberFailed,
+        NodeError::Failed { .. } | NodeError::Program { .. } => ErrorName::MemberFailed,
         NodeError::Ended => ErrorName::Interrupted,
     }
 }
@@ -148,6 +148,12 @@ fn for_node(error: &NodeError) -> NextStep {
             | ReplayError::Block { .. }
             | ReplayError::Gap { .. },
         ) => for_damage(),
+        NodeError::Program { .. } => {
+            "the member's data is not damaged, so remove nothing. Fix the application or go back \
+             to its previous build, then start the member again. See \"Changing the rules\" in \
+             docs/use/write-an-application.md"
+                .into()
+        }
         NodeError::Application(_) | NodeError::Service(_) => {
             "use a program that was built with the application that genesis.json names".into()
         }

@@ -13,7 +13,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
-use consortium_application::{Application, newest_rules};
+use consortium_application::{Application, RestoreError, newest_rules};
 use consortium_blocks::Genesis;
 use consortium_committee::{Certificate, Height, View};
 use consortium_crypto::SecretKey;
@@ -62,6 +62,14 @@ pub(crate) struct Opening<'a> {
 }
 
 impl Opening<'_> {
+    /// Returns the error for a state that is intact, but that the application has refused with
+    /// `error`. Another copy would be the same, so nothing must be deleted or fetched again.
+    fn undecodable(&self, error: &RestoreError) -> NodeError {
+        let name = self.genesis.parameters.application_name();
+        let reason = format!("this build of '{name}' does not suit the ledger's state: {error}");
+        NodeError::Program { reason }
+    }
+
     fn page_store(&self, pages: PageFile) -> Arc<PageStore> {
         Arc::new(PageStore::with_cache(pages, self.cache.clone()))
     }
@@ -160,6 +168,9 @@ impl Storage for Opened<'_> {
                 Err(RestoreSnapshotError::Snapshot(UnreadableError::Unsupported(why))) => {
                     return Err(unsupported(why));
                 }
+                Err(RestoreSnapshotError::Snapshot(UnreadableError::Application(
+                    error @ RestoreError::Machine(_),
+                ))) => return Err(self.opening.undecodable(&error)),
                 Err(error) => {
                     let height = snapshot.taken.height;
                     tracing::error!(%height, %error, "a snapshot cannot be read");

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consortium_api::BootstrapStage;
+use consortium_application::RestoreError;
 use consortium_blocks::codec;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
@@ -23,8 +24,17 @@ use consortium_storage::{
     PageFile, Position, TableError, TableOptions, Tables, open_tables, pages_need_verification,
 };
 
+use self::Unloadable::{Damaged, Refused};
 use super::remove_damaged_tables::make_way;
 use super::{Opening, Start};
+
+/// The reason why the state in a database cannot be loaded.
+enum Unloadable {
+    /// The database must be rebuilt, for this reason.
+    Damaged(String),
+    /// The application cannot decode what it has saved, which a rebuild would not change.
+    Refused(RestoreError),
+}
 
 /// Opens the database and loads its state. A damaged database is replaced by an empty one.
 pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), NodeError> {
@@ -40,7 +50,8 @@ pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), No
     opening.progress.ensure_running()?;
     let why = match found {
         Ok((tables, Ok(start))) => return Ok((tables, start)),
-        Ok((tables, Err(why))) => {
+        Ok((_, Err(Refused(error)))) => return Err(opening.undecodable(&error)),
+        Ok((tables, Err(Damaged(why)))) => {
             drop(tables); // Closing writes to the directory, so do that before removing it.
             why
         }
@@ -97,7 +108,7 @@ fn load(
     tables: &dyn Tables,
     pages: Option<PageFile>,
     verifies: bool,
-) -> Result<Result<Start, String>, TableError> {
+) -> Result<Result<Start, Unloadable>, TableError> {
     let reclaim = || pages.iter().try_for_each(|pages| pages.reclaim(verifies));
     let is_paged = is_paged(tables)?;
     if !is_paged {
@@ -110,7 +121,7 @@ fn load(
     let most = codec::ENCODED_BYTES_MAX;
     let standing: Standing = match codec::decode(&row, most) {
         Ok(standing) => standing,
-        Err(error) => return Ok(Err(error.to_string())),
+        Err(error) => return Ok(Err(Damaged(error.to_string()))),
     };
 
     let saved = standing.saved();
@@ -126,24 +137,24 @@ fn load(
     let parameters = &opening.genesis.parameters;
     let (entries, expiry) = match remembered(tables, tip.height, parameters, &should_continue)? {
         Ok(found) => found,
-        Err(why) => return Ok(Err(why)),
+        Err(why) => return Ok(Err(Damaged(why))),
     };
 
     let register = match register(tables, &opening.genesis.chain())? {
         Ok(register) => register,
-        Err(error) => return Ok(Err(error.to_string())),
+        Err(error) => return Ok(Err(Damaged(error.to_string()))),
     };
     let ledger = match Ledger::restore(opening.genesis, standing.parts, register, entries) {
         Ok(ledger) => match opening.carried {
             Some(carried) => ledger.inheriting(carried.names()),
             None => ledger,
         },
-        Err(error) => return Ok(Err(error.to_string())),
+        Err(error) => return Ok(Err(Damaged(error.to_string()))),
     };
 
     let ledger = match ids::load(tables, ledger, &should_continue)? {
         Ok(ledger) => ledger,
-        Err(why) => return Ok(Err(why)),
+        Err(why) => return Ok(Err(Damaged(why))),
     };
 
     let mut application = opening.application(pages.as_ref());
@@ -156,23 +167,24 @@ fn load(
     };
     let state_bytes = match loaded {
         Ok(state_bytes) => state_bytes,
-        Err(error) => return Ok(Err(error.to_string())),
+        Err(error @ RestoreError::Machine(_)) => return Ok(Err(Refused(error))),
+        Err(error) => return Ok(Err(Damaged(error.to_string()))),
     };
 
     let is_same = tip
         .state
         .is_none_or(|root| application.retain(tip.height.0, &root));
     if !is_same {
-        return Ok(Err(
+        return Ok(Err(Damaged(
             "the stored state does not match the state root in its header".into(),
-        ));
+        )));
     }
 
     if verifies
         && let Some(paged) = application.paged()
         && let Err(error) = paged.claim_pages()
     {
-        return Ok(Err(error.to_string()));
+        return Ok(Err(Damaged(error.to_string())));
     }
 
     if is_paged {

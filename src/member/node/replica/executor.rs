@@ -4,6 +4,8 @@
 //! publishes the newest state for readers. At each block whose header the committee signs, it also
 //! sends the accumulated state changes to the `write-behind` thread, which stores them.
 
+use std::any::Any;
+use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
 
@@ -26,9 +28,25 @@ use crate::threads::wakeup::WakingSender;
 /// would fill its memory.
 const VERSIONS_MAX: u64 = 16;
 
+/// The payload with which the thread unwinds if the application panics. It says where and why.
+pub(crate) struct ApplicationPanic(pub(crate) String);
+
+impl ApplicationPanic {
+    fn new(name: &str, height: Height, panicked: &(dyn Any + Send)) -> Self {
+        let formatted = panicked.downcast_ref::<String>().map(String::as_str);
+        let literal = panicked.downcast_ref::<&str>().copied();
+        let message = formatted.or(literal).unwrap_or("no message");
+        Self(format!(
+            "the application '{name}' panicked while it executed block {height}: {message}"
+        ))
+    }
+}
+
 /// The state of the `executor` thread.
 pub(crate) struct Executor {
     pub(crate) application: Box<dyn Application>,
+    /// The name of the application in the genesis file.
+    pub(crate) name: String,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) write_behind: SyncSender<Vec<TableNote>>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
@@ -95,7 +113,14 @@ impl Executor {
 
     /// Executes a block. Returns false if the other threads have stopped.
     fn execute(&mut self, block: &Execute) -> bool {
-        let execution = execute(&mut *self.application, block);
+        let run = AssertUnwindSafe(|| execute(&mut *self.application, block));
+        let execution = match panic::catch_unwind(run) {
+            Ok(execution) => execution,
+            Err(panicked) => {
+                let described = ApplicationPanic::new(&self.name, block.height, &*panicked);
+                panic::resume_unwind(Box::new(described))
+            }
+        };
         self.latest.set(self.application.reader());
 
         if block.is_sealed {
@@ -128,6 +153,17 @@ mod tests {
     use super::*;
     use crate::threads::wakeup::{self, Wakeup};
 
+    #[test]
+    fn a_panic_is_described_with_its_application_height_and_message() {
+        let payloads: [Box<dyn Any + Send>; 2] = [Box::new("boom"), Box::new("boom".to_owned())];
+        for payload in payloads {
+            let ApplicationPanic(what) = ApplicationPanic::new("exchange", Height(17), &*payload);
+            for part in ["exchange", "17", "boom"] {
+                assert!(what.contains(part), "{what}");
+            }
+        }
+    }
+
     fn put(height: u64) -> ApplicationWork {
         let (key, value) = (b"key", &height.to_be_bytes()[..]);
         let operation = Operation::Put { key, value }.to_bytes();
@@ -153,6 +189,7 @@ mod tests {
         drop(sender);
         let executor = Executor {
             application,
+            name: "kv".into(),
             to_replica,
             write_behind: to_write_behind,
             checkpointer: to_checkpointer,

@@ -162,7 +162,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns [`NodeError::Failed`] if the member stopped because of a failure.
+    /// Returns [`NodeError::Failed`] if the member stopped because of a failure, or
+    /// [`NodeError::Program`] if that was a panic of the application.
     pub fn shutdown(self) -> Result<(), NodeError> {
         self.shared_status.end();
         self.to_replica.send(ToReplica::End).ok(); // the replica may already have stopped
@@ -178,6 +179,9 @@ impl Node {
         }
 
         match self.shared_status.failure() {
+            Some(reason) if self.shared_status.has_application_failed() => {
+                Err(NodeError::Program { reason })
+            }
             Some(reason) => Err(NodeError::Failed { reason }),
             None => Ok(()),
         }

@@ -1,5 +1,7 @@
 //! Starts a member's threads, so that a panic in any of them is reported and stops the member.
 
+use std::any::Any;
+use std::panic::{self, AssertUnwindSafe};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -7,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use consortium_datadir::error::NodeError;
 use consortium_storage::damaged_tables;
 
+use crate::replica::executor::ApplicationPanic;
 use crate::status::SharedStatus;
 use crate::threads::no_thread;
 
@@ -45,8 +48,9 @@ impl Spawner {
         };
 
         let spawned = thread::Builder::new().name(name.into()).spawn(move || {
-            let _guard = guard;
-            work();
+            if let Err(panicked) = panic::catch_unwind(AssertUnwindSafe(work)) {
+                guard.on_panic(&*panicked);
+            }
         });
         self.threads.push(spawned.map_err(no_thread)?);
         Ok(())
@@ -86,16 +90,14 @@ struct PanicGuard {
     name: &'static str,
 }
 
-impl Drop for PanicGuard {
-    fn drop(&mut self) {
-        if !thread::panicking() {
-            return;
-        }
-
+impl PanicGuard {
+    fn on_panic(&self, panicked: &(dyn Any + Send)) {
         // An application panics if it cannot read one of its pages, which a restart repairs.
         if damaged_tables(&self.tables_dir) {
             tracing::warn!("the local database is damaged; restarting to rebuild it");
             self.shared_status.restart();
+        } else if let Some(ApplicationPanic(what)) = panicked.downcast_ref::<ApplicationPanic>() {
+            self.shared_status.fail_in_application(what.clone());
         } else {
             self.shared_status
                 .fail(format!("thread {} failed", self.name));

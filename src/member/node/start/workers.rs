@@ -212,6 +212,13 @@ impl Workers<'_> {
         let rules = self.shared.who.genesis.parameters.checkpoints;
         let executor = Executor {
             application,
+            name: self
+                .shared
+                .who
+                .genesis
+                .parameters
+                .application_name()
+                .to_owned(),
             to_replica: self.senders.to_replica.clone(),
             write_behind: writers.notes.clone(),
             checkpointer: writers.checkpointer.clone(),

@@ -75,6 +75,8 @@ struct State {
     trusted_time: Option<Time>,
     view_age: Span,
     failure: Option<String>,
+    /// Whether that failure is a panic of the application.
+    has_application_failed: bool,
     /// Whether the member should start again after shutdown.
     restarts: bool,
     /// The trusted block in the `pin` setting.
@@ -172,6 +174,7 @@ impl SharedStatus {
                 trusted_time: None,
                 view_age: Span(0),
                 failure: None,
+                has_application_failed: false,
                 restarts: false,
                 pin: None,
                 dir: None,
@@ -563,6 +566,21 @@ impl SharedStatus {
         tracing::error!(%what, "this member is stopping because of an error");
         self.state().failure.get_or_insert(what);
         self.end();
+    }
+
+    /// Like [`SharedStatus::fail`], for a panic of the application. It replaces an earlier error,
+    /// because other threads may have failed as soon as the executor was gone.
+    pub(crate) fn fail_in_application(&self, what: String) {
+        let mut state = self.state();
+        state.failure = Some(what.clone());
+        state.has_application_failed = true;
+        drop(state);
+        self.fail(what);
+    }
+
+    /// Returns whether the member has stopped because the application panicked.
+    pub(crate) fn has_application_failed(&self) -> bool {
+        self.state().has_application_failed
     }
 
     /// Stops the member and requests that it be started again.
