@@ -305,7 +305,7 @@ fn hunt_table(hunt: &consortium_sim::Hunt) -> String {
 
 fn one(common: &Common, options: &Options) -> Result<Vec<Violation>, Failure> {
     let report = consortium_sim::run(options);
-    Output::new(common).document(&report, table)?;
+    Output::new(common).document(&report, |report| table(options, report))?;
     if report.violations.is_empty() {
         warn_of_gaps(options, &report.faults);
     }
@@ -316,7 +316,7 @@ fn many(common: &Common, options: &Options, count: u64) -> Result<Vec<Violation>
     let summary = metered(common, "seeds", count, |finished| {
         consortium_sim::run_many(options, count, threads(), &|_| finished())
     });
-    Output::new(common).document(&summary, summary_table)?;
+    Output::new(common).document(&summary, |summary| summary_table(options, summary))?;
     if summary.violations.is_empty() {
         warn_of_gaps(options, &summary.faults);
     }
@@ -393,21 +393,21 @@ fn failure_of(options: &Options, first: &Violation) -> Failure {
     Failure::violation(ErrorName::InvariantViolated, what, replay)
 }
 
-fn table(report: &Report) -> String {
+fn table(options: &Options, report: &Report) -> String {
     pairs(&[
         ("seed", report.seed.to_string()),
         ("steps", report.steps.to_string()),
         ("simulated", format!("{:.1} s", report.simulated_seconds)),
         ("wall", format!("{:.2} s", report.wall_seconds)),
         ("blocks", report.blocks.to_string()),
-        ("faults", faults(&report.faults)),
+        ("faults", faults(options, &report.faults)),
         ("regencies", report.regencies.to_string()),
         ("violations", report.violations.len().to_string()),
         ("audit", report.audit.clone()),
     ])
 }
 
-fn summary_table(summary: &Summary) -> String {
+fn summary_table(options: &Options, summary: &Summary) -> String {
     pairs(&[
         ("seeds", format!("{} from {}", summary.seeds, summary.first)),
         ("blocks", summary.blocks.to_string()),
@@ -417,7 +417,7 @@ fn summary_table(summary: &Summary) -> String {
             format!("{:.2} s on {} cores", summary.wall_seconds, summary.cores),
         ),
         ("speed", summary.speed.as_ref().map_or("-".into(), speed)),
-        ("faults", faults(&summary.faults)),
+        ("faults", faults(options, &summary.faults)),
         ("violations", summary.violations.len().to_string()),
     ])
 }
@@ -431,7 +431,14 @@ fn speed(speed: &Speed) -> String {
     )
 }
 
-fn faults(faults: &BTreeMap<&'static str, u64>) -> String {
+fn faults(options: &Options, faults: &BTreeMap<&'static str, u64>) -> String {
+    // Most counters mean something only to those who work on the ledger.
+    if options.has_users_application() {
+        let mut coverage = Coverage::default();
+        coverage.add(faults);
+        return coverage.to_string();
+    }
+
     let counted = faults.iter().filter(|(_, times)| **times > 0);
     let counted: Vec<String> = counted
         .map(|(kind, times)| format!("{kind} {times}"))

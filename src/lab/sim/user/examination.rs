@@ -163,7 +163,9 @@ impl Pass {
         };
 
         let result = catch_panic(|| instance.apply(&step.block))
-            .map_err(|why| failure("panic", "the application panicked in", why))?;
+            .map_err(|why| failure("panic", "the application panicked in", why))?
+            .transpose()
+            .map_err(|why| failure("result", "no client can receive the result of", why))?;
         catch_panic(|| instance.check_invariant())
             .flatten()
             .map_err(|why| failure("invariant", "the invariant fails after", why))?;
@@ -171,6 +173,11 @@ impl Pass {
         let answer = catch_panic(|| instance.query(&step.query, rules)).map_err(|why| {
             let what = format!("the query {} panicked after", text_of(&step.query));
             failure("panic", &what, why)
+        })?;
+        let answer = answer.transpose().map_err(|why| {
+            let query = text_of(&step.query);
+            let what = format!("no client can receive the answer to {query} after");
+            failure("result", &what, why)
         })?;
 
         let mut snapshot = None;

@@ -3,22 +3,27 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_application::typed::RESULT_BYTES_MAX;
 use consortium_application::{Application, Context, LedgerRules, Outcome, StateMachine};
 use consortium_committee::Height;
 use consortium_replica::Execute;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// The size of the pieces of a handler's snapshot, which are joined again at once.
 const PIECE_BYTES: usize = 64 << 10;
+
+/// A result as text, or the reason why no client could receive it.
+pub(super) type Delivered = Result<String, String>;
 
 /// One copy of the user's state.
 pub(super) trait Instance {
     /// Executes the only operation of `block`, and returns its result as text. Returns `None` if
     /// the ledger would not pass it to the application.
-    fn apply(&mut self, block: &Execute) -> Option<String>;
+    fn apply(&mut self, block: &Execute) -> Option<Delivered>;
 
     /// Returns the answer as JSON, or `None` if `query` is not a query.
-    fn query(&self, query: &[u8], rules: LedgerRules) -> Option<String>;
+    fn query(&self, query: &[u8], rules: LedgerRules) -> Option<Delivered>;
 
     fn snapshot(&self) -> Vec<u8>;
 
@@ -45,7 +50,7 @@ impl<M: StateMachine> MachineInstance<M> {
 }
 
 impl<M: StateMachine> Instance for MachineInstance<M> {
-    fn apply(&mut self, block: &Execute) -> Option<String> {
+    fn apply(&mut self, block: &Execute) -> Option<Delivered> {
         let rules = block.signers.rules();
         let operation = serde_json::from_slice(&block.operations[0]).ok()?;
         M::check(&operation, rules).ok()?;
@@ -53,11 +58,11 @@ impl<M: StateMachine> Instance for MachineInstance<M> {
         let context = Context::new(block.timestamp_us, block.signers.of(0), rules);
         Some(match self.machine.apply(operation, &context) {
             Ok(reply) => json(&reply),
-            Err(error) => format!("the error {}", json(&error)),
+            Err(error) => json(&error).map(|text| format!("the error {text}")),
         })
     }
 
-    fn query(&self, query: &[u8], rules: LedgerRules) -> Option<String> {
+    fn query(&self, query: &[u8], rules: LedgerRules) -> Option<Delivered> {
         let query = serde_json::from_slice(query).ok()?;
         M::check_query(&query, rules).ok()?;
         Some(json(&self.machine.query(query)))
@@ -77,8 +82,21 @@ impl<M: StateMachine> Instance for MachineInstance<M> {
     }
 }
 
-fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("replies, errors and answers must be representable as JSON")
+/// Encodes `value` as a member does, and checks that a client could decode it.
+fn json<T: Serialize + DeserializeOwned>(value: &T) -> Delivered {
+    let text = serde_json::to_string(value);
+    let text = text.map_err(|error| format!("it cannot be written as JSON ({error})"))?;
+    let bytes = text.len();
+    if bytes > RESULT_BYTES_MAX {
+        return Err(format!(
+            "its JSON has {bytes} bytes, and may have {RESULT_BYTES_MAX}"
+        ));
+    }
+
+    match serde_json::from_str::<T>(&text) {
+        Ok(_) => Ok(text),
+        Err(error) => Err(format!("its JSON cannot be decoded again ({error})")),
+    }
 }
 
 pub(super) struct HandlerInstance {
@@ -101,17 +119,17 @@ impl HandlerInstance {
 }
 
 impl Instance for HandlerInstance {
-    fn apply(&mut self, block: &Execute) -> Option<String> {
+    fn apply(&mut self, block: &Execute) -> Option<Delivered> {
         // Heights must increase, and a handler cannot see them.
         let block = Execute {
             height: Height(self.application.height() + 1),
             ..block.clone()
         };
         let execution = consortium_host::execute(&mut *self.application, &block);
-        execution.outcomes.first().map(describe)
+        Some(Ok(describe(execution.outcomes.first()?)))
     }
 
-    fn query(&self, _: &[u8], _: LedgerRules) -> Option<String> {
+    fn query(&self, _: &[u8], _: LedgerRules) -> Option<Delivered> {
         None
     }
 

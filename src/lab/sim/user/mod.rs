@@ -206,7 +206,7 @@ macro_rules! register_test {
 #[non_exhaustive]
 pub enum Failure {
     /// A check has failed. For a fault of the application, its `oracle` is `execution`, `query`,
-    /// `snapshot`, `restore`, `invariant` or `panic`.
+    /// `snapshot`, `restore`, `invariant`, `result` or `panic`.
     Violation(Violation),
     /// No check has failed, but the runs prove little, because some kind of event never occurred.
     NotExercised(Coverage),

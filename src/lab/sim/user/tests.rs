@@ -19,6 +19,7 @@ const FORGETS_QUERIED_FIELD: u8 = 5;
 const OVERSELLS: u8 = 6;
 const PANICS: u8 = 7;
 const REJECTS_ALL: u8 = 8;
+const REPLIES_TOO_MUCH: u8 = 9;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -76,6 +77,7 @@ impl<const BUG: u8> StateMachine for Shop<BUG> {
                 self.sales += 1;
                 Ok(vec![self.sales])
             }
+            Operation::List if BUG == REPLIES_TOO_MUCH => Ok(vec![i64::MAX; 10_000]),
             Operation::List => {
                 let stock = self.stock(BUG != REPLY_FROM_HASH_MAP).into_iter();
                 Ok(stock.map(|(item, _)| item.into()).collect())
@@ -171,6 +173,11 @@ fn a_field_that_the_snapshot_omits_is_found_in_a_reply_or_in_an_answer() {
 fn a_broken_invariant_is_replayed_exactly_by_its_seed() {
     let find = || assert_found(shop::<OVERSELLS>(), "invariant", r#"{"sell":"#);
     assert_eq!(find(), find());
+}
+
+#[test]
+fn a_reply_that_no_client_can_receive_is_found() {
+    assert_found(shop::<REPLIES_TOO_MUCH>(), "result", r#""list""#);
 }
 
 #[test]
