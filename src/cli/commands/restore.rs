@@ -275,6 +275,11 @@ fn successor(
     let closings_count = Cell::new(0);
     let verify = || -> Result<_, Failure> {
         let (report, legacy) = source.newest_state(common, old)?;
+        // The advice for damage would make the user discard blocks that may be intact.
+        if report.suspects_program {
+            report.verdict()?;
+        }
+
         closings_count.set(inheritance.map_or(0, |inheritance| (inheritance.closings)(&legacy)));
         let faults = report.faults.into_iter().map(|found| Damage {
             file: found.file,

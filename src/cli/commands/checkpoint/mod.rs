@@ -351,7 +351,11 @@ fn verify_folder(common: &Common, dir: &Path) -> Result<(), Failure> {
     let Some(first) = verdict.faults.first() else {
         return Ok(());
     };
-    let next = StoredLedger::Member(dir).advice(&genesis);
+    let next = if verdict.suspects_program {
+        stored::OTHER_RULES.into()
+    } else {
+        StoredLedger::Member(dir).advice(&genesis)
+    };
     Err(Failure::violation(
         ErrorName::VerificationFailed,
         describe_fault(first),

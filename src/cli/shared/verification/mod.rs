@@ -57,6 +57,9 @@ pub struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) finished_rounds: Option<u64>,
     pub(crate) seconds: f64,
+    /// Whether the faults may lie in this program's application and not in the data.
+    #[serde(skip)]
+    pub suspects_program: bool,
     /// The blocks that an archive lacks, and that its checkpoints make up for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gaps: Option<Vec<MissingBlocks>>,

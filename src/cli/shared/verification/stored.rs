@@ -27,6 +27,12 @@ use crate::shell::system_errors;
 /// The label of the progress bar for a member's directory.
 const LOG: &str = "bytes of the log";
 
+/// The advice if executing the blocks fails. The data may be somebody's only good backup.
+pub(crate) const OTHER_RULES: &str = "keep the data as it is, because the application in this program \
+    probably has other rules than the one that the members ran. Repeat this command with their \
+    program, and see \"Changing the rules\" in docs/use/write-an-application.md. The data is \
+    damaged only if their program finds the same fault";
+
 /// A stored copy of a ledger.
 #[derive(Clone, Copy)]
 pub enum StoredLedger<'a> {
@@ -275,6 +281,11 @@ fn advice_for_dir(error: &VerifyError) -> &'static str {
 fn report(verdict: consortium_offline::Verdict, next: &NextStep) -> Report {
     verdict.notes.iter().for_each(say);
 
+    let next: NextStep = if verdict.suspects_program {
+        OTHER_RULES.into()
+    } else {
+        next.clone()
+    };
     let found = |fault: consortium_offline::Fault| Found {
         file: fault.file,
         height: Some(Height(fault.height)),
@@ -283,6 +294,7 @@ fn report(verdict: consortium_offline::Verdict, next: &NextStep) -> Report {
     };
     Report {
         ok: verdict.ok,
+        suspects_program: verdict.suspects_program,
         finality: verdict.finality.into(),
         height: verdict.height,
         digest: verdict.digest,

@@ -107,6 +107,10 @@ pub struct Verdict {
     pub faults: Vec<Fault>,
     /// Observations that are not faults.
     pub notes: Vec<String>,
+    /// Whether the faults may lie in this program and not in the data, because its application
+    /// computes other results than the stored ones or cannot decode an intact snapshot.
+    #[serde(skip)]
+    pub suspects_program: bool,
 }
 
 /// A fault that a verification found.
@@ -504,6 +508,7 @@ fn settle(context: &Context, walked: &Walked, findings: Findings, folder: &Path)
 
     Verdict {
         ok: faults.is_empty(),
+        suspects_program: !faults.is_empty() && walked.replay.disagrees(),
         finality: walked.group.finality(&context.genesis),
         height: tip,
         digest: walked.digest,

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::{Application, newest_rules};
+use consortium_application::{Application, RestoreError, newest_rules};
 use consortium_blocks::{Group, Header};
 use consortium_checkpoint::Leaf;
 use consortium_committee::Height;
@@ -34,6 +34,8 @@ pub(super) struct Replay {
     is_ahead: bool,
     /// Set if the replay has met a block or snapshot that needs a newer program.
     unsupported: Option<Unsupported>,
+    /// Whether the application has computed another header, or could not decode a snapshot.
+    disagrees: bool,
 }
 
 impl Replay {
@@ -62,6 +64,7 @@ impl Replay {
             must_inherit: false,
             is_ahead: false,
             unsupported: None,
+            disagrees: false,
         }
     }
 
@@ -126,6 +129,9 @@ impl Replay {
         if let Err(UnreadableError::Unsupported(why)) = content {
             self.unsupported = Some(why);
         }
+        if let Err(UnreadableError::Application(RestoreError::Machine(_))) = content {
+            self.disagrees = true;
+        }
         let content = content.map_err(|error| error.to_string())?;
 
         let parts = content.parts;
@@ -138,7 +144,10 @@ impl Replay {
         if let Some(root) = &tip.state {
             application.retain(tip.height.0, root);
         }
-        *self = Self::at(context, ledger, application);
+        *self = Self {
+            disagrees: self.disagrees,
+            ..Self::at(context, ledger, application)
+        };
         Ok(tip)
     }
 
@@ -150,6 +159,12 @@ impl Replay {
     /// Returns whether the replay has stopped at an invalid block.
     pub(super) fn is_stopped(&self) -> bool {
         self.stopped
+    }
+
+    /// Returns whether the application has computed another header than a stored one, or could not
+    /// decode an intact snapshot.
+    pub(super) fn disagrees(&self) -> bool {
+        self.disagrees
     }
 
     /// Fails if the data at `path` needs a newer program. The findings are then meaningless.
@@ -213,6 +228,7 @@ impl Replay {
         if applied.digest != digest {
             self.stopped = true;
             self.is_ahead = true;
+            self.disagrees = true;
             return Err(differs(&stored, &applied.block.header));
         }
 

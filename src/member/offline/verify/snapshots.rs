@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use consortium_application::RestoreError;
 use consortium_blocks::ViewChain;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
@@ -37,6 +38,9 @@ pub struct SnapshotsVerdict {
     pub faults: Vec<SnapshotFault>,
     /// Observations that are not faults.
     pub notes: Vec<String>,
+    /// Whether the application in this program cannot decode a snapshot whose segments are intact.
+    #[serde(skip)]
+    pub suspects_program: bool,
 }
 
 /// The result for one snapshot.
@@ -125,6 +129,7 @@ struct Attempt {
     checkpoints: Vec<SnapshotVerdict>,
     signatures: u64,
     faults: Vec<SnapshotFault>,
+    suspects_program: bool,
 }
 
 impl Attempt {
@@ -222,6 +227,9 @@ impl Attempt {
                 // This is not damage. The replay reports that a newer program is needed.
                 UnreadableError::Unsupported(_) => return,
             };
+            if let UnreadableError::Application(RestoreError::Machine(_)) = error {
+                self.suspects_program = true;
+            }
             self.fault(held, segment, SNAPSHOTS.into(), error.to_string());
         }
     }
@@ -259,6 +267,7 @@ impl Attempt {
             checkpoints: self.checkpoints,
             signatures: self.signatures,
             seconds: 0.0,
+            suspects_program: self.suspects_program,
             faults,
             notes,
         }
