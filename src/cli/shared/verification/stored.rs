@@ -28,9 +28,9 @@ use crate::shell::system_errors;
 const LOG: &str = "bytes of the log";
 
 /// The advice if executing the blocks fails. The data may be somebody's only good backup.
-pub(crate) const OTHER_RULES: &str = "keep the data as it is, because the application in this program \
-    probably has other rules than the one that the members ran. Repeat this command with their \
-    program, and see \"Changing the rules\" in docs/use/write-an-application.md. The data is \
+pub(crate) const OTHER_RULES: &str = "keep the data as it is, because the application in this \
+    program probably has other rules than the one that the members ran. Repeat this command with \
+    their program, and see \"Changing the rules\" in docs/use/write-an-application.md. The data is \
     damaged only if their program finds the same fault";
 
 /// A stored copy of a ledger.
