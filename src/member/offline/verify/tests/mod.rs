@@ -291,6 +291,28 @@ fn a_block_with_another_state_root_is_found() {
 }
 
 #[test]
+fn the_program_is_suspected_only_if_its_replay_gives_another_result() {
+    type Change = fn(&mut Vec<Record>);
+    let other_result: Change = |story| {
+        let index = block_at(story, 32);
+        block_mut(story, index).header.state = Some(Digest::ZERO);
+        story.truncate(index + 1);
+    };
+    let stray_vote: Change = |story| {
+        let index = block_at(story, 30);
+        story.insert(index, stray_write(ViewId(0), Height(30)));
+    };
+
+    for (change, is_suspected) in [(other_result, true), (stray_vote, false)] {
+        let (world, mut story) = world();
+        change(&mut story);
+        let verdict = verify_log(&world, &story);
+        assert!(!verdict.ok);
+        assert_eq!(verdict.suspects_program, is_suspected, "{verdict:#?}");
+    }
+}
+
+#[test]
 fn a_body_that_the_header_does_not_bind_is_found() {
     let (world, mut story) = world();
     let (one, other) = (block_at(&story, 18), block_at(&story, 19));
