@@ -503,8 +503,8 @@ pub enum RestoreError {
         /// The maximum size in bytes.
         max: u64,
     },
-    /// A [`StateMachine`] cannot decode its snapshot, or an operation that it has applied since.
-    #[error("the application cannot decode its saved state: {0}")]
+    /// A [`StateMachine`] cannot decode its snapshot, or reproduce an operation's recorded result.
+    #[error("the application cannot restore its saved state: {0}")]
     Machine(Box<dyn std::error::Error + Send + Sync>),
     /// Reading the data failed, so the data itself may be valid.
     #[error("cannot read the state: {0}")]

@@ -2,7 +2,8 @@
 //!
 //! A record has the block time (u64), the format (u8) and the revision (u32), followed by four
 //! fields with a length prefix (u32): the signer's key, its member, its name as a client, and the
-//! operation. A field that does not apply to the signer is empty. Integers are little-endian.
+//! operation. A field that does not apply to the signer is empty. The record ends with the digest
+//! of the operation's outcome. Integers are little-endian.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::Context;
 use crate::read::{Bound, Cursor, ReadError, cursor_over};
-use crate::{LedgerRules, Signer};
+use crate::{LedgerRules, Outcome, Signer};
 
 const FIELD: Bound = Bound {
     field: "a field of the journal",
@@ -18,17 +19,23 @@ const FIELD: Bound = Bound {
     max: u32::MAX as usize,
 };
 
-/// One operation with its context.
+/// One operation with its context, and the digest of its outcome.
 pub(super) struct Record<'a> {
     timestamp_us: u64,
     rules: LedgerRules,
     signer: Signer,
     pub(super) operation: &'a [u8],
+    pub(super) outcome: Digest,
 }
 
 impl<'a> Record<'a> {
     /// Appends the record of `operation` to `journal`.
-    pub(super) fn write(operation: &[u8], context: &Context<'_>, journal: &mut Vec<u8>) {
+    pub(super) fn write(
+        operation: &[u8],
+        context: &Context<'_>,
+        outcome: &Outcome,
+        journal: &mut Vec<u8>,
+    ) {
         journal.extend_from_slice(&context.timestamp_us.to_le_bytes());
         journal.push(context.rules.format());
         journal.extend_from_slice(&context.rules.revision().to_le_bytes());
@@ -46,6 +53,7 @@ impl<'a> Record<'a> {
                 .write(field, journal)
                 .expect("an operation must be shorter than 4 GiB");
         }
+        journal.extend_from_slice(outcome.digest().as_bytes());
     }
 
     /// Reads the next record.
@@ -55,6 +63,7 @@ impl<'a> Record<'a> {
             rules: LedgerRules::new(journal.u8()?, journal.u32()?),
             signer: read_signer(journal)?,
             operation: FIELD.read(journal)?,
+            outcome: Digest(journal.array()?),
         })
     }
 

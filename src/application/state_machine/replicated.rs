@@ -20,6 +20,10 @@ use crate::{
     newest_rules,
 };
 
+const OTHER_OUTCOME: &str = "an operation since the last snapshot now has another result. Either \
+    `apply` has changed without a revision or is not deterministic, or the snapshot lacks a part \
+    of the state";
+
 /// The [`Application`] that replicates the state machine `M`.
 #[derive(Debug)]
 pub struct Replicated<M> {
@@ -81,8 +85,10 @@ impl<M: StateMachine> Replicated<M> {
             let record = Record::read(&mut journal)?;
             let operation = serde_json::from_slice(record.operation)
                 .map_err(|error| RestoreError::Machine(error.into()))?;
-            // The result was reported when the operation first executed.
-            let _ = machine.apply(operation, &record.context());
+            // The recorded outcome may be certified, so a program that differs must not run.
+            if apply(&mut machine, operation, &record.context()).digest() != record.outcome {
+                return Err(RestoreError::Machine(OTHER_OUTCOME.into()));
+            }
         }
 
         Ok(Self { machine, saved })
@@ -111,11 +117,20 @@ impl<M: StateMachine> Replicated<M> {
 
         // A rejected operation is recorded too. If it has changed the struct by mistake, a member
         // that restarts then still agrees with the others.
-        Record::write(bytes, context, journal);
-        match self.machine.apply(operation, context) {
-            Ok(reply) => typed::outcome(0, &reply),
-            Err(error) => typed::outcome(REJECTED, &error),
-        }
+        let outcome = apply(&mut self.machine, operation, context);
+        Record::write(bytes, context, &outcome, journal);
+        outcome
+    }
+}
+
+fn apply<M: StateMachine>(
+    machine: &mut M,
+    operation: M::Operation,
+    context: &Context<'_>,
+) -> Outcome {
+    match machine.apply(operation, context) {
+        Ok(reply) => typed::outcome(0, &reply),
+        Err(error) => typed::outcome(REJECTED, &error),
     }
 }
 

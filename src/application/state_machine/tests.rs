@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::*;
 use crate::kv::{FULL, UNFIT};
-use crate::typed::{RESULT_BYTES_MAX, UNREPORTABLE, query_to_json};
+use crate::typed::{self, RESULT_BYTES_MAX, UNREPORTABLE, query_to_json};
 use crate::{Application, Block, Executed, Reach, Registry, RestoreError, Signers};
 
 /// Sorted notes, each with the context in which it was written.
@@ -158,7 +158,7 @@ fn the_layout_of_the_snapshot_and_the_journal_is_frozen() {
     let mut journal = Vec::new();
     for signer in signers() {
         let context = Context::new(1, &signer, LedgerRules::new(6, 2));
-        super::journal::Record::write(b"{}", &context, &mut journal);
+        super::journal::Record::write(b"{}", &context, &typed::outcome(0, &1), &mut journal);
     }
     saved.save(&journal, Vec::new);
 
@@ -171,7 +171,7 @@ fn the_layout_of_the_snapshot_and_the_journal_is_frozen() {
     let root = saved.kv.finish_block(&block, Vec::new()).state_root;
     assert_eq!(
         root.expect("sealed").to_string(),
-        "214526c73cf976efcbb82fc6e3be619ba9090d4145a91f334b2030805ab6dd3b"
+        "e099e926c1ca45ff1a5ca4e9b2272cac143da486bd30d09da2270464dba6dabd"
     );
 }
 
@@ -258,6 +258,49 @@ fn a_state_with_a_missing_piece_is_not_loaded() {
         Err(RestoreError::Read(_))
     ));
     assert_eq!(notes.machine().attempts, 1);
+}
+
+/// A release of `Notes` that counts in steps of two, without a revision.
+#[derive(Default)]
+struct Changed(Notes);
+
+impl StateMachine for Changed {
+    const NAME: &'static str = Notes::NAME;
+    type Operation = BTreeMap<String, String>;
+    type Reply = u64;
+    type Error = String;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, notes: Self::Operation, context: &Context<'_>) -> Result<u64, String> {
+        self.0.attempts += 1;
+        self.0.apply(notes, context)
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.snapshot()
+    }
+
+    fn restore(snapshot: &[u8]) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        Notes::restore(snapshot).map(Self)
+    }
+}
+
+#[test]
+fn a_program_that_would_change_a_recorded_result_does_not_load_the_state() {
+    let mut notes = Replicated::<Notes>::default();
+    let large = json!({ "large": "a".repeat(10_000) }).to_string();
+    run(&mut notes, &[&large]);
+    run(&mut notes, &[&note(0)]);
+
+    let mut changed = Replicated::<Changed>::default();
+    let loaded = changed.load(&mut notes.entries().map(Ok), 2);
+    assert!(matches!(loaded, Err(RestoreError::Machine(_))));
+    let restored = changed.restore(&mut notes.snapshot(4096).chunks.map(Ok));
+    assert!(matches!(restored, Err(RestoreError::Machine(_))));
+    assert_eq!(changed.height(), 0);
 }
 
 #[test]
