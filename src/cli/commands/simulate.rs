@@ -384,11 +384,7 @@ fn failure_of(options: &Options, first: &Violation) -> Failure {
     // The standard program does not have a user's application.
     let mut replay = first.replay.clone();
     if options.has_users_application() {
-        replay = replay.replacen(
-            "consortium",
-            &program::called(std::env::args_os().next()),
-            1,
-        );
+        replay = replay.replacen("consortium", program::name(), 1);
     }
     Failure::violation(ErrorName::InvariantViolated, what, replay)
 }
