@@ -65,6 +65,12 @@ pub enum Error {
         /// The cause.
         source: Source,
     },
+    /// The members of a test ledger have not reached the same block.
+    #[error("the members disagree: {members}. Check that the snapshot contains the whole state")]
+    Disagreement {
+        /// The block and the state of each running member.
+        members: String,
+    },
     /// An action on a member has failed.
     #[error("cannot {action} the member in {}: {source}", dir.display())]
     Member {

@@ -6,8 +6,8 @@ use std::slice;
 use std::time::Duration;
 
 use consortium_admin::LocalAccess;
-use consortium_application::Registry;
 use consortium_application::typed::Interface;
+use consortium_application::{Registry, RegistryError};
 use consortium_blocks::{Clients, Founder, Genesis, Parameters};
 use consortium_committee::Height;
 use consortium_datadir::{Config, keys, member_dir};
@@ -28,7 +28,10 @@ use crate::{Client, Error};
 /// The port for clients is this much above the one for members, as in the defaults 7200 and 7100.
 const API_PORT_OFFSET: u16 = 100;
 /// The pause between two attempts while the other members are not ready.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+
+const REGISTER_ADVICE: &str = "Register your type with `consortium::register!`. If it is in a \
+    library that this program does not otherwise use, also add `use LIBRARY as _;`";
 
 /// A member of a ledger, which runs on its own threads until it is stopped or dropped.
 ///
@@ -70,7 +73,12 @@ impl Member {
     /// name or address.
     pub fn found(application: &str, founders: Vec<Founder>) -> Result<Genesis, Error> {
         let plugin = Registry::standard().and_then(|registry| registry.get(application));
-        let plugin = plugin.map_err(Error::founding)?;
+        let plugin = match plugin {
+            Err(error @ RegistryError::Unknown { .. }) => {
+                return Err(Error::founding(format!("{error}. {REGISTER_ADVICE}")));
+            }
+            plugin => plugin.map_err(Error::founding)?,
+        };
 
         let mut parameters = Parameters {
             application: application.into(),

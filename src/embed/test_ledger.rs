@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use consortium_api::Status;
 use consortium_application::typed::Interface;
 use consortium_blocks::{Founder, Genesis};
 use consortium_committee::Height;
 use consortium_datadir::config::CONFIG_FILE;
 use consortium_datadir::{Config, Timing, init};
+use consortium_engine_client::Api;
 use futures_util::future::try_join_all;
 use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
 
-use crate::member::client_of;
+use crate::client::LIMIT;
+use crate::member::{PAUSE, client_of, connect};
 use crate::{Client, Error, Member};
 
 /// A member fills a log file before it uses it, so small files make a test start faster.
@@ -134,15 +138,82 @@ impl TestLedger {
         Ok(number)
     }
 
+    /// Waits until all running members have computed the same results and snapshots so far. A
+    /// client does not notice one member that differs, because the others answer it.
+    ///
+    /// A wrong state shows only once it affects a result or a snapshot, so submit some operations
+    /// after you have added or restarted a member, and then call this.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Disagreement`] if two members have different blocks at one height, or if
+    /// one has not caught up within 30 seconds.
+    pub async fn check_agreement(&self) -> Result<(), Error> {
+        let Some(first) = self.running.keys().next() else {
+            return Ok(());
+        };
+        let dir = self.dir(*first);
+
+        let deadline = Instant::now() + LIMIT;
+        loop {
+            // A member that has only just started may be missing from an earlier connection.
+            let ledger = connect(&dir, &self.genesis, &self.urls()).await;
+            let ledger = ledger.map_err(Error::at("connect as", &dir))?;
+            let ask = async |api: Api, limit| api.status(limit).await;
+            let statuses: Vec<Status> = ledger.every(ask).await.into_iter().flatten().collect();
+
+            let is_complete = statuses.len() == self.running.len();
+            if is_complete
+                && statuses
+                    .iter()
+                    .all(|status| status.tip.digest == statuses[0].tip.digest)
+            {
+                return Ok(());
+            }
+            if has_conflict(&statuses) || Instant::now() >= deadline {
+                let members = self
+                    .running
+                    .keys()
+                    .map(|number| describe(*number, &statuses));
+                let members = Vec::from_iter(members).join(", ");
+                return Err(Error::Disagreement { members });
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
     /// Returns the addresses of the running members, for [`Client::connect`].
     pub fn urls(&self) -> Vec<&str> {
         self.running.values().map(Member::url).collect()
     }
 }
 
+fn name_of(number: usize) -> String {
+    format!("member-{number}")
+}
+
+/// Returns whether two members have different blocks at the same height.
+fn has_conflict(statuses: &[Status]) -> bool {
+    let tips = || statuses.iter().map(|status| &status.tip);
+    tips().any(|one| tips().any(|other| one.height == other.height && one.digest != other.digest))
+}
+
+fn describe(number: usize, statuses: &[Status]) -> String {
+    let name = name_of(number);
+    match statuses.iter().find(|status| status.member.name == name) {
+        Some(Status { tip, order, .. }) => {
+            format!(
+                "{name} has block {} ({}, {})",
+                tip.height, tip.digest, order.state
+            )
+        }
+        None => format!("{name} does not respond"),
+    }
+}
+
 /// Creates a member with settings that suit `count` members in one process.
 fn create(dir: &Path, number: usize, count: usize) -> Result<Founder, Error> {
-    let founder = Member::create(dir, &format!("member-{number}"), "")?;
+    let founder = Member::create(dir, &name_of(number), "")?;
 
     let mut config = Config::load(dir).map_err(Error::at("configure", dir))?;
     config.timing = Timing::sharing_a_machine(count);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use consortium_application::typed::encode_operation;
@@ -69,6 +70,45 @@ impl StateMachine for Seats {
 }
 
 register!(Seats);
+
+/// A counter whose `restore` the tests can break, as a faulty release would.
+#[derive(Default)]
+struct Fragile(u8);
+
+static RESTORE_FAILS: AtomicBool = AtomicBool::new(false);
+static RESTORE_FORGETS: AtomicBool = AtomicBool::new(false);
+
+impl StateMachine for Fragile {
+    const NAME: &'static str = "fragile";
+    type Operation = ();
+    type Reply = u8;
+    type Error = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, (): (), _: &Context<'_>) -> Result<u8, ()> {
+        self.0 += 1;
+        Ok(self.0)
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> Vec<u8> {
+        vec![self.0]
+    }
+
+    fn restore(snapshot: &[u8]) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
+        if RESTORE_FAILS.load(Ordering::Relaxed) {
+            return Err("missing field".into());
+        }
+        if RESTORE_FORGETS.load(Ordering::Relaxed) {
+            return Ok(Self(0));
+        }
+        Ok(Self(snapshot[0]))
+    }
+}
+
+register!(Fragile);
 
 /// Stores words, and lists those with a prefix.
 struct Words;
@@ -270,6 +310,7 @@ async fn a_new_member_starts_from_a_checkpoint_and_its_vote_counts() -> Result<(
         Err(TakenBy("member-0".into()))
     );
     assert_eq!(client.query(&()).await?, 501);
+    ledger.check_agreement().await?;
 
     let verdict = replay(&mut ledger, newcomer).await;
     assert!(
@@ -302,6 +343,43 @@ async fn a_member_that_has_pruned_its_blocks_restarts_with_the_whole_state() -> 
     ledger.restart(0).await?;
     assert_eq!(client.query(&()).await?, 160);
     replay(&mut ledger, 0).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_failing_restore_changes_nothing_and_a_wrong_one_is_noticed() -> Result<(), Error> {
+    let mut ledger = TestLedger::start(Fragile::NAME, 4).await?;
+    let client = ledger.client::<Fragile>(0).await?;
+    assert_eq!(client.submit(&()).await?, Ok(1));
+    ledger.checkpoint().await?;
+    ledger.check_agreement().await?;
+
+    // All members stop, so that none could supply a checkpoint to one that had discarded its state.
+    for number in 0..4 {
+        ledger.stop(number).await?;
+    }
+    RESTORE_FAILS.store(true, Ordering::Relaxed);
+    let refused = Member::start(ledger.dir(0), ledger.genesis()).await.err();
+    let refused = refused.expect("the start must fail").to_string();
+    assert!(refused.contains("missing field"), "{refused}");
+    assert!(!ledger.dir(0).join("data/bootstrap/wanted").exists());
+
+    RESTORE_FAILS.store(false, Ordering::Relaxed);
+    for number in 0..4 {
+        ledger.restart(number).await?;
+    }
+    let client = ledger.client::<Fragile>(0).await?;
+    assert_eq!(client.submit(&()).await?, Ok(2));
+    ledger.check_agreement().await?;
+
+    RESTORE_FORGETS.store(true, Ordering::Relaxed);
+    ledger.restart(3).await?;
+    assert_eq!(client.submit(&()).await?, Ok(3));
+    let checked = ledger.check_agreement().await;
+    assert!(
+        matches!(checked, Err(Error::Disagreement { .. })),
+        "{checked:?}"
+    );
     Ok(())
 }
 
