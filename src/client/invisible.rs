@@ -48,7 +48,9 @@ pub fn is_invisible(character: char) -> bool {
 /// to show a key, a name or the terms of an agreement that somebody else wrote.
 ///
 /// ```
-/// assert_eq!(consortium_client::printable("paid/17\u{200d}"), r"paid/17\u{200d}");
+/// use consortium_engine_client::printable;
+///
+/// assert_eq!(printable("paid/17\u{200d}"), r"paid/17\u{200d}");
 /// ```
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());

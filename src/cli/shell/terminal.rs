@@ -3,7 +3,7 @@
 //! Values, names, tags, results and error responses all come from other parties. A line break in
 //! one of them could forge a table row, an escape sequence could rewrite the screen, and a
 //! bidirectional control could reorder a line. `output` passes everything that it prints through
-//! this module, and [`EscapedFields`] does the same for log lines.
+//! this module, and `EscapedFields` does the same for log lines.
 //!
 //! The escapes are those of JSON (`\n`, `\u001b`). Escaping a JSON document therefore does not
 //! change its value, and one function serves both output formats.
@@ -88,7 +88,7 @@ pub fn bytes(bytes: &[u8]) -> String {
     }
 }
 
-/// Like [`bytes`], but also quotes text that could pass for a remark such as `(absent)`.
+/// Like [`bytes()`], but also quotes text that could pass for a remark such as `(absent)`.
 pub fn value(value: &[u8]) -> String {
     match bytes(value) {
         shown if shown.starts_with('(') => quoted(&shown),
@@ -96,7 +96,7 @@ pub fn value(value: &[u8]) -> String {
     }
 }
 
-/// Like [`bytes`], for a word of a sentence. It quotes text that could pass for several words.
+/// Like [`bytes()`], for a word of a sentence. It quotes text that could pass for several words.
 pub fn word(word: &[u8]) -> String {
     let is_simple = |c: char| c.is_ascii_alphanumeric() || "-_./#".contains(c);
     match str::from_utf8(word) {
