@@ -83,7 +83,7 @@ impl StateMachine for GuestBook {
     }
 }
 
-/// Gives each customer the next ticket number.
+/// Assigns consecutive ticket numbers to customers.
 #[derive(Default)]
 struct Tickets {
     holder: String,

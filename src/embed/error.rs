@@ -74,7 +74,7 @@ pub enum Error {
     /// An action on a member has failed.
     #[error("cannot {action} the member in {}: {source}", dir.display())]
     Member {
-        /// The action, as a verb.
+        /// The action that failed, such as "start".
         action: &'static str,
         /// The member's directory.
         dir: PathBuf,

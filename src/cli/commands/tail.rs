@@ -170,7 +170,7 @@ impl Style {
 struct Line<'a> {
     #[serde(flatten)]
     event: &'a Event,
-    /// What the event did to an agreement. Its operation is in hex, which a script cannot read.
+    /// The event's effect on an agreement, for scripts that cannot decode the operation's hex.
     #[serde(skip_serializing_if = "Option::is_none")]
     agreement: Option<Value>,
     /// Whether the operation had no effect, although it is in a block.

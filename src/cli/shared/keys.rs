@@ -70,7 +70,7 @@ pub trait Keys {
         Vec::new()
     }
 
-    /// Gives the clients of `member` their data back, after `restored` has given them their names.
+    /// Restores the access of `member`'s clients to their data, once they are registered again.
     async fn after_restore(
         _targets: &Targets,
         _home: &Home,

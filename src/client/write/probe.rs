@@ -32,7 +32,7 @@ pub struct ProvedAttempt {
     pub submitted: Submitted,
 }
 
-/// What the outcome of a write says about its execution.
+/// The conclusion about a write's execution that follows from its outcome.
 pub struct Execution {
     /// A height that the ledger had reached then.
     pub height: Height,

@@ -71,7 +71,7 @@ pub struct ExecutedBlock<'a> {
     pub execution: &'a Execution,
 }
 
-/// What a workload adds to the report.
+/// A workload's part of the report.
 #[derive(Debug, Default)]
 pub struct Findings {
     events: Vec<&'static str>,

@@ -66,7 +66,7 @@ pub enum NodeError {
     /// The application has panicked, or cannot decode a state that is intact. No data was changed.
     #[error("{reason}")]
     Program {
-        /// What the application has failed to do.
+        /// A description of the application's failure.
         reason: String,
     },
     /// The network did not start.

@@ -1,4 +1,4 @@
-//! What the tests of all procedures share: the engine's test ledger, and spaces on it.
+//! Helpers for the tests of procedures, which create spaces on the engine's test ledger.
 
 mod owner;
 mod signers;

@@ -20,7 +20,7 @@ pub type FindLosses = fn(&Succession<'_>, &Legacy, &Origin<'_>) -> io::Result<Ve
 pub struct Loss {
     /// A word by which scripts recognise the kind of loss.
     kind: &'static str,
-    /// What is affected, such as the name of a member or a damaged file.
+    /// The affected item, such as the name of a member or a damaged file.
     subject: String,
     pub what: String,
     #[serde(skip)]

@@ -350,7 +350,7 @@ fn where_no_service_gives_credentials_the_settings_are_named() {
         ("AWS_METADATA_ENDPOINT", &endpoint),
     ];
 
-    // The clock stands still while any task runs, and jumps when all of them wait.
+    // Tokio's paused clock skips to the next timeout whenever all tasks are waiting.
     let settings = s3_settings(&server, &none);
     let (mut cloud, location) = Cloud::open("s3://kept/of", &settings).expect("settings");
     let mut builder = Builder::new_current_thread();
