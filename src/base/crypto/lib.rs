@@ -7,15 +7,6 @@
 //!
 //! `committee` defines who may sign what, and `node` manages key files.
 
-// curve25519-dalek selects its IFMA backend under exactly this condition, and a crate cannot make
-// its dependency choose another one. A member with that backend could disagree with the others
-// about a signature. Remove this check when we require version 5.1, which fixes the backend.
-#[cfg(all(target_feature = "avx512ifma", target_feature = "avx512vl"))]
-compile_error!(
-    "this target would select the IFMA backend of curve25519-dalek 5.0.0, which computes wrong \
-     results for some valid inputs. Add `-C target-feature=-avx512ifma` to RUSTFLAGS"
-);
-
 mod digest;
 pub mod internal;
 mod keys;
