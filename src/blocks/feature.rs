@@ -83,6 +83,10 @@ pub enum Feature {
     GovernedSpaces,
     /// An erasure is counted and final on a ledger without a rulebook too.
     FinalErasures,
+    /// The ordered tree hashes each row separately, and proves values without a second tree.
+    RowDigests,
+    /// A height is decided without ACCEPT if all members have sent the same WRITE.
+    UnanimousDecisions,
 }
 
 impl Feature {
@@ -121,7 +125,11 @@ impl Feature {
             | Self::ManyClients
             | Self::LargeStates => 5,
             Self::Editions | Self::NamedIds | Self::LastingFieldSpaces => 6,
-            Self::RequiredSpaces | Self::GovernedSpaces | Self::FinalErasures => 7,
+            Self::RequiredSpaces
+            | Self::GovernedSpaces
+            | Self::FinalErasures
+            | Self::RowDigests
+            | Self::UnanimousDecisions => 7,
         }
     }
 }
