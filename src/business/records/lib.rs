@@ -123,14 +123,15 @@ use self::queries::proof;
 pub use self::queries::proof::check_answer;
 pub use self::queries::{catalog, closed, envelopes, wanted};
 use self::state::counters::{Counters, Tally};
+use self::state::draft::Draft;
 pub use self::state::draft::ROWS_BYTES_MAX;
-use self::state::draft::{Draft, State};
 use self::state::lookahead::Lookahead;
 use self::state::removals::Removals;
 use self::state::saved::{StateImage, reopen};
 pub use self::state::spaces::SPACES_MAX;
 use self::state::spaces::Spaces;
 use self::state::stored::{self, Loaded};
+use self::state::trees::State;
 
 /// The plug-in that a genesis file selects with the name `records`.
 pub static PLUGIN: Plugin = Plugin {
@@ -230,7 +231,7 @@ impl Records {
     /// Retains the current state for proofs, and returns its root.
     fn seal(&mut self) -> Digest {
         let state = &self.draft.state;
-        let root = state.map.root();
+        let root = state.root();
         self.sealed.insert(self.height, (root, state.clone()));
         while self.sealed.len() > ROOTS_MAX {
             self.sealed.pop_first();
@@ -260,7 +261,9 @@ impl Records {
     /// See `Application::counters_digest`.
     fn hash_counters(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::State);
-        hasher.update(&self.draft.state.map.bytes().to_le_bytes());
+        if let Some(map) = &self.draft.state.map {
+            hasher.update(&map.bytes().to_le_bytes());
+        }
         self.draft.counters.hash_unerased(&mut hasher);
         hasher.finish()
     }
@@ -421,7 +424,7 @@ impl Application for Records {
 
     fn state_digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::State);
-        let root = self.draft.state.map.root();
+        let root = self.draft.state.root();
         hasher.update(b"records\0").update(root.as_bytes()).finish()
     }
 
@@ -546,7 +549,7 @@ impl Application for Records {
             return sealed == root;
         }
 
-        let is_here = height == self.height && self.draft.state.map.root() == *root;
+        let is_here = height == self.height && self.draft.state.root() == *root;
         if is_here {
             self.seal();
         }
@@ -616,7 +619,9 @@ impl Paged for Records {
     }
 
     fn claim_pages(&self) -> io::Result<()> {
-        self.draft.state.map.claim_all()?;
+        if let Some(map) = &self.draft.state.map {
+            map.claim_all()?;
+        }
         self.draft.state.tree.claim_all()
     }
 }

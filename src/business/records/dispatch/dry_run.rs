@@ -17,9 +17,10 @@ use crate::features::budget::{Budget, Limits, Meter};
 use crate::features::step::Step;
 use crate::merkle::tree::Cache;
 use crate::state::counters::{Counters, Tally};
-use crate::state::draft::{Draft, State};
+use crate::state::draft::Draft;
 use crate::state::removals::Removals;
 use crate::state::spaces::Spaces;
+use crate::state::trees::State;
 
 /// What a write depends on besides the rows. Taking this copy needs constant time.
 pub(crate) struct Derived {

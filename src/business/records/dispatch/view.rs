@@ -24,8 +24,8 @@ use crate::queries::closed::{Source, describe_missing};
 use crate::queries::open_rulebooks::{self, RulebookDeadlines};
 use crate::queries::owner_requests::{self, OwnerRequest};
 use crate::queries::wanted;
-use crate::state::draft::State;
 use crate::state::spaces::Spaces;
+use crate::state::trees::State;
 
 /// The past states that are retained for proofs, by height.
 pub(crate) type Sealed = BTreeMap<u64, (Digest, State)>;
@@ -95,7 +95,8 @@ impl Reader for View {
         KEY.check(key.len()).map_err(malformed)?;
         let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
 
-        let proof = state.map.prove_with(key, value(state, key)?).to_bytes();
+        let map = state.map.as_ref().expect("the state must have a map");
+        let proof = map.prove_with(key, value(state, key)?).to_bytes();
         Ok(proof.expect("a stored value must be within the size limit"))
     }
 

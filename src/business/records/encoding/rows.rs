@@ -15,6 +15,9 @@ use consortium_crypto::{Digest, PublicKey};
 use super::form::read_flag;
 use super::person;
 
+/// The key of an empty row that exists if the state has no map. It sorts before all other rows, so
+/// a member that loads a snapshot knows in time whether to build one.
+pub(crate) const WITHOUT_MAP: &[u8] = b"#";
 /// The first byte of the row for a key's newest version. The key follows, and the body is its
 /// [`Head`].
 pub(crate) const ENTRY: u8 = b'e';

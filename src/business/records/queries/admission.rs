@@ -7,8 +7,8 @@ use super::slips::exposes_private_field;
 use super::values::find_in_values;
 use crate::encoding::declarations::{Admission, DECLARATIONS, Placement, Undeclared};
 use crate::encoding::rows::{self, ENTRY, Head};
-use crate::state::draft::State;
 use crate::state::spaces::Spaces;
+use crate::state::trees::State;
 
 /// The facts outside the application's state on which the check of a submission depends.
 #[derive(Clone, Copy, Debug)]

@@ -36,7 +36,7 @@ use crate::encoding::rows::{
 pub use crate::merkle::tree::{Fetch, PageId};
 use crate::merkle::tree::{Missing, Page, Tree, Walk, read_row};
 use crate::state::closings::Closings;
-use crate::state::draft::State;
+use crate::state::trees::State;
 
 const ANCHOR_VERSION: u8 = 1;
 /// An anchor omits further grants and rule sets once it has this size.

@@ -2,7 +2,7 @@
 
 use crate::encoding::rows::{self, ENTRY, Head, Version};
 use crate::encoding::rulebook::{OpenRulebook, RULEBOOK, RULEBOOK_PROPOSALS, RulebookAnswer};
-use crate::state::draft::State;
+use crate::state::trees::State;
 
 /// The deadlines of proposals, including those that have passed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use consortium_crypto::Digest;
 
 use crate::encoding::rows::{self, APPROVALS};
 use crate::encoding::space::Space;
-use crate::state::draft::State;
+use crate::state::trees::State;
 
 /// An operation that takes effect once the other owners of a space submit it too.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use super::answer::answer;
 use crate::encoding::form::{FormError, require};
 use crate::encoding::query::{Answer, Query};
 use crate::merkle::tree::{Page, Walk};
-use crate::state::draft::State;
+use crate::state::trees::State;
 
 /// The first byte of a query proof. A map proof starts with `01`.
 const VERSION: u8 = 2;
@@ -38,7 +38,8 @@ pub(super) const PART: Bound = Bound {
 /// Returns the map's proof of the root of the ordered tree.
 pub(super) fn way(state: &State) -> Vec<u8> {
     let root = Bytes::copy_from_slice(&state.tree.root().0);
-    let way = state.map.prove_with(&[], Some(root)).to_bytes();
+    let map = state.map.as_ref().expect("the state must have a map");
+    let way = map.prove_with(&[], Some(root)).to_bytes();
     way.expect("the tree's root must fit in a map proof")
 }
 

@@ -1,35 +1,32 @@
 //! The mutable state of `records` while a block executes.
 //!
-//! The state consists of a B+ tree, which stores the values and their history, and a Merkle map,
-//! which proves current values. Changed rows are buffered and applied to both in batches. This
-//! module also moves replaced versions into the history. The features decide whether a change is
-//! allowed.
+//! Changed rows are buffered, and applied in batches to the ordered tree and to the map, if the
+//! state has one. This module also moves replaced versions into the history. The features decide
+//! whether a change is allowed.
 //!
 //! Invariants:
 //! - The map contains the digest of each current value in the tree, except for those in dropped
 //!   pages, and the tree's root under the empty key. It contains nothing else. Tested by
 //!   `outside_of_spaces_outcomes_values_and_proofs_are_those_of_kv`.
 
-use std::io;
 use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_application::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
-use consortium_application::map::trie::key_path;
-use consortium_application::map::value_digest;
 use consortium_application::{Change, Signers};
 use consortium_blocks::{Feature, LedgerRules};
 
 use super::counters::{Counters, Position};
 use super::lookahead::{DropsOldest, Lookahead};
 use super::ranges::{self, Retired};
+use super::trees::{State, binding};
 use super::waiting::{RowBuffer, Waiting};
 use crate::encoding::paid::Paid;
 use crate::encoding::rows::{self, ENTRY, ERASED, Head, Version};
 use crate::encoding::size_class::SizeClass;
 use crate::encoding::space::{Keep, Space};
-use crate::merkle::map::{Builder, DIGEST_BYTES, MapCache, PagedMap};
+use crate::merkle::map::MapCache;
 use crate::merkle::tree::{Cache, Pin, Place, Tree};
 
 /// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
@@ -44,43 +41,6 @@ const WAITING_BYTES_MAX: u64 = 4 << 20;
 pub(crate) const DROPPED_MAX: u64 = 16;
 /// The work of visiting a row, in addition to the size of its page.
 const ROW_WORK: u64 = 256;
-
-/// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
-#[derive(Clone, Debug)]
-pub(crate) struct State {
-    pub(crate) map: PagedMap,
-    pub(crate) tree: Tree,
-}
-
-impl State {
-    pub(crate) fn empty() -> Self {
-        let tree = Tree::default();
-        let mut map = PagedMap::default();
-        map.apply(&[binding(&tree)], &MapCache::default());
-        Self { map, tree }
-    }
-
-    /// Creates the state from a B+ tree and the digests of its current values. `map_bytes` is the
-    /// size of those digests and their keys.
-    pub(crate) fn build(mut map: Builder<'_>, map_bytes: u64, tree: Tree) -> io::Result<Self> {
-        map.push(key_path(&[]), value_digest(&tree.root().0));
-        let map = map.finish(map_bytes + DIGEST_BYTES)?;
-        Ok(Self { map, tree })
-    }
-
-    /// Returns whether the map contains the tree's root, so that the state root covers both.
-    pub(crate) fn is_bound(&self) -> bool {
-        let (key, root) = binding(&self.tree);
-        let proof = self.map.prove_with(&key, root);
-        matches!(proof.verify(&self.map.root(), &key), Ok(Some(_)))
-    }
-}
-
-/// Returns the change that stores the B+ tree's root hash in the map under the empty key. No
-/// operation can write the empty key.
-fn binding(tree: &Tree) -> Change {
-    (Bytes::new(), Some(Bytes::copy_from_slice(&tree.root().0)))
-}
 
 /// The state together with its buffered changes.
 #[derive(Debug)]
@@ -103,7 +63,7 @@ pub(crate) struct Draft {
     /// The changes that the local database has not received yet, in the order in which they were
     /// made.
     changes: Vec<Change>,
-    /// The number of changes to the map since the last image, if the member saves images.
+    /// The number of changed values since the last image, if the member saves images.
     pub(crate) changed_keys: Option<usize>,
     /// [`ROWS_BYTES_MAX`], except in tests.
     pub(crate) rows_bytes_max: u64,
@@ -168,13 +128,15 @@ impl Draft {
         self.rules.has(feature)
     }
 
-    /// Returns whether puts must be rejected. The Merkle map has the same size limit as in `kv`,
-    /// although here it stores digests instead of values.
+    /// Returns whether puts must be rejected on a ledger without quotas. The Merkle map has the
+    /// same size limit as in `kv`, although here it stores digests instead of values.
     pub(crate) fn is_full(&self) -> bool {
         let State { map, tree } = &self.state;
-        let entries = map.len() + self.edits.len() as u64;
-        map.bytes() + entries * ENTRY_BYTES > STATE_BYTES_MAX
-            || tree.bytes() + self.waiting > self.rows_bytes_max
+        let is_map_full = map.as_ref().is_some_and(|map| {
+            let entries = map.len() + self.edits.len() as u64;
+            map.bytes() + entries * ENTRY_BYTES > STATE_BYTES_MAX
+        });
+        is_map_full || tree.bytes() + self.waiting > self.rows_bytes_max
     }
 
     /// Returns the newest version of `key`, including buffered changes.
@@ -232,6 +194,16 @@ impl Draft {
         self.buffer.concat(&[&self.scratch, value])
     }
 
+    /// Counts a change of a key's current value, and buffers it for the map if there is one.
+    fn note_value(&mut self, edit: impl FnOnce() -> Change) {
+        if let Some(count) = &mut self.changed_keys {
+            *count += 1;
+        }
+        if self.state.map.is_some() {
+            self.edits.push(edit());
+        }
+    }
+
     /// Stores `next` with `value` as the only version of `key`, in place of `replaced`.
     pub(super) fn overwrite(
         &mut self,
@@ -254,7 +226,7 @@ impl Draft {
             self.counters.remove_newest(key, replaced);
         }
         self.counters.add_newest(key, &head.version);
-        self.edits.push((row.slice(1..), head.version.value));
+        self.note_value(|| (row.slice(1..), head.version.value));
         self.set(row, Some(body));
     }
 
@@ -279,8 +251,7 @@ impl Draft {
         next.version.value = value.map(|value| body.slice(body.len() - value.len()..));
 
         // The order of the following changes decides when the buffer is applied, so it is frozen.
-        self.edits
-            .push((row.slice(1..), next.version.value.clone()));
+        self.note_value(|| (row.slice(1..), next.version.value.clone()));
         self.counters.add_newest(key, &next.version);
         self.add_class(key, &next.version);
 
@@ -440,7 +411,7 @@ impl Draft {
 
         self.remove_class(key, &head.version, Position::Newest);
         if head.version.value.is_some() {
-            self.edits.push((Bytes::copy_from_slice(key), None));
+            self.note_value(|| (Bytes::copy_from_slice(key), None));
         }
         self.counters.remove_newest(key, &head.version);
         self.set(rows::row(ENTRY, key), None);
@@ -471,7 +442,7 @@ impl Draft {
     pub(crate) fn release_newest(&mut self, key: &[u8], version: &Version) {
         self.remove_class(key, version, Position::Newest);
         if version.value.is_some() {
-            self.edits.push((self.buffer.concat(&[key]), None));
+            self.note_value(|| (Bytes::copy_from_slice(key), None));
         }
         self.counters.remove_newest(key, version);
     }
@@ -552,17 +523,20 @@ impl Draft {
         }
 
         self.retired.on_apply();
-        if let Some(count) = &mut self.changed_keys {
-            *count += self.edits.len();
-        }
 
         let State { map, tree } = &mut self.state;
-        map.apply_beside(mem::take(&mut self.edits), &self.map_cache, || {
+        let mut apply_rows = |tree: &mut Tree| {
             let rows = self.rows.take();
             tree.apply(&rows, &mut self.cache, &mut self.changes);
             self.changes.extend(rows);
-            binding(tree)
-        });
+        };
+        match map {
+            Some(map) => map.apply_beside(mem::take(&mut self.edits), &self.map_cache, || {
+                apply_rows(tree);
+                binding(tree)
+            }),
+            None => apply_rows(tree),
+        }
 
         self.waiting = 0;
         self.applications += 1;

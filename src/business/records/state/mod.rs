@@ -17,5 +17,6 @@ mod size_classes;
 pub(super) mod spaces;
 pub(super) mod stored;
 pub(super) mod totals;
+pub(super) mod trees;
 mod unused;
 mod waiting;

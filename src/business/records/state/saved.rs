@@ -1,7 +1,8 @@
 //! Saves the state of `records` so that a member can start without reading its rows.
 //!
-//! The rows stay in the leaves of the ordered tree, and their digests in the pages of the map. Both
-//! are written to a durable store. The member's local database gets only these entries:
+//! The rows stay in the leaves of the ordered tree, and their digests in the pages of the map, if
+//! there is one. Both are written to a durable store. The member's local database gets only these
+//! entries:
 //!
 //! ```text
 //! e              the counting version, the size of the map, and each account's use of resources
@@ -30,11 +31,12 @@ use consortium_crypto::Digest;
 use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
 use super::counters::{COUNTING_VERSION, Counters, Tally};
-use super::draft::{Draft, State};
+use super::draft::Draft;
 use super::removals::Removals;
 use super::rule_sets::is_superseded;
 use super::spaces::Spaces;
 use super::stored::Loaded;
+use super::trees::State;
 use crate::encoding::paid::Paid;
 use crate::encoding::rows::{CONFIDENTIAL, PAYER, REMOVAL, RULE_REVISION, RULE_SET, SPACE};
 use crate::encoding::space::Space;
@@ -54,8 +56,7 @@ const SAME_APPLICATION: &str = "the images of one member must come from the same
 /// The [`Image`] of `records`.
 #[derive(Debug)]
 pub(crate) struct StateImage {
-    tree: Tree,
-    map: PagedMap,
+    state: State,
     /// The accounts' key bytes and stored bytes.
     tallies: [Tally; 2],
     is_whole: bool,
@@ -67,7 +68,6 @@ pub(crate) struct StateImage {
 impl StateImage {
     /// Returns the image of `draft`, which then starts to record changes for the next one.
     pub(crate) fn take(draft: &mut Draft, is_whole: bool) -> Self {
-        let state = &draft.state;
         let counters = &mut draft.counters;
         let mut unerased = BTreeMap::new();
         for key in counters.take_unerased_keys(is_whole) {
@@ -77,8 +77,7 @@ impl StateImage {
         }
 
         Self {
-            tree: state.tree.clone(),
-            map: state.map.clone(),
+            state: draft.state.clone(),
             tallies: [counters.key_bytes.clone(), counters.stored_bytes.clone()],
             is_whole,
             changed_keys: draft.changed_keys.replace(0).unwrap_or(0),
@@ -108,9 +107,12 @@ impl Image for StateImage {
     }
 
     fn unstored(&self, saved: Option<&dyn Image>) -> Box<dyn UnstoredPages> {
-        let saved = saved.map(Self::of);
-        let mut pages = self.tree.unstored(saved.map(|image| &image.tree));
-        self.map.unstored(saved.map(|image| &image.map), &mut pages);
+        let State { map, tree } = &self.state;
+        let saved = saved.map(|image| &Self::of(image).state);
+        let mut pages = tree.unstored(saved.map(|state| &state.tree));
+        if let Some(map) = map {
+            map.unstored(saved.and_then(|state| state.map.as_ref()), &mut pages);
+        }
         Box::new(pages)
     }
 
@@ -120,10 +122,11 @@ impl Image for StateImage {
         store: &dyn Store,
         put: PutEntry<'_>,
     ) -> io::Result<()> {
-        let saved = saved.map(Self::of);
+        let State { map, tree } = &self.state;
+        let saved = saved.map(|image| &Self::of(image).state);
 
         // The saved size leaves out the map's entry for the tree's root.
-        let map_bytes = self.map.bytes() - DIGEST_BYTES;
+        let map_bytes = map.as_ref().map_or(0, |map| map.bytes() - DIGEST_BYTES);
         let mut totals = [&[COUNTING_VERSION], &map_bytes.to_le_bytes()[..]].concat();
         for tally in &self.tallies {
             totals.extend_from_slice(&(tally.iter().count() as u64).to_le_bytes());
@@ -135,10 +138,10 @@ impl Image for StateImage {
         }
 
         let mut references = References::default();
-        let saved_map = saved.map(|image| &image.map);
-        self.map.save(saved_map, store, &mut references, put)?;
-        let saved_tree = saved.map(|image| &image.tree);
-        self.tree.save(saved_tree, store, &mut references, put)?;
+        let saved_map = saved.and_then(|state| state.map.as_ref());
+        PagedMap::save(map.as_ref(), saved_map, store, &mut references, put)?;
+        let saved_tree = saved.map(|state| &state.tree);
+        tree.save(saved_tree, store, &mut references, put)?;
         for (key, value) in std::mem::take(&mut self.unerased) {
             let value = (!value.is_empty()).then_some(&value[..]);
             put(&[&[UNERASED], &key.0[..]].concat(), value);
@@ -230,7 +233,7 @@ pub(crate) fn reopen(
     let state = if groups.is_empty() {
         State::build(digests, map_bytes, tree)?
     } else {
-        let map = groups.finish(map_bytes.saturating_add(DIGEST_BYTES))?;
+        let map = Some(groups.finish(map_bytes.saturating_add(DIGEST_BYTES))?);
         State { map, tree }
     };
     if !state.is_bound() {

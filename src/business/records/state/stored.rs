@@ -18,14 +18,14 @@ use consortium_application::{Change, Chunks, Piece, RestoreError, TableEntries};
 use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
 use super::counters::Counters;
-use super::draft::State;
 use super::removals::Removals;
 use super::rule_sets::is_superseded;
 use super::size_classes;
 use super::spaces::Spaces;
+use super::trees::State;
 use crate::encoding::paid::{PAID_KINDS, Paid};
 use crate::encoding::rows::{
-    self, CHARGE, EARLIER, ENTRY, ERASURE, Head, PAYER, REMOVAL, SPACE, Version,
+    self, CHARGE, EARLIER, ENTRY, ERASURE, Head, PAYER, REMOVAL, SPACE, Version, WITHOUT_MAP,
 };
 use crate::encoding::space::Space;
 use crate::merkle::map::{Builder, DIGEST_BYTES, MapCache};
@@ -124,6 +124,7 @@ struct StateBuilder<'a> {
     /// loading can start over if the input turns out to be unsorted. This is cheap, because there
     /// are far fewer boundaries than rows.
     fences: Vec<(Bytes, Bytes)>,
+    has_map: bool,
     map: Builder<'a>,
     /// The size of the keys and digests in the map.
     map_bytes: u64,
@@ -145,6 +146,7 @@ impl<'a> StateBuilder<'a> {
         Self {
             loader: Loader::new(cache),
             fences: Vec::new(),
+            has_map: true,
             map: Builder::new(map_cache),
             map_bytes: 0,
             values: Vec::new(),
@@ -165,6 +167,7 @@ impl<'a> StateBuilder<'a> {
         BODY.check(body.len())?;
 
         match &key[..] {
+            WITHOUT_MAP => self.has_map = false,
             [ENTRY, name @ ..] => {
                 KEY.check(name.len())?;
                 let head = Head::from_body(&body)?;
@@ -173,7 +176,7 @@ impl<'a> StateBuilder<'a> {
                     self.forgotten
                         .insert(Bytes::copy_from_slice(name), head.forgotten);
                 }
-                if head.version.value.is_some() {
+                if self.has_map && head.version.value.is_some() {
                     self.map_bytes += name.len() as u64 + DIGEST_BYTES;
                     self.values.push((key.slice(1..), head.version.value));
                 }

@@ -146,7 +146,7 @@ impl Ledger {
     }
 
     fn root(&self) -> Digest {
-        self.records.draft.state.map.root()
+        self.records.draft.state.root()
     }
 
     fn proof(&self, query: &Query) -> Bytes {

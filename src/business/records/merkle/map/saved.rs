@@ -48,29 +48,30 @@ impl PagedMap {
         }
     }
 
-    /// Writes what is not in `store` yet, and reports how the entries and the pages differ from
-    /// those of the version `saved`.
+    /// Writes the parts of `map` that are not in `store` yet, and reports how the entries and the
+    /// pages differ from those of the version `saved`. Without a `map`, all of those are removed.
     pub(crate) fn save(
-        &self,
+        map: Option<&Self>,
         saved: Option<&Self>,
         store: &dyn Store,
         references: &mut References,
         put: PutEntry<'_>,
     ) -> io::Result<()> {
+        let top = top_of(map);
         let saved = top_of(saved);
-        let new_groups = own_groups(&self.top, saved);
-        let old_groups = own_groups(saved, &self.top);
+        let new_groups = own_groups(top, saved);
+        let old_groups = own_groups(saved, top);
         for group in new_groups.values().chain(old_groups.values()) {
             group.load()?;
         }
 
-        for cells in own_cells(&self.top, saved).chunks(WRITTEN_AT_ONCE) {
+        for cells in own_cells(top, saved).chunks(WRITTEN_AT_ONCE) {
             store_all(cells.iter().map(|cell| cell.as_ref()), store)?;
             for cell in cells {
                 references.added.push(address_of(cell.handle())?);
             }
         }
-        for cell in own_cells(saved, &self.top) {
+        for cell in own_cells(saved, top) {
             references.removed.push(address_of(cell.handle())?);
         }
 

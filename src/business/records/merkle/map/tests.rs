@@ -110,7 +110,8 @@ impl Database {
                 None => entries.remove(key),
             };
         };
-        map.save(self.map.as_ref(), &self.disk, &mut references, &mut put)?;
+        let saved = self.map.as_ref();
+        PagedMap::save(Some(map), saved, &self.disk, &mut references, &mut put)?;
 
         for address in references.removed {
             assert!(self.used.remove(&address));

@@ -164,7 +164,8 @@ fn dropping_does_bounded_work_and_frees_quota_memory_and_pages() {
     let charge = 6 * (1024 + 2 * 6);
     assert_eq!(ledger.used(Resource::KeyBytes, "alice"), charge);
     let state = &ledger.records.draft.state;
-    assert_eq!(state.map.len(), 1, "the map has only the tree's root");
+    let map = state.map.as_ref().unwrap();
+    assert_eq!(map.len(), 1, "the map has only the tree's root");
     assert!(state.tree.bytes() < 500, "no expiry row is left");
     assert!(ledger.records.entries().count() < 40);
     ledger.records.release(u64::MAX);
