@@ -66,6 +66,10 @@ pub struct ProvedQuery {
     pub key: Option<Bytes>,
     /// The value of that key, or `None` if it does not exist.
     pub value: Option<Bytes>,
+    /// Whether the proof contains values that are not part of the answer.
+    pub has_neighbours: bool,
+    /// Whether the proof shows that `key` has a value, and names no other key.
+    pub shows_only_value: bool,
 }
 
 /// The part of the state that the answer to a query reveals.

@@ -12,7 +12,7 @@ use crate::Application;
 pub enum Service {
     /// Tokens without the scope `read` can submit operations, follow events and get proofs. The
     /// application must implement [`key_access`](crate::Application::key_access), and prove its
-    /// values with a [`MapProof`](crate::map::MapProof).
+    /// values with a [`MapProof`](crate::map::MapProof) or with a [query](crate::queries).
     PrefixTokens,
     /// Lists, history and the other queries of `records`.
     Queries,
