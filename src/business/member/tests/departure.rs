@@ -40,7 +40,7 @@ fn names(dir: &Path) -> Vec<Name> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_member_that_has_left_deletes_its_values() {
+async fn a_member_that_has_left_hands_over_its_values_and_deletes_them() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let parameters = Parameters {
         application: "records".into(),
@@ -71,6 +71,11 @@ async fn a_member_that_has_left_deletes_its_values() {
     until_async("the upload", upload).await;
     let is_fetched = async || matches!(names(&staying)[..], [Name::Value(..)]).then_some(());
     until_async("the other member to fetch the value", is_fetched).await;
+
+    // The member that stays loses its copy, and does not notice that.
+    let files = Files(staying.join("data").join(FOLDER));
+    let erased = files.erase(&Place::of(KEY), names(&staying)[0]);
+    erased.expect("a disk");
 
     let identity = keys::identity(&leaving).expect("its key");
     submit(

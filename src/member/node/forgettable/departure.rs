@@ -1,172 +1,326 @@
-//! Deletes the erasable values of a member that has left the ledger.
+//! Hands over and deletes the erasable values of a member that has left the ledger.
 //!
-//! A former member no longer learns of erasures, so it would keep values that the others erase.
-//! They cannot fetch a value from it either, because they restrict its link once its removal is
-//! certified. It therefore deletes all its values, and fetches them again if it is admitted again.
-//!
-//! Deleting cannot be undone, so the values are kept if they may be the only copies. That is the
-//! case if all remaining members are new, for example after the only member has been replaced. A
-//! new member counts as caught up when it has the blocks, and fetches the values afterwards.
+//! A former member no longer learns of erasures, so it would keep values that the others erase. It
+//! may also have the only copy of a value, for example one that was uploaded just before it left.
+//! It therefore offers each value to the remaining members, sends it to those that lack it, and
+//! deletes it once f + 1 of them have confirmed that they hold it or no longer want it. It fetches
+//! the values again if it is admitted again.
 //!
 //! Invariants:
-//! - Nothing is deleted while a peer can still ask for it, or if the member continues under a new
-//!   identity key. Tested by `values_are_deleted_only_if_nobody_can_need_them`.
+//! - A value is deleted only after f + 1 remaining members have confirmed it, because f of them may
+//!   lie. Tested by `a_value_is_deleted_only_after_enough_members_have_confirmed_it`.
+//! - A value is sent only to a remaining member that says it lacks it, and at most once for each
+//!   offer. Tested by the same test.
+//! - A member that hands over its own values confirms none, so two members that leave together do
+//!   not rely on each other. Enforced by `on_frame` in `worker`.
 //! - No floor is written, because that would make an archive erase its copies. Tested by
-//!   `a_member_that_has_left_deletes_its_values`.
+//!   `a_member_that_has_left_hands_over_its_values_and_deletes_them`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use consortium_committee::{Height, MemberId};
-use consortium_datadir::forgettable::files::Place;
-use consortium_datadir::store::index::Index;
-use consortium_replica::serve::Archive;
+use consortium_crypto::Digest;
+use consortium_datadir::forgettable::files::{Files, Name, Place, Salted};
+use consortium_net::PeerId;
 
+use super::frame::{Frame, Offer};
 use super::holdings::Holdings;
-use crate::peers::removal::Cause;
+use super::strays;
 use crate::status::SharedStatus;
+use crate::threads::messages::FORGETTABLE_FRAMES_OF_ONE_MAX;
 
-/// How long a member that is not a founder needs to fetch the values, at most.
-const FETCHING_MAX: Duration = Duration::from_hours(24);
+/// How many values are on offer at once. Each can take two places in the queue of a peer.
+const OFFERS_MAX: usize = FORGETTABLE_FRAMES_OF_ONE_MAX / 2;
+/// How long an offer waits for confirmations. The value is then left for the next pass, so that a
+/// lost frame or a value that nobody can store does not hold up the others.
+const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The facts about the end of this member's own membership.
-#[derive(Clone, Copy, Debug)]
+/// The end of this member's own membership.
+#[derive(Debug)]
 pub(super) struct Departure {
-    cause: Cause,
-    /// Whether the others have stopped treating the member as a peer.
-    is_cut_off: bool,
-    /// Whether a remaining member has had the time to fetch the values.
-    has_established_peer: bool,
-}
-
-/// The fate of the values of a member that has been removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// The member or its peers still use them.
-    InUse,
-    /// Only the operator can tell whether they are still needed.
-    Kept,
-    Deleted,
+    /// A member whose state is older than this may not know all our values.
+    height: Height,
+    remaining: BTreeSet<PeerId>,
 }
 
 impl Departure {
-    /// Returns `None` unless the member `me` has been removed.
-    pub(super) fn of(me: MemberId, status: &SharedStatus, index: &Index) -> Option<Self> {
+    /// Returns `None` unless the member `me` has been removed, and the others know that.
+    pub(super) fn of(me: MemberId, status: &SharedStatus) -> Option<Self> {
         let removal = status.removal()?;
-        let tip = status.tip().header;
-        let (_, register) = status.register();
-
-        let mut peers = register.members().filter(|(id, _)| **id != me);
+        if removal.is_new_identity() {
+            return None;
+        }
 
         // A member that lacks the block of its removal has the notices of f + 1 others instead.
-        let is_reported = tip.height < removal.height;
+        let height = status.tip().header.height;
+        if height >= removal.height && status.overview().0.certified < removal.height {
+            return None;
+        }
+
+        let (_, register) = status.register();
+        let members = register.members();
+        let remaining = members.filter(|(id, member)| **id != me && member.status.is_ready());
         Some(Self {
-            cause: removal.cause,
-            is_cut_off: is_reported || status.overview().0.certified >= removal.height,
-            has_established_peer: peers.any(|(_, peer)| {
-                peer.status.is_ready() && is_established(index, peer.admitted, tip.timestamp_us)
-            }),
+            height: height.max(removal.height),
+            remaining: remaining.map(|(id, _)| id.0).collect(),
         })
     }
 
-    pub(super) fn fate(self) -> Fate {
-        if !self.is_cut_off {
-            return Fate::InUse;
-        }
+    /// Returns f + 1 for the remaining members.
+    fn confirmations_needed(&self) -> usize {
+        self.remaining.len().saturating_sub(1) / 3 + 1
+    }
 
-        match self.cause {
-            Cause::NewIdentity(_) => Fate::InUse,
-            Cause::Vote { .. } | Cause::Evidence { .. } | Cause::Left
-                if self.has_established_peer =>
-            {
-                Fate::Deleted
-            }
-            // An unknown cause could be a new identity key.
-            Cause::Vote { .. } | Cause::Evidence { .. } | Cause::Left | Cause::Unknown => {
-                Fate::Kept
-            }
-        }
+    fn offer(&self, salted: &Salted) -> Frame {
+        Frame::Offer(Offer {
+            height: self.height,
+            digest: salted.digest(),
+            key: salted.key.clone(),
+        })
     }
 }
 
-/// Returns whether a member with the height `admitted` has had the time to fetch the values.
-fn is_established(index: &Index, admitted: Height, now_us: u64) -> bool {
-    if admitted == Height(0) {
-        return true;
-    }
-
-    match index.block_at(admitted) {
-        Ok(Some(block)) => {
-            let age_us = now_us.saturating_sub(block.header.timestamp_us);
-            Duration::from_micros(age_us) >= FETCHING_MAX
-        }
-        // The block has been pruned, or is older than this member's own admission.
-        Ok(None) => admitted < index.first(),
-        Err(_) => false,
-    }
+/// The file of a value.
+#[derive(Debug)]
+struct Stored {
+    files: Files,
+    place: Place,
+    number: u64,
+    digest: Digest,
 }
 
-/// A deletion of all values in a member's own store that is in progress.
-pub(super) struct Deletion {
-    /// The first bytes of the directories that have not been listed yet.
-    shards: RangeInclusive<u8>,
-    places: Vec<Place>,
+/// A value that waits for confirmations.
+#[derive(Debug)]
+struct Offered {
+    stored: Stored,
+    salted: Salted,
+    since: Instant,
+    sent_to: BTreeSet<PeerId>,
+    confirmed_by: BTreeSet<PeerId>,
 }
 
-impl Deletion {
-    pub(super) fn new() -> Self {
+/// Goes through all values again and again, until none is left.
+#[derive(Debug)]
+pub(super) struct Handover {
+    departure: Departure,
+    directories: Vec<Files>,
+    /// What this pass has yet to list, from whole shards down to single files.
+    shards: Vec<(Files, u8)>,
+    places: Vec<(Files, Place)>,
+    values: Vec<Stored>,
+    offered: BTreeMap<Digest, Offered>,
+    /// Whether this pass has found a value, in which case another pass follows.
+    has_found_value: bool,
+    is_complete: bool,
+}
+
+impl Handover {
+    pub(super) fn new(departure: Departure, directories: Vec<Files>) -> Self {
         Self {
-            shards: 0..=u8::MAX,
+            departure,
+            directories,
+            shards: Vec::new(),
             places: Vec::new(),
+            values: Vec::new(),
+            offered: BTreeMap::new(),
+            has_found_value: true,
+            is_complete: false,
         }
     }
 
-    /// Deletes a few more values, and returns whether any may be left.
-    pub(super) fn advance(&mut self, holdings: &Holdings) -> io::Result<bool> {
-        while self.places.is_empty() {
-            let Some(shard) = self.shards.next() else {
-                return Ok(false);
+    /// Returns whether a whole pass has found no value.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Offers further values, and returns the frames for the remaining members.
+    pub(super) fn advance(
+        &mut self,
+        now: Instant,
+        holdings: &Holdings,
+    ) -> io::Result<Vec<(PeerId, Frame)>> {
+        self.offered
+            .retain(|_, offered| now < offered.since + PATIENCE);
+
+        let mut frames = Vec::new();
+        while self.offered.len() < OFFERS_MAX
+            && let Some(stored) = self.next_value(holdings)?
+        {
+            // The next pass finds a second copy of a value that is on offer.
+            self.has_found_value = true;
+            if self.offered.contains_key(&stored.digest) {
+                continue;
+            }
+            let Some(salted) = stored.read(holdings)? else {
+                continue;
             };
-            self.places = holdings.files().places_in(shard)?;
+
+            let offer = self.departure.offer(&salted);
+            let peers = self.departure.remaining.iter();
+            frames.extend(peers.map(|peer| (*peer, offer.clone())));
+            let offered = Offered {
+                stored,
+                salted,
+                since: now,
+                sent_to: BTreeSet::new(),
+                confirmed_by: BTreeSet::new(),
+            };
+            self.offered.insert(offered.stored.digest, offered);
+        }
+        Ok(frames)
+    }
+
+    /// Returns the frames for a member that lacks the value with this digest.
+    pub(super) fn on_lack(&mut self, from: PeerId, digest: &Digest) -> Vec<Frame> {
+        let Some(offered) = self.offered.get_mut(digest) else {
+            return Vec::new();
+        };
+        if !self.departure.remaining.contains(&from) || !offered.sent_to.insert(from) {
+            return Vec::new();
         }
 
-        if let Some(place) = self.places.pop()
-            && !holdings.delete_values(&place)?
-        {
-            self.places.push(place);
+        let value = Frame::Give(offered.salted.clone());
+        vec![value, self.departure.offer(&offered.salted)]
+    }
+
+    /// Counts a confirmation, and deletes the value if that was the last one needed.
+    pub(super) fn on_confirmation(
+        &mut self,
+        from: PeerId,
+        digest: &Digest,
+        holdings: &Holdings,
+    ) -> io::Result<()> {
+        let Some(offered) = self.offered.get_mut(digest) else {
+            return Ok(());
+        };
+        if self.departure.remaining.contains(&from) {
+            offered.confirmed_by.insert(from);
         }
-        Ok(true)
+
+        if offered.confirmed_by.len() >= self.departure.confirmations_needed() {
+            offered.stored.delete(holdings)?;
+            self.offered.remove(digest);
+        }
+        Ok(())
+    }
+
+    /// Returns the next file of this pass. A new pass begins when all offers have ended.
+    fn next_value(&mut self, holdings: &Holdings) -> io::Result<Option<Stored>> {
+        loop {
+            if let Some(stored) = self.values.pop() {
+                return Ok(Some(stored));
+            }
+
+            if let Some((files, place)) = self.places.pop() {
+                self.list_values(&files, place, holdings)?;
+            } else if let Some((files, shard)) = self.shards.pop() {
+                let places = files.places_in(shard)?.into_iter();
+                self.places = places.map(|place| (files.clone(), place)).collect();
+            } else if !self.offered.is_empty() {
+                return Ok(None);
+            } else if std::mem::take(&mut self.has_found_value) {
+                for files in &self.directories {
+                    let shards = (0..=u8::MAX).map(|shard| (files.clone(), shard));
+                    self.shards.extend(shards);
+                }
+            } else {
+                self.is_complete = true;
+                return Ok(None);
+            }
+        }
+    }
+
+    fn list_values(&mut self, files: &Files, place: Place, holdings: &Holdings) -> io::Result<()> {
+        for name in strays::plain_files(files, &place)? {
+            match name {
+                Name::Value(number, digest) => self.values.push(Stored {
+                    files: files.clone(),
+                    place,
+                    number,
+                    digest,
+                }),
+                Name::Work => holdings.delete_file(files, &place, name)?,
+                Name::Floor(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Stored {
+    /// Reads the value. A damaged file is deleted, because it is of no use to anybody.
+    fn read(&self, holdings: &Holdings) -> io::Result<Option<Salted>> {
+        match self.files.read(&self.place, self.number, self.digest) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                self.delete(holdings).map(|()| None)
+            }
+            read => read,
+        }
+    }
+
+    fn delete(&self, holdings: &Holdings) -> io::Result<()> {
+        let name = Name::Value(self.number, self.digest);
+        holdings.delete_file(&self.files, &self.place, name)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use consortium_crypto::Digest;
+    use std::sync::Arc;
+
+    use consortium_application::kv;
 
     use super::*;
+    use crate::forgettable::tests::NothingWanted;
 
     #[test]
-    fn values_are_deleted_only_if_nobody_can_need_them() {
-        let vote = Cause::Vote {
-            ballot: Digest::ZERO,
-            passed: Height(1),
+    fn a_value_is_deleted_only_after_enough_members_have_confirmed_it() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let files = Files(folder.path().join("forgettable"));
+        let state = (kv::PLUGIN.make)().reader();
+        let state = Box::new(move || Arc::clone(&state));
+        let holdings = Holdings::new(&NothingWanted, files.clone(), state);
+        let salted = Salted {
+            key: "p/a".into(),
+            salt: [1; 32],
+            value: "value".into(),
         };
-        let new_identity = Cause::NewIdentity(MemberId(Digest::ZERO));
-        for (cause, is_cut_off, has_established_peer, fate) in [
-            (Cause::Left, true, true, Fate::Deleted),
-            (vote, true, true, Fate::Deleted),
-            (Cause::Left, false, true, Fate::InUse),
-            (new_identity, true, true, Fate::InUse),
-            (vote, true, false, Fate::Kept),
-            (Cause::Unknown, true, true, Fate::Kept),
-        ] {
-            let departure = Departure {
-                cause,
-                is_cut_off,
-                has_established_peer,
-            };
-            assert_eq!(departure.fate(), fate, "{departure:?}");
+        files.write(1, &salted).expect("a disk");
+        let digest = salted.digest();
+        let is_stored = || holdings.has(&salted.key, 1, digest);
+
+        let peer = |number| Digest([number; 32]);
+        let stranger = peer(9);
+        let departure = Departure {
+            height: Height(7),
+            remaining: (1..=4).map(peer).collect(),
+        };
+        let offer = departure.offer(&salted);
+        let offers: Vec<_> = (1..=4).map(|it| (peer(it), offer.clone())).collect();
+        let mut handover = Handover::new(departure, vec![files]);
+        let start = Instant::now();
+        assert_eq!(handover.advance(start, &holdings).expect("a disk"), offers);
+
+        let given = [Frame::Give(salted.clone()), offer];
+        assert_eq!(handover.on_lack(peer(1), &digest), given);
+        assert_eq!(handover.on_lack(peer(1), &digest), []);
+        assert_eq!(handover.on_lack(stranger, &digest), []);
+
+        for from in [peer(1), peer(1), stranger] {
+            let counted = handover.on_confirmation(from, &digest, &holdings);
+            counted.expect("a disk");
         }
+        let later = start + PATIENCE;
+        assert_eq!(handover.advance(later, &holdings).expect("a disk"), offers);
+        assert!(is_stored() && !handover.is_complete());
+
+        for from in [peer(1), peer(2)] {
+            let counted = handover.on_confirmation(from, &digest, &holdings);
+            counted.expect("a disk");
+        }
+        assert_eq!(handover.advance(later, &holdings).expect("a disk"), []);
+        assert!(!is_stored() && handover.is_complete());
     }
 }

@@ -318,12 +318,18 @@ impl Holdings {
         files::release(&self.files, place).map(drop)
     }
 
-    /// Deletes some of the values in `place` although the state wants them, and returns whether
-    /// none is left.
-    pub(super) fn delete_values(&self, place: &Place) -> io::Result<bool> {
+    /// Deletes a file of this store or of another directory, even if the state wants its value.
+    pub(super) fn delete_file(&self, files: &Files, place: &Place, name: Name) -> io::Result<()> {
         let _lock = self.lock(place);
+        let _proposed_lock = self.proposed.lock();
         self.long_histories().remove(place);
-        files::release(&self.files, place)
+        files.erase(place, name)?;
+
+        // This fails for a directory that still has a file.
+        if let Some(folder) = files.path(place, name).parent() {
+            fs::remove_dir(folder).ok();
+        }
+        Ok(())
     }
 
     /// Returns whether `salted` must not be stored, because it would have to be encrypted.

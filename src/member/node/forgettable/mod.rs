@@ -22,7 +22,7 @@ mod strays;
 mod successor;
 mod worker;
 
-pub(crate) use self::frame::MARK;
+pub(crate) use self::frame::is_handover;
 pub use self::holdings::{Found, Holdings, State};
 pub use self::inbox::Watch;
 pub use self::released::ReleaseScan;

@@ -107,14 +107,10 @@ impl Strays {
         counted
     }
 
-    /// Erases the values in all directories, because the member has left the ledger.
-    pub(super) fn erase_all(&self, holdings: &Holdings) -> io::Result<()> {
-        for sweep in &self.sweeps {
-            for place in sweep.places()? {
-                sweep.visit(holdings, &place, |_, _| Ok(true))?;
-            }
-        }
-        Ok(())
+    /// Returns the directories that exist.
+    pub(super) fn directories(&self) -> impl Iterator<Item = Files> {
+        let all = self.sweeps.iter().map(|sweep| sweep.files.clone());
+        all.filter(|files| is_directory(&files.0))
     }
 
     /// Asks some peers for missing values of open agreements, if it is time for that.
@@ -157,8 +153,7 @@ impl Sweep {
 
         while let Some(place) = self.left.pop() {
             let visited = Instant::now();
-            let is_obsolete = |number, salted: &Salted| self.is_obsolete(holdings, number, salted);
-            if !self.visit(holdings, &place, is_obsolete)? {
+            if !self.visit(holdings, &place)? {
                 self.idle += visited.elapsed();
             }
             if began.elapsed() >= SLICE {
@@ -180,26 +175,14 @@ impl Sweep {
             .collect()
     }
 
-    /// Erases the values of one key for which `is_obsolete` is true. Returns whether none is left.
-    fn visit(
-        &self,
-        holdings: &Holdings,
-        place: &Place,
-        is_obsolete: impl Fn(u64, &Salted) -> io::Result<bool>,
-    ) -> io::Result<bool> {
-        let work = self.files.path(place, Name::Work);
-        let folders = || work.ancestors().skip(1).take(2);
-        if !folders().all(is_directory) {
-            return Ok(false);
-        }
-
-        let mut is_empty = true;
-        for name in self.files.names(place)? {
-            let metadata = fs::symlink_metadata(self.files.path(place, name));
+    /// Erases the obsolete values of one key. Returns whether it had some, and none is left.
+    fn visit(&self, holdings: &Holdings, place: &Place) -> io::Result<bool> {
+        let names = plain_files(&self.files, place)?;
+        let mut is_emptied = !names.is_empty();
+        for name in names {
             let is_erased = match name {
-                _ if !metadata.is_ok_and(|metadata| metadata.is_file()) => false,
                 Name::Value(number, digest) => match self.files.read(place, number, digest) {
-                    Ok(Some(salted)) => is_obsolete(number, &salted)?,
+                    Ok(Some(salted)) => self.is_obsolete(holdings, number, &salted)?,
                     Ok(None) => true,
                     // A damaged file is of no use, but still has most of the value.
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => true,
@@ -208,19 +191,27 @@ impl Sweep {
                 Name::Floor(_) | Name::Work => true,
             };
 
-            if is_erased && !work.is_symlink() {
+            if is_erased {
                 let _lock = holdings.proposed.lock();
                 self.files.erase(place, name)?;
             }
-            is_empty &= is_erased;
+            is_emptied &= is_erased;
         }
 
-        let _lock = holdings.proposed.lock();
-        // This fails for a directory that still has a file.
-        for folder in folders() {
-            fs::remove_dir(folder).ok();
+        if has_plain_folders(&self.files, place) {
+            let _lock = holdings.proposed.lock();
+            // This fails for a directory that still has a file.
+            for folder in self
+                .files
+                .path(place, Name::Work)
+                .ancestors()
+                .skip(1)
+                .take(2)
+            {
+                fs::remove_dir(folder).ok();
+            }
         }
-        Ok(is_empty)
+        Ok(is_emptied)
     }
 
     /// Copies `salted` to the member's store if a version needs it. Returns whether its file, which
@@ -249,6 +240,26 @@ impl Sweep {
             Kind::Foreign => false,
         })
     }
+}
+
+/// Returns the files of a key that can be erased without following a symbolic link.
+pub(super) fn plain_files(files: &Files, place: &Place) -> io::Result<Vec<Name>> {
+    if !has_plain_folders(files, place) || files.path(place, Name::Work).is_symlink() {
+        return Ok(Vec::new());
+    }
+
+    let mut names = files.names(place)?;
+    names.retain(|name| {
+        let metadata = fs::symlink_metadata(files.path(place, *name));
+        metadata.is_ok_and(|metadata| metadata.is_file())
+    });
+    Ok(names)
+}
+
+/// Returns whether the directory of a key and that of its shard are real directories.
+fn has_plain_folders(files: &Files, place: &Place) -> bool {
+    let work = files.path(place, Name::Work);
+    work.ancestors().skip(1).take(2).all(is_directory)
 }
 
 fn is_directory(path: &Path) -> bool {

@@ -14,7 +14,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUGHT_MAX};
-use super::frame::{Frame, MARK};
+use super::frame::{Frame, MARK, Offer};
 use super::inbox::Inbox;
 use crate::threads::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
@@ -127,6 +127,13 @@ fn frames_and_names_have_one_form_and_nothing_else_is_read() {
         let key: Vec<u8> = (0..rng.random_range(1..9)).map(|_| rng.random()).collect();
         let frames = [
             Frame::Want(digest, key.clone().into()),
+            Frame::Offer(Offer {
+                height: consortium_committee::Height(rng.random()),
+                digest,
+                key: key.clone().into(),
+            }),
+            Frame::Give(salted(key.clone(), rng.random())),
+            Frame::Confirm(digest),
             Frame::Have(salted(key, rng.random())),
             Frame::Lack(digest),
         ];

@@ -11,7 +11,7 @@
 //! - A member that lags requests no value of a version, because it may not know what was forgotten.
 //!   Enforced by `ask`.
 //! - A peer that has used up its share of bytes and time is not served again in the same second.
-//!   Enforced by `on_frame`.
+//!   Enforced by `serve`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,18 +22,18 @@ use bytes::Bytes;
 use consortium_application::forgettable::Prefixes;
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
-use consortium_datadir::forgettable::files::Files;
-use consortium_datadir::store::index::Index;
+use consortium_datadir::forgettable::files::{Files, Salted};
 use consortium_net::{Lane, Net, PeerId};
 
-use super::departure::{Deletion, Departure, Fate};
+use super::departure::{Departure, Handover};
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
-use super::frame::Frame;
+use super::frame::{Frame, Offer};
 use super::holdings::{Found, Holdings};
 use super::inbox::KeyQueue;
 use super::released::ReleaseScan;
 use super::strays::Strays;
 use super::successor;
+use crate::peers::removal::frames::Mailbox;
 use crate::status::SharedStatus;
 
 /// The longest wait for work before the thread checks its timers and whether to stop.
@@ -55,16 +55,15 @@ const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
 /// have just asked to forget.
 const SETTLE_SLICE: Duration = Duration::from_millis(50);
 
-const DELETING: &str = "this former member is deleting its forgettable values. Keep it running \
-    until this warning has gone";
-const KEPT: &str = "this former member keeps its forgettable values, because it cannot tell \
-    whether the others have them. It no longer learns of erasures, so delete the directories \
-    data/forgettable and data/proposed once a current member can read the values";
+const HANDING_OVER: &str = "this former member still has forgettable values, and no longer learns \
+    of erasures. Keep it running, because it deletes each value once enough members have \
+    confirmed a copy. If this warning stays, ask the others to restart their members with this \
+    release, which lets it connect again";
 
 /// The dependencies of the `forgettable` thread.
 pub(crate) struct Worker {
     pub(crate) me: MemberId,
-    pub(crate) index: Arc<Index>,
+    pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) holdings: Arc<Holdings>,
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
@@ -91,6 +90,8 @@ struct Running {
     unsettled: KeyQueue,
     sweep: Option<Sweep>,
     release_scan: Option<ReleaseScan>,
+    /// Present for as long as this is a former member.
+    handover: Option<Handover>,
     /// When the last scan of all keys ended, or `None` if the next one may start immediately.
     swept: Option<Instant>,
     /// When the values that no peer had were last sought again.
@@ -128,6 +129,7 @@ impl Worker {
             unsettled: KeyQueue::default(),
             sweep: None,
             release_scan: None,
+            handover: None,
             swept: None,
             resumed: Instant::now(),
             has_lost_keys: true,
@@ -139,69 +141,46 @@ impl Worker {
         };
 
         while !running.worker.shared_status.is_ending() {
-            match running.worker.fate() {
-                Fate::InUse => running.step(),
-                Fate::Kept => running.keep_values(),
-                Fate::Deleted => {
-                    running.worker.retire();
-                    // The member may have been admitted again, and must then fetch what it lacks.
-                    running.has_lost_keys = true;
-                }
-            }
+            running.hand_over();
+            running.step();
         }
-    }
-
-    fn fate(&self) -> Fate {
-        let departure = Departure::of(self.me, &self.shared_status, &self.index);
-        departure.map_or(Fate::InUse, Departure::fate)
-    }
-
-    /// Deletes the values of a member that has left, and waits for as long as that is the case.
-    fn retire(&self) {
-        let findings = &self.shared_status.findings;
-        findings.set("forgettable", Some(DELETING.into()));
-        let deleted = self.delete_values();
-        let action = "delete the forgettable values of this former member";
-        findings.set_failure("forgettable", action, deleted.err());
-
-        while self.is_retired() {
-            // Changed keys can be ignored, because all keys are scanned if the member returns.
-            self.holdings.inbox.next(TICK);
-        }
-    }
-
-    fn is_retired(&self) -> bool {
-        !self.shared_status.is_ending() && self.shared_status.removal().is_some()
-    }
-
-    /// Stops early if the member shuts down, and its next start then deletes the rest.
-    fn delete_values(&self) -> io::Result<()> {
-        let mut deletion = Deletion::new();
-        while deletion.advance(&self.holdings)? {
-            if !self.is_retired() {
-                return Ok(());
-            }
-        }
-
-        self.strays.erase_all(&self.holdings)?;
-        tracing::info!("this former member has deleted its forgettable values");
-        Ok(())
     }
 }
 
 impl Running {
-    /// Warns of the values that a former member keeps, and finishes the erasures that it knows of.
-    fn keep_values(&mut self) {
-        while self.worker.is_retired() {
-            self.step();
-            if !self.has_failed && self.worker.holdings.files().0.exists() {
-                let findings = &self.worker.shared_status.findings;
-                findings.set("forgettable", Some(KEPT.into()));
-            }
+    /// Offers further values to the remaining members, if this member has left the ledger.
+    fn hand_over(&mut self) {
+        let worker = &self.worker;
+        let Some(departure) = Departure::of(worker.me, &worker.shared_status) else {
+            // A member that has been admitted again must fetch what it has deleted.
+            self.has_lost_keys |= self.handover.take().is_some();
+            let removal = worker.shared_status.removal();
+            let is_staying = removal.is_some_and(|removal| removal.is_new_identity());
+            worker.mailbox.set_handed_over(is_staying);
+            return;
+        };
+
+        let handover = self.handover.get_or_insert_with(|| {
+            let own = worker.holdings.files().clone();
+            let directories = worker.strays.directories().chain([own]);
+            Handover::new(departure, directories.collect())
+        });
+        if handover.is_complete() {
+            return;
         }
 
-        // A complete scan clears the warning.
-        self.has_lost_keys = true;
+        let advanced = handover.advance(Instant::now(), &worker.holdings);
+        let is_complete = handover.is_complete();
+        worker.mailbox.set_handed_over(is_complete);
+        for (peer, frame) in self.unless_failed(advanced).unwrap_or_default() {
+            self.worker.net.send(peer, Lane::Bulk, frame.to_bytes());
+        }
+
+        if !self.has_failed {
+            let warning = (!is_complete).then(|| HANDING_OVER.into());
+            let findings = &self.worker.shared_status.findings;
+            findings.set("forgettable", warning);
+        }
     }
 
     fn step(&mut self) {
@@ -300,7 +279,7 @@ impl Running {
             let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
             self.sweep = None;
             self.swept = if goes_on { None } else { Some(Instant::now()) };
-            if !self.has_failed {
+            if !self.has_failed && self.handover.as_ref().is_none_or(Handover::is_complete) {
                 self.worker.shared_status.findings.set("forgettable", None);
             }
         }
@@ -332,25 +311,35 @@ impl Running {
     }
 
     fn on_frame(&mut self, from: PeerId, frame: Frame) {
+        // A former member cannot know whether a value has been erased since, so it serves none.
+        if self.worker.shared_status.removal().is_some() {
+            return self.on_frame_as_former_member(from, frame);
+        }
+
         let now = Instant::now();
         match frame {
             Frame::Want(digest, key) => {
-                if self.served_bytes.get(&from) >= Some(&SERVED_BYTES_MAX) {
-                    return;
-                }
-
-                let found = self.worker.holdings.read_any(&key, &digest);
-                let answer = match self.unless_failed(found) {
-                    Some(Found::Held(salted)) => Frame::Have(salted).to_bytes(),
+                self.serve(from, &key, &digest, |found| match found {
+                    Some(Found::Held(salted)) => Frame::Have(salted),
                     Some(Found::Lacking | Found::Forgotten | Found::Absent | Found::TooLong)
-                    | None => Frame::Lack(digest).to_bytes(),
-                };
-
-                let time_charge = now.elapsed().as_micros() as usize * CHARGE_BYTES_PER_US;
-                let charge = answer.len() + time_charge.max(ANSWER_CHARGE_BYTES);
-                *self.served_bytes.entry(from).or_default() += charge;
-                self.worker.net.send(from, Lane::Bulk, answer);
+                    | None => Frame::Lack(digest),
+                });
             }
+            Frame::Offer(Offer { height, .. })
+                if self.worker.holdings.state().height() < height.0 => {}
+            Frame::Offer(Offer { digest, key, .. }) => {
+                self.serve(from, &key, &digest, |found| match found {
+                    Some(Found::Held(_) | Found::Forgotten | Found::Absent) => {
+                        Frame::Confirm(digest)
+                    }
+                    Some(Found::Lacking | Found::TooLong) | None => Frame::Lack(digest),
+                });
+            }
+            Frame::Give(salted) => {
+                let taken = self.worker.holdings.take_any(&salted);
+                self.unless_failed(taken);
+            }
+            Frame::Confirm(_) => {}
             Frame::Have(salted) => {
                 // We compute the digest from the received value. If the peer sent a wrong value,
                 // its digest matches none of our requests, and the value is ignored.
@@ -370,9 +359,58 @@ impl Running {
         }
     }
 
+    fn on_frame_as_former_member(&mut self, from: PeerId, frame: Frame) {
+        let Some(handover) = &mut self.handover else {
+            return;
+        };
+
+        match frame {
+            Frame::Lack(digest) => {
+                for frame in handover.on_lack(from, &digest) {
+                    self.worker.net.send(from, Lane::Bulk, frame.to_bytes());
+                }
+            }
+            Frame::Confirm(digest) => {
+                let counted = handover.on_confirmation(from, &digest, &self.worker.holdings);
+                self.unless_failed(counted);
+            }
+            Frame::Want(..) | Frame::Have(_) | Frame::Offer(_) | Frame::Give(_) => {}
+        }
+    }
+
+    /// Looks up a value for `peer` and sends the `answer`, unless that peer has used up its share.
+    /// The answer gets `None` if the disk has failed.
+    fn serve(
+        &mut self,
+        peer: PeerId,
+        key: &Bytes,
+        digest: &Digest,
+        answer: impl FnOnce(Option<Found<Salted>>) -> Frame,
+    ) {
+        if self.served_bytes.get(&peer) >= Some(&SERVED_BYTES_MAX) {
+            return;
+        }
+
+        let began = Instant::now();
+        let found = self.worker.holdings.read_any(key, digest);
+        let answer = answer(self.unless_failed(found));
+        let bytes = answer.to_bytes();
+
+        let time_charge = began.elapsed().as_micros() as usize * CHARGE_BYTES_PER_US;
+        let charge = bytes.len() + time_charge.max(ANSWER_CHARGE_BYTES);
+        *self.served_bytes.entry(peer).or_default() += charge;
+
+        // The peer may have been removed since it asked, and must then get no value.
+        if let Frame::Have(_) = answer {
+            self.worker.net.send(peer, Lane::Bulk, bytes);
+        } else {
+            self.worker.net.send_to_restricted(peer, Lane::Bulk, bytes);
+        }
+    }
+
     fn ask(&mut self) {
         let Worker { holdings, net, .. } = &self.worker;
-        if self.fetcher.is_idle() {
+        if self.fetcher.is_idle() || self.handover.is_some() {
             return;
         }
 

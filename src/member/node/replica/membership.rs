@@ -190,13 +190,19 @@ impl Membership {
             }
         }
 
+        for member in &mail.handing_over {
+            self.peers.keep_open(now, member);
+        }
+
         self.own_removal.on_height(ledger.height());
         for (from, removal) in mail.notices {
             self.own_removal.on_notice(from, removal, replica.view());
         }
-        for peer in self.own_removal.take_acknowledgements(certified) {
-            let acknowledgement = Frame::Acknowledgement.to_bytes();
-            self.net.send(peer.0, Lane::Votes, acknowledgement);
+        if self.mailbox.has_handed_over() {
+            for peer in self.own_removal.take_acknowledgements(certified) {
+                let acknowledgement = Frame::Acknowledgement.to_bytes();
+                self.net.send(peer.0, Lane::Votes, acknowledgement);
+            }
         }
         self.shared_status.set_removal(self.own_removal.current());
 

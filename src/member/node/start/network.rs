@@ -13,11 +13,10 @@ use super::member_files::{MemberFiles, Options};
 use super::shared::Shared;
 use crate::current::CurrentReads;
 use crate::directory::Directory;
-use crate::forgettable::{self, Holdings};
+use crate::forgettable::Holdings;
 use crate::intake::verifier::IntakeThreads;
 use crate::peers::Peers;
 use crate::peers::removal::frames::Mailbox;
-use crate::status::SharedStatus;
 use crate::threads::messages::ToReplica;
 use crate::threads::wakeup::WakingSender;
 
@@ -31,7 +30,6 @@ pub(super) struct FrameRouter {
     directory: Arc<Directory>,
     mailbox: Arc<Mailbox>,
     holdings: Option<Arc<Holdings>>,
-    shared_status: Arc<SharedStatus>,
     verifier: IntakeThreads,
 }
 
@@ -42,7 +40,6 @@ impl FrameRouter {
             directory: Arc::clone(&shared.directory),
             mailbox: Arc::clone(&shared.mailbox),
             holdings: shared.holdings.clone(),
-            shared_status: Arc::clone(&shared.status),
             verifier,
         }
     }
@@ -61,14 +58,9 @@ impl FrameRouter {
             return;
         }
         if let Some(holdings) = &self.holdings
-            && frame.payload.starts_with(&forgettable::MARK)
+            && holdings.inbox.on_frame(frame.from, &frame.payload)
         {
-            // A removed member must not send erasable (forgettable) values to other members. It no
-            // longer receives new blocks, so it cannot know whether a value has since been erased.
-            let is_removed = self.shared_status.removal().is_some();
-            if is_removed || holdings.inbox.on_frame(frame.from, &frame.payload) {
-                return;
-            }
+            return;
         }
 
         self.verifier.on_frame(frame);

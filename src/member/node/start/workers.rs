@@ -155,13 +155,14 @@ impl Workers<'_> {
     pub(super) fn forgettable(&mut self) -> Result<(), NodeError> {
         let shared = self.shared;
         let Some(holdings) = &shared.holdings else {
+            shared.mailbox.set_handed_over(true);
             return Ok(());
         };
 
         let carried = successor_folder(&shared.dir.join(&shared.config.genesis));
         let worker = forgettable::Worker {
             me: shared.who.me,
-            index: Arc::clone(&shared.index),
+            mailbox: Arc::clone(&shared.mailbox),
             holdings: Arc::clone(holdings),
             net: Arc::clone(&self.senders.net),
             shared_status: Arc::clone(&shared.status),

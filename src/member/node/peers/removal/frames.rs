@@ -1,5 +1,6 @@
 //! Filters incoming frames before any other code sees them, so that a removed member can only ask
-//! for old blocks. This file also defines the two frames that announce and acknowledge a removal.
+//! for old blocks and hand over its erasable values. This file also defines the two frames that
+//! announce and acknowledge a removal.
 //!
 //! The network's threads fill the [`Mailbox`] and the replica's thread empties it.
 
@@ -14,6 +15,7 @@ use consortium_replica::{Message, Wanted};
 use serde::{Deserialize, Serialize};
 
 use super::Removal;
+use crate::forgettable;
 use crate::threads::messages::SYNC_REQUESTS_OF_ONE_MAX;
 use crate::threads::wakeup::Wakeup;
 
@@ -53,6 +55,8 @@ pub(crate) struct Mail {
     pub(crate) notices: BTreeMap<MemberId, Removal>,
     pub(crate) acknowledged: BTreeSet<MemberId>,
     pub(crate) requests: BTreeMap<MemberId, Vec<Wanted>>,
+    /// Former members that are handing over their erasable values.
+    pub(crate) handing_over: BTreeSet<MemberId>,
 }
 
 #[derive(Debug, Default)]
@@ -60,6 +64,8 @@ struct State {
     /// Maps each former member to the height of the block that ended its membership.
     former: BTreeMap<MemberId, Height>,
     mail: Mail,
+    /// Whether this member needs no link for its own erasable values if it has been removed.
+    has_handed_over: bool,
 }
 
 /// Knows who the former members are, and collects their frames.
@@ -88,8 +94,18 @@ impl Mailbox {
         self.state().former.get(member).copied()
     }
 
-    /// Consumes a frame if it comes from a former member or is about a removal. Returns `false`
-    /// for all other frames, which the caller passes on.
+    /// Records whether this member has no erasable value left that the others may need.
+    pub(crate) fn set_handed_over(&self, has_handed_over: bool) {
+        self.state().has_handed_over = has_handed_over;
+    }
+
+    /// Returns whether this member may acknowledge its removal, which closes its links.
+    pub(crate) fn has_handed_over(&self) -> bool {
+        self.state().has_handed_over
+    }
+
+    /// Consumes a frame if it is about a removal, or comes from a former member and hands over no
+    /// value. Returns `false` for all other frames, which the caller passes on.
     pub(crate) fn intercept(&self, from: MemberId, payload: &[u8]) -> bool {
         let is_former = self.removed_at(&from).is_some();
         match Frame::from_bytes(payload) {
@@ -101,6 +117,10 @@ impl Mailbox {
             }
             Some(Frame::Notice(_) | Frame::Acknowledgement) => return true,
             None if !is_former => return false,
+            None if forgettable::is_handover(payload) => {
+                self.state().mail.handing_over.insert(from);
+                return false;
+            }
             None => {
                 let Some(wanted) = request(payload) else {
                     return true;

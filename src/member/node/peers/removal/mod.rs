@@ -3,17 +3,17 @@
 //! A membership ends with the block that drops the member from the register. The member stays a
 //! full peer until that block is certified, because the certificate may need its vote. From then on
 //! it is a *former member*: it is told why it was removed, it may fetch the blocks up to that
-//! certificate, and its link is closed when it has them.
+//! certificate and hand over its erasable values, and its link is closed when it has done so.
 //!
 //! This file reads a removal from the audit trail. `frames` sorts what arrives from and about
 //! former members, `serve` answers their requests, `own` notices this member's own removal, and
 //! `node::peers` decides when a link is restricted and closed.
 //!
 //! Invariants:
-//! - Nothing that a former member sends reaches the replica, the overlay or the forgettable values.
-//!   Tested by `a_former_member_can_only_ask_for_blocks_and_batches`.
-//! - Only `serve` and the notice in `frames` send anything to a former member. Tested by
-//!   `a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks`.
+//! - Nothing that a former member sends reaches the replica or the overlay. Tested by
+//!   `a_former_member_can_only_ask_for_blocks_and_batches`.
+//! - A former member gets only what `serve` sends, the notice in `frames`, and the answers to its
+//!   offers of values. Tested by `a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks`.
 
 pub(crate) mod frames;
 pub(crate) mod own;
@@ -77,6 +77,11 @@ impl Removal {
             height: since[dropped].height,
             cause: cause(&since[..dropped], member).unwrap_or(Cause::Unknown),
         })
+    }
+
+    /// Returns whether the member continues under another identity key.
+    pub(crate) fn is_new_identity(&self) -> bool {
+        matches!(self.cause, Cause::NewIdentity(_))
     }
 }
 
