@@ -588,11 +588,17 @@ fn foreign(path: &str, text: &str) -> Vec<String> {
             ));
         }
     }
-    // Registries, proxies and linkers differ between machines. Variables for build scripts do not.
+    // Registries, proxies and linkers differ between machines. Variables for build scripts do not,
+    // and neither does the choice of a dependency's backend.
     let sets_only_variables = || {
         let lines = text.lines().map(str::trim);
         let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        lines.next() == Some("[env]") && lines.all(|line| !line.starts_with('['))
+        let is_backend = |line: &str| line.starts_with(r#"rustflags = ["--cfg", 'curve25519"#);
+        let is_first_env = lines.next() == Some("[env]");
+        let mut rest = lines.skip_while(|line| !line.starts_with('['));
+        is_first_env
+            && rest.next().is_none_or(|table| table.starts_with("[target."))
+            && rest.all(is_backend)
     };
     if path.starts_with(".cargo/config") && !sets_only_variables() {
         found.push(format!(

@@ -10,7 +10,7 @@
 //! - A value is deleted only after f + 1 remaining members have confirmed it, because f of them may
 //!   lie. Tested by `a_value_is_deleted_only_after_enough_members_have_confirmed_it`.
 //! - A value is sent only to a remaining member that says it lacks it, and at most once for each
-//!   offer. Tested by the same test.
+//!   offer. Enforced by `on_lack`.
 //! - A member that hands over its own values confirms none, so two members that leave together do
 //!   not rely on each other. Enforced by `on_frame` in `worker`.
 //! - No floor is written, because that would make an archive erase its copies. Tested by

@@ -13,7 +13,7 @@ use super::member_files::{MemberFiles, Options};
 use super::shared::Shared;
 use crate::current::CurrentReads;
 use crate::directory::Directory;
-use crate::forgettable::Holdings;
+use crate::forgettable::{self, Holdings};
 use crate::intake::verifier::IntakeThreads;
 use crate::peers::Peers;
 use crate::peers::removal::frames::Mailbox;
@@ -45,7 +45,9 @@ impl FrameRouter {
     }
 
     fn route(&self, frame: net::Inbound) {
-        if self.mailbox.intercept(MemberId(frame.from), &frame.payload) {
+        if forgettable::is_handover(&frame.payload) {
+            self.mailbox.note_handover(MemberId(frame.from));
+        } else if self.mailbox.intercept(MemberId(frame.from), &frame.payload) {
             return;
         }
         if self.directory.on_frame(frame.from, &frame.payload) {

@@ -15,7 +15,6 @@ use consortium_replica::{Message, Wanted};
 use serde::{Deserialize, Serialize};
 
 use super::Removal;
-use crate::forgettable;
 use crate::threads::messages::SYNC_REQUESTS_OF_ONE_MAX;
 use crate::threads::wakeup::Wakeup;
 
@@ -104,8 +103,13 @@ impl Mailbox {
         self.state().has_handed_over
     }
 
-    /// Consumes a frame if it is about a removal, or comes from a former member and hands over no
-    /// value. Returns `false` for all other frames, which the caller passes on.
+    /// Records that `from` still needs its link, because it is handing over its erasable values.
+    pub(crate) fn note_handover(&self, from: MemberId) {
+        self.state().mail.handing_over.insert(from);
+    }
+
+    /// Consumes a frame if it comes from a former member or is about a removal. Returns `false`
+    /// for all other frames, which the caller passes on.
     pub(crate) fn intercept(&self, from: MemberId, payload: &[u8]) -> bool {
         let is_former = self.removed_at(&from).is_some();
         match Frame::from_bytes(payload) {
@@ -117,10 +121,6 @@ impl Mailbox {
             }
             Some(Frame::Notice(_) | Frame::Acknowledgement) => return true,
             None if !is_former => return false,
-            None if forgettable::is_handover(payload) => {
-                self.state().mail.handing_over.insert(from);
-                return false;
-            }
             None => {
                 let Some(wanted) = request(payload) else {
                     return true;

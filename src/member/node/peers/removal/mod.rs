@@ -13,7 +13,8 @@
 //! - Nothing that a former member sends reaches the replica or the overlay. Tested by
 //!   `a_former_member_can_only_ask_for_blocks_and_batches`.
 //! - A former member gets only what `serve` sends, the notice in `frames`, and the answers to its
-//!   offers of values. Tested by `a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks`.
+//!   offers of values. Tested by
+//!   `a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks`.
 
 pub(crate) mod frames;
 pub(crate) mod own;
