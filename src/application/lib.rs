@@ -183,6 +183,12 @@ pub trait Reader: Send + Sync {
         Usage::default()
     }
 
+    /// Returns a warning for the operators if the state is near a limit that is not in
+    /// [`Reader::usage`]. It appears in `consortium status`.
+    fn limit_warning(&self, _rules: LedgerRules) -> Option<String> {
+        None
+    }
+
     /// Returns the application's own type of reader, for a service that needs more than this trait
     /// offers. A reader that wraps another one must forward this method, because such a service may
     /// use it to reject operations that would publish a secret.

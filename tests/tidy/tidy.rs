@@ -597,7 +597,9 @@ fn foreign(path: &str, text: &str) -> Vec<String> {
         let is_first_env = lines.next() == Some("[env]");
         let mut rest = lines.skip_while(|line| !line.starts_with('['));
         is_first_env
-            && rest.next().is_none_or(|table| table.starts_with("[target."))
+            && rest
+                .next()
+                .is_none_or(|table| table.starts_with("[target."))
             && rest.all(is_backend)
     };
     if path.starts_with(".cargo/config") && !sets_only_variables() {

@@ -200,8 +200,11 @@ impl<M: StateMachine> Application for Replicated<M> {
     }
 
     fn reader(&self) -> Arc<dyn Reader> {
-        let height = self.height();
-        Arc::new(NoKeys { height })
+        Arc::new(NoKeys {
+            height: self.height(),
+            snapshot_bytes: self.saved.snapshot_bytes(),
+            snapshot_bytes_max: M::snapshot_bytes_max,
+        })
     }
 
     fn verify(&self, _: &Digest, _: &[u8], _: &[u8]) -> Result<Option<Bytes>, VerifyError> {
@@ -249,6 +252,8 @@ const NO_KEYS: &str = "this application has no keys, so read its state with a qu
 /// The reader of a state machine, whose struct only the executing thread can read.
 struct NoKeys {
     height: u64,
+    snapshot_bytes: u64,
+    snapshot_bytes_max: fn(LedgerRules) -> u64,
 }
 
 impl Reader for NoKeys {
@@ -263,5 +268,17 @@ impl Reader for NoKeys {
 
     fn prove(&self, _: &[u8], _: &Digest) -> Result<Vec<u8>, QueryError> {
         Err(QueryError::Uncertified)
+    }
+
+    fn limit_warning(&self, rules: LedgerRules) -> Option<String> {
+        // The state can double between two snapshots, so the warning begins at half of the limit.
+        let bytes = self.snapshot_bytes;
+        let bytes_max = (self.snapshot_bytes_max)(rules);
+        (bytes > bytes_max / 2).then(|| {
+            format!(
+                "the application's snapshot has {bytes} bytes, and all operations are rejected \
+                 above {bytes_max}. Raise `snapshot_bytes_max` in a new revision"
+            )
+        })
     }
 }

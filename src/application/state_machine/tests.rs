@@ -240,6 +240,8 @@ fn a_full_state_answers_only_queries_until_its_limit_is_raised() {
         codes(&run_as(&mut notes, &small, &[&note(1), "?1"])),
         [FULL, 0]
     );
+    assert!(notes.reader().limit_warning(small.rules()).is_some());
+    assert_eq!(notes.reader().limit_warning(LedgerRules::default()), None);
     assert_eq!(codes(&run(&mut notes, &[&note(1)])), [0]);
 }
 

@@ -47,6 +47,7 @@ pub(super) fn usage(parts: &Parts) -> Usage {
     usage.height.0 = reader.height();
     usage.has_shares = rules.has(Feature::Quotas);
     usage.removals = stored.removals as u64;
+    usage.warnings.extend(reader.limit_warning(rules));
 
     let none = BTreeMap::new();
     let counts = remembered
