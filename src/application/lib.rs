@@ -189,6 +189,13 @@ pub trait Reader: Send + Sync {
         None
     }
 
+    /// Returns an operation that changes nothing, while the application has work that advances only
+    /// with blocks. Some members then keep submitting it, so that the work also ends on an idle
+    /// ledger. It is called often, so it should not read the disk.
+    fn idle_operation(&self, _rules: LedgerRules) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Returns the application's own type of reader, for a service that needs more than this trait
     /// offers. A reader that wraps another one must forward this method, because such a service may
     /// use it to reject operations that would publish a secret.

@@ -4,6 +4,7 @@
 //! digest of a recent block. The member retries on a timer. It cannot wait for a new block before
 //! retrying, because an idle ledger produces no block until this transaction arrives.
 
+use bytes::Bytes;
 use consortium_blocks::{Parameters, Transaction};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
@@ -54,14 +55,14 @@ impl Attempts {
 
     /// Starts an attempt at `height`, and returns the transaction to sign and submit. `sequence`
     /// must be random, because the member does not remember which numbers it has used.
-    pub fn begin(&mut self, height: Height, sequence: u64, operation: &Operation) -> Transaction {
+    pub fn begin(&mut self, height: Height, sequence: u64, operation: Bytes) -> Transaction {
         self.last = Some(height);
         self.is_pending = true;
 
         Transaction {
             sequence,
             expiry: height.plus(self.expiry_blocks),
-            operation: operation.to_bytes().into(),
+            operation,
         }
     }
 

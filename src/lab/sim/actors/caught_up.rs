@@ -70,7 +70,8 @@ impl World {
         };
 
         let sequence = self.rng.next_u64();
-        let transaction = own.attempts.begin(height, sequence, &operation);
+        let operation = operation.to_bytes().into();
+        let transaction = own.attempts.begin(height, sequence, operation);
         let chain = self.ground.genesis.chain();
         let submission = super::clients::signed(&chain, &member.identity, vec![transaction]);
         own.last = Some(Submitted {

@@ -1,8 +1,8 @@
 //! The `keys` thread, which creates, activates and erases this member's consensus keys.
 //!
-//! It also submits our contributions to threshold keys, and requests a new view when the keys are
-//! too old. A view starts only after the previous secret key has been erased. If that fails, the
-//! member stops.
+//! It also submits our contributions to threshold keys and the application's idle operations, and
+//! requests a new view when the keys are too old. A view starts only after the previous secret key
+//! has been erased. If that fails, the member stops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +17,7 @@ use consortium_membership::register::{Register, Stage};
 use consortium_net::Peer;
 use consortium_replica::Command;
 
+use super::idle_blocks::IdleBlocks;
 use super::next_identity::NextIdentity;
 use super::own_transaction::OwnTransaction;
 use super::rotation::Rotator;
@@ -32,6 +33,7 @@ pub(crate) struct KeyWorker {
     identity: SecretKey,
     next_identity: NextIdentity,
     rotator: Rotator,
+    idle_blocks: IdleBlocks,
     chain: Digest,
     checks: Arc<Checks>,
     /// Submits our contributions to a threshold key.
@@ -49,6 +51,7 @@ impl KeyWorker {
         keys: SeatKeys,
         next_identity: NextIdentity,
         rotator: Rotator,
+        idle_blocks: IdleBlocks,
         who: &MemberIdentity,
         checks: Arc<Checks>,
         submission_queue: SubmissionQueue,
@@ -57,6 +60,7 @@ impl KeyWorker {
             keys,
             next_identity,
             rotator,
+            idle_blocks,
             identity: who.identity.clone(),
             chain: who.genesis.chain(),
             checks,
@@ -82,8 +86,10 @@ impl KeyWorker {
                 self.keys.keep_for(next);
             }
             self.rotator.tend(shared_status);
+            let pause = self.idle_blocks.tend(shared_status);
 
-            let work = match works.recv_timeout(self.next_identity.pause()) {
+            let pause = pause.unwrap_or_else(|| self.next_identity.pause());
+            let work = match works.recv_timeout(pause) {
                 Ok(work) => work,
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => return,

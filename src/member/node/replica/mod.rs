@@ -6,6 +6,7 @@ pub(super) mod caught_up;
 pub(super) mod checkpointer;
 pub(super) mod driver;
 pub(super) mod executor;
+pub(super) mod idle_blocks;
 pub(super) mod key_worker;
 pub(super) mod log_port;
 pub(super) mod membership;

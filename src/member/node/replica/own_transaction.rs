@@ -1,5 +1,6 @@
 //! Submits transactions that this member signs itself, such as its contribution to a threshold key.
 
+use bytes::Bytes;
 use consortium_blocks::SignedGroup;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
@@ -58,15 +59,16 @@ impl OwnTransaction {
     /// Signs and submits `operation`, given that our tip is at `height`. Returns false if no random
     /// sequence number could be generated.
     pub(crate) fn submit(&mut self, height: Height, operation: &Operation) -> bool {
-        self.submit_until(height, Height(u64::MAX), operation)
+        self.submit_until(height, Height(u64::MAX), operation.to_bytes().into())
     }
 
-    /// Like [`Self::submit`], but the transaction cannot execute above the height `expiry`.
+    /// Like [`Self::submit`], but for an encoded operation, which cannot execute above the height
+    /// `expiry`.
     pub(crate) fn submit_until(
         &mut self,
         height: Height,
         expiry: Height,
-        operation: &Operation,
+        operation: Bytes,
     ) -> bool {
         let Ok([a, b, c, d, e, f, g, h, ..]) = keys::entropy() else {
             return false;

@@ -62,9 +62,11 @@ impl Rotator {
         status.findings.set("key_rotation", warning);
 
         if let Some(expiry) = assessment.request_expiry
-            && self
-                .own_transaction
-                .submit_until(seen.height, expiry, &Operation::Renew)
+            && self.own_transaction.submit_until(
+                seen.height,
+                expiry,
+                Operation::Renew.to_bytes().into(),
+            )
         {
             let age_hours = assessment.age.as_ms() / HOUR_MS;
             tracing::info!(view = %seen.view, age_hours, "requesting new consensus keys");

@@ -28,6 +28,7 @@ use crate::forgettable::{self, Watch};
 use crate::overlay::keeper::Keeper;
 use crate::replica::checkpointer::{Checkpointer, retention};
 use crate::replica::executor::Executor;
+use crate::replica::idle_blocks::IdleBlocks;
 use crate::replica::key_worker::KeyWorker;
 use crate::replica::next_identity::NextIdentity;
 use crate::replica::notifier::Notifier;
@@ -267,7 +268,16 @@ impl Workers<'_> {
             shared.clock,
             submissions.clone(),
         );
-        let worker = KeyWorker::new(keys, next_identity, rotator, who, checks, submissions);
+        let idle_blocks = IdleBlocks::new(who, Arc::clone(&shared.latest), submissions.clone());
+        let worker = KeyWorker::new(
+            keys,
+            next_identity,
+            rotator,
+            idle_blocks,
+            who,
+            checks,
+            submissions,
+        );
         let is_woken = Arc::clone(&worker.is_woken);
 
         let to_replica = senders.to_replica.clone();

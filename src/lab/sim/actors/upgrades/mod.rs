@@ -216,6 +216,7 @@ impl World {
         let genesis = &self.ground.genesis;
         let height = self.oracle.height();
         let sequence = self.upgrade_plan.rng.next_u64();
+        let operation = operation.to_bytes().into();
         let transaction = Attempts::new(&genesis.parameters, 0).begin(height, sequence, operation);
 
         if is_valid_switch {
