@@ -9,8 +9,8 @@ transaction was rejected. Otherwise it prints the reason and exits with 4. Unlik
 HTTP response with your own JSON library.
 
 The checks are those of the Python client in clients/python/consortium. Its modules proofs.py,
-proof_file.py, records.py and crypto.py follow docs/reference/formats.md, and are a good starting
-point for a verifier in another language.
+proof_file.py, records.py, tree.py and crypto.py follow docs/reference/formats.md, and are a good
+starting point for a verifier in another language.
 """
 
 import dataclasses

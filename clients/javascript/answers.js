@@ -1,19 +1,19 @@
 // @ts-check
 // Replays the queries about business rules, confidential spaces and agreements on a proof's pages.
 //
-// As in records.js, a proof contains no result, and every page of it must be used. The order of the
-// reads is therefore part of the format (docs/reference/records-queries.md).
+// As in records.js, a proof contains no result, and is rejected for a page or value that is not
+// used. The order of the reads is therefore part of the format (docs/reference/records-queries.md).
 
 import { bytes, hex, join, Reader, startsWith, text, timeOf, uint, unhex } from "./bytes.js";
 import { need, ProofError } from "./errors.js";
 import * as format3 from "./format3.js";
 import { eachRow, earlier, overlapping, readHead, readSpace } from "./records.js";
-import { readVersion, wasThereAt } from "./records.js";
+import { readVersion, wasThereAt, whole } from "./records.js";
 import { placeholderChanges, readUpdate, titleOf } from "./updates.js";
 
 /** @import { Query } from "./queries.js" */
-/** @import { Answer, Entry } from "./records.js" */
-/** @import { Walk } from "./trees.js" */
+/** @import { Answer, Entry, Version } from "./records.js" */
+/** @import { Walk } from "./rows.js" */
 /** @typedef {{height: number, time: string, client: string, signer: string | null}} Stamp */
 /**
  * @typedef {Stamp & {prefix: Uint8Array, number: number, jointOwners: string | null,
@@ -166,7 +166,7 @@ function findRules(walk, prefix, isEarly) {
   let found = { ruleSet: null, areRulesDropped: false };
   if (!first || !startsWith(first.key, start)) return found;
   const count = ~bigEndian(first.key.subarray(start.length)) >>> 0;
-  const newest = readRuleSet(prefix, count, first.body);
+  const newest = readRuleSet(prefix, count, first.body());
   if (isEarly(newest)) return { ruleSet: newest, areRulesDropped: false };
   // The first set that is too new is within `low` to `high`. A dropped set counts as early.
   for (let [low, high] = [1, count]; low < high;) {
@@ -184,7 +184,7 @@ function findRules(walk, prefix, isEarly) {
  * @returns {Provenance | null}
  */
 function provenance(walk, { key, version }, { entries, spaces }) {
-  const head = walk.get(row("e", key));
+  const head = walk.row(row("e", key));
   if (!head) return null;
   const { oldest, forgotten, newest } = readHead(key, head);
   const number = version ?? newest.version;
@@ -194,12 +194,9 @@ function provenance(walk, { key, version }, { entries, spaces }) {
     entries.push({ key, state: "not_kept", value: null, version: null });
     return { entry: entries[0], signers: [], ...withoutRules };
   }
-  let entry = newest;
-  if (number < newest.version) {
-    const body = walk.get(earlier(key, number));
-    need(body, "the proof lacks a version");
-    entry = readVersion(key, new Reader(body), forgotten);
-  }
+  const isNewest = number === newest.version;
+  const stored = isNewest ? newest : readVersion(key, walk.row(earlier(key, number)), forgotten);
+  const entry = /** @type {Version} */ (whole(stored));
   entries.push(entry);
   const written = { entry, signers: signersIn(entry.signer) };
   for (let length = 1; length <= key.length; length++) {
@@ -234,11 +231,12 @@ function findConfidential(walk, key) {
  */
 function grants(walk, prefix, { from, limit }, found) {
   try {
-    for (const { key, body } of walk.scan(join([prefix, uint(32, from).reverse()]))) {
+    for (const grant of walk.scan(join([prefix, uint(32, from).reverse()]))) {
+      const { key } = grant;
       if (!startsWith(key, prefix)) break;
       const epoch = bigEndian(key.subarray(prefix.length));
       if (found.length >= limit) return epoch;
-      found.push({ reader: hex(prefix.subarray(-32)), epoch, ...readGrant(body) });
+      found.push({ reader: hex(prefix.subarray(-32)), epoch, ...readGrant(grant.body()) });
     }
     return null;
   } catch (error) {

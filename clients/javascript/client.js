@@ -540,7 +540,7 @@ export class Client {
       try {
         const found = await this.#newest(prove, true);
         // The map also proves a closed key absent, but the ordered tree cannot.
-        if (found.value !== null || !hasTree) return found;
+        if (!found.isAbsentFromMap || !hasTree) return found;
         // Before format 4, a proof file shows an absence with the map.
         const isOlder = this.verifier.format < 4;
         return inTree(found).then((it) => (it.value === null && isOlder ? found : it));

@@ -27,7 +27,7 @@ import { hash } from "./hashes.js";
 import { codeName, standIn } from "./operations.js";
 import { joinPages, PAGES } from "./pages-file.js";
 import { writeQuery } from "./queries.js";
-import { checkAnswer } from "./records.js";
+import { checkAnswer, NESTED_NODES, treeValue } from "./records.js";
 import { logRoot, mapValue } from "./trees.js";
 import { certifiers, KnownSteps, ViewChain } from "./views.js";
 
@@ -51,7 +51,10 @@ import { certifiers, KnownSteps, ViewChain } from "./views.js";
  *   number, height: number, operation: Uint8Array, code: number, codeName: string, result:
  *   Uint8Array, expiry: bigint, neighbours: number} } ProvedTransaction
  */
-/** @typedef {Proved & {kind: "value", key: Uint8Array, value: Uint8Array | null}} ProvedValue */
+/**
+ * @typedef {Proved & {kind: "value", key: Uint8Array, value: Uint8Array | null, isAbsentFromMap?:
+ *   true, hasNeighbours?: boolean}} ProvedValue The map also lacks the keys that are closed.
+ */
 /** @typedef {Proved & {kind: "page"} & import("./records.js").Answer} ProvedPage */
 /**
  * @typedef {Proved & {kind: "disclosure", key: Uint8Array, storedKey: Uint8Array, value:
@@ -116,9 +119,9 @@ export class Verifier {
     checkNoSurplus("check(proof)", surplus);
     const { rest, content } = refusing("the proof is malformed", () => detach(proof));
     const checked = this.#shown(rest);
-    const mayBeClosed = this.format >= 4 && this.genesis.application === "records";
+    const hasClosings = this.format >= 4 && this.genesis.application === "records";
     need(
-      !(mayBeClosed && checked.kind === "value" && checked.value === null),
+      !(hasClosings && checked.isAbsentFromMap),
       "the proof does not show that the key is absent, because the key may be closed",
     );
     if (!content) return checked;
@@ -458,7 +461,10 @@ function stateIn(proof, { state, height, timestamp_us }, application) {
   need(state !== null, "the header has no state root");
   const [key, way] = [unhex(proof.key), unhex(proof.map)];
   if (key.length > 0 || application === "kv") {
-    return { kind: /** @type {const} */ ("value"), key, value: mapValue(state, key, way) };
+    const kind = /** @type {const} */ ("value");
+    if (way[0] === NESTED_NODES) return { kind, key, ...treeValue(state, key, way) };
+    const value = mapValue(state, key, way);
+    return { kind, key, value, ...(value === null && { isAbsentFromMap: true }) };
   }
   const answer = checkAnswer(state, way, (walk, page) =>
     answerFormat3(walk, page, timeOf(timestamp_us)),

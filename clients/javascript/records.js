@@ -3,14 +3,16 @@
 // Source: docs/reference/records.md. Holds: a proof holds no answer, so it cannot lie about one; a
 // page has every item from its beginning up to where it says that the next one begins.
 
-import { bytes, compare, hex, join, Reader, same, startsWith, timeOf, uint } from "./bytes.js";
+import { bytes, compare, hex, join, part, Reader, same, startsWith, timeOf, uint } from "./bytes.js";
 import { need, ProofError } from "./errors.js";
 import { hash } from "./hashes.js";
 import { readRules } from "./operations.js";
-import { readQuery } from "./queries.js";
-import { mapValue, Walk } from "./trees.js";
+import { readQuery, writeQuery } from "./queries.js";
+import { NestedNodes } from "./rows.js";
+import { mapValue, WholePages } from "./trees.js";
 
 /** @import { Moment, Query, Range } from "./queries.js" */
+/** @import { Row, Walk } from "./rows.js" */
 /**
  * @typedef {object} Version What one change made of a key.
  * @property {Uint8Array} key
@@ -36,9 +38,13 @@ import { mapValue, Walk } from "./trees.js";
  * @property {Space[]} spaces
  * @property {Uint8Array | number | null} next The `from` of the next page; null on the last.
  * @property {number | null} [nextVersion] For `histories`, the `version` of the next page.
+ * @property {boolean} hasNeighbours Whether the proof shows values that were not asked for.
  */
-/** @typedef {{oldest: number, forgotten: number, newest: Version}} Head */
+/** @typedef {Version & {row: Row}} Stored Its `value` may be cut short until `whole` is called. */
+/** @typedef {{oldest: number, forgotten: number, newest: Stored}} Head */
 
+/** The versions of a state proof, which is the first byte of its field `map`. */
+export const [WHOLE_PAGES, NESTED_NODES] = [2, 3];
 const [ENTRY, EARLIER, SUCCEEDED, SPACE] = ["e", "h", "m", "s"].map(bytes);
 
 /**
@@ -51,19 +57,51 @@ const [ENTRY, EARLIER, SUCCEEDED, SPACE] = ["e", "h", "m", "s"].map(bytes);
 export function checkAnswer(root, proof, answerOther) {
   const reader = new Reader(proof);
   const [version, digest, asked] = [reader.uint(8), reader.take(32), reader.part()];
-  need(version === 2 && same(digest, hash("map", [7], asked)), "the page has an unknown format");
-  const [query, tree] = [readQuery(asked), mapValue(root, bytes(""), reader.part())];
-  need(tree?.length === 32, "the state contains no records");
-  const pages = [];
-  while (reader.rest.length > 0) pages.push(reader.part());
-  const walk = new Walk(hex(tree), pages);
+  const isKnown = version === WHOLE_PAGES || version === NESTED_NODES;
+  need(isKnown && same(digest, hash("map", [7], asked)), "the page has an unknown format");
+  const [query, walk] = [readQuery(asked), checkTree(root, version, reader)];
   /** @type {Answer} */
   const page = { query, entries: [], differences: [], spaces: [], next: null };
   const next = answer(walk, page);
   need(next !== undefined || answerOther, "the query is of an unknown kind");
   page.next = next === undefined ? answerOther(walk, page) : next;
-  walk.end();
+  page.hasNeighbours = walk.end().some((row) => row.isNeighbour);
   return page;
+}
+
+/**
+ * Returns the value of `key` in a state without a map, or null if it has none.
+ * @param {string} root @param {Uint8Array} key @param {Uint8Array} proof
+ */
+export function treeValue(root, key, proof) {
+  const query = writeQuery({ name: "record", key, at: null });
+  const start = join([[NESTED_NODES], hash("map", [7], query), part(query), part("")]);
+  need(startsWith(proof, start), "the proof is for another key, or its state has a map");
+  const { entries, hasNeighbours } = checkAnswer(root, proof);
+  return { value: entries.at(0)?.value ?? null, ...(hasNeighbours && { hasNeighbours }) };
+}
+
+/**
+ * Reads the rest of a proof, which begins with the map's path to the tree if the state has a map.
+ * @param {string} root @param {number} version @param {Reader} reader
+ */
+function checkTree(root, version, reader) {
+  const way = reader.part();
+  if (version === NESTED_NODES) {
+    const nodes = new NestedNodes(reader);
+    const isCertified =
+      way.length > 0
+        ? same(mapValue(root, bytes(""), way) ?? [], nodes.root)
+        : hex(hash("map", bytes("state\0"), nodes.root)) === root;
+    need(isCertified, "the tree of the proof is not that of the certified state");
+    return nodes;
+  }
+
+  const tree = mapValue(root, bytes(""), way);
+  need(tree?.length === 32, "the state contains no records");
+  const pages = [];
+  while (reader.rest.length > 0) pages.push(reader.part());
+  return new WholePages(hex(tree), pages);
 }
 
 /** Fills `page`, and gives where the next one begins. @param {Walk} walk @param {Answer} page */
@@ -73,30 +111,32 @@ function answer(walk, page) {
   let count = 0;
   switch (query.name) {
     case "record": {
-      const [entryAt, body] = [past(walk, [query.at]), walk.get(join([ENTRY, query.key]))];
-      const head = body && readHead(query.key, body);
+      const [entryAt, row] = [past(walk, [query.at]), walk.row(join([ENTRY, query.key]))];
+      const head = row && readHead(query.key, row);
       const entry = head && unlessUnborn(walk, entryAt(head, query.at), head);
-      if (entry) entries.push(entry);
+      if (entry) entries.push(whole(entry));
       return null;
     }
     case "list": {
       const entryAt = past(walk, [query.at]);
-      return eachRow(walk, ENTRY, query, (key, body) => {
-        const head = readHead(key, body);
+      return eachRow(walk, ENTRY, query, (key, row) => {
+        const head = readHead(key, row);
         const entry = entryAt(head, query.at);
         if (!entry || entry.state === "deleted") return count;
-        if (unlessUnborn(walk, entry, head)) entries.push(entry);
+        if (unlessUnborn(walk, entry, head)) entries.push(whole(entry));
         return ++count;
       });
     }
     case "diff": {
       const entryAt = past(walk, [query.since, query.until]);
-      return eachRow(walk, ENTRY, query, (key, body) => {
-        const head = readHead(key, body);
+      return eachRow(walk, ENTRY, query, (key, row) => {
+        const head = readHead(key, row);
         const both = [entryAt(head, query.since), entryAt(head, query.until)];
         if (!mayDiffer(both[0], both[1])) return count;
         const [before, after] = both.map((entry) => unlessUnborn(walk, entry, head));
-        if (mayDiffer(before, after)) differences.push({ key, before, after });
+        if (mayDiffer(before, after)) {
+          differences.push({ key, before: before && whole(before), after: after && whole(after) });
+        }
         return ++count;
       });
     }
@@ -122,7 +162,7 @@ export function overlapping(walk, kind, range, each) {
     each(shorter, body);
     return null;
   }
-  return eachRow(walk, kind, range, each);
+  return eachRow(walk, kind, range, (key, row) => each(key, row.body()));
 }
 
 /**
@@ -138,15 +178,15 @@ const mayDiffer = (before, after) =>
  */
 function unlessUnborn(walk, entry, { oldest, forgotten, newest }) {
   if (entry?.state !== "not_kept" || forgotten !== oldest - 1) return entry;
-  const body = oldest < newest.version && walk.get(earlier(entry.key, oldest));
-  const { value } = body ? readVersion(entry.key, new Reader(body), forgotten) : newest;
+  const row = oldest < newest.version && walk.row(earlier(entry.key, oldest));
+  const { value } = row ? readVersion(entry.key, row, forgotten) : newest;
   return !value || startsWith(value, bytes("forgettable:")) ? entry : null;
 }
 
 /**
  * Gives `each` the rows of `kind` in a range, until it has as many items as the limit.
  * @param {Walk} walk @param {Uint8Array} kind @param {Range} range
- * @param {(key: Uint8Array, body: Uint8Array) => number} each
+ * @param {(key: Uint8Array, row: Row) => number} each
  */
 export function eachRow(walk, kind, { prefix, from, limit }, each) {
   const wanted = join([kind, prefix]);
@@ -159,7 +199,7 @@ export function eachRow(walk, kind, { prefix, from, limit }, each) {
       const key = row.key.subarray(1);
       if (count >= limit) return key;
       if (same(kind, ENTRY) && compare(key, start) > 0) first ??= key;
-      count = each(key, row.body);
+      count = each(key, row);
       last = key;
     }
     return null;
@@ -172,20 +212,20 @@ export function eachRow(walk, kind, { prefix, from, limit }, each) {
 
 /** @param {Walk} walk @param {Query & {name: "history"}} query @param {Entry[]} found */
 function history(walk, { key, from, limit }, found) {
-  const body = walk.get(join([ENTRY, key]));
-  if (!body) return null;
-  const { oldest, forgotten, newest } = readHead(key, body);
+  const head = walk.row(join([ENTRY, key]));
+  if (!head) return null;
+  const { oldest, forgotten, newest } = readHead(key, head);
   let next = Math.min(Number(from ?? newest.version), newest.version);
   const lowest = Math.max(oldest, next - limit + 1);
   if (next === newest.version) {
-    found.push(newest);
+    found.push(whole(newest));
     next--;
   }
   if (next >= lowest) {
     try {
       for (const row of walk.scan(earlier(key, next))) {
         need(same(row.key, earlier(key, next)), "the proof lacks a version");
-        found.push(readVersion(key, new Reader(row.body), forgotten));
+        found.push(whole(readVersion(key, row, forgotten)));
         if (--next < lowest) break;
       }
     } catch (error) {
@@ -204,8 +244,8 @@ function histories(walk, query, page) {
   let unfinished = null;
   page.nextVersion = null;
 
-  const each = (key, body) => {
-    const head = readHead(key, body);
+  const each = (key, row) => {
+    const head = readHead(key, row);
     // A closing stores a deletion at height 0 under its prefix, which nobody has written.
     const isMarker = head.newest.state === "deleted" && head.newest.height === 0;
     const newest = isMarker ? null : entryAt(head, query.at);
@@ -267,9 +307,7 @@ function past(walk, moments) {
     // The first version that was not there is from `low` to `high`.
     for (let [low, high] = [oldest, newest.version]; low < high; ) {
       const middle = low + Math.floor((high - low) / 2);
-      const body = walk.get(earlier(key, middle));
-      need(body, "the proof lacks a version");
-      const version = readVersion(key, new Reader(body), forgotten);
+      const version = readVersion(key, walk.row(earlier(key, middle)), forgotten);
       if (wasThere(version)) [low, found] = [middle + 1, version];
       else high = middle;
     }
@@ -283,23 +321,39 @@ export function earlier(key, version) {
   return join([EARLIER, uint(16, key.length).reverse(), key, inverted.reverse()]);
 }
 
-/** @param {Uint8Array} key @param {Uint8Array} body @returns {Head} */
-export function readHead(key, body) {
-  const reader = new Reader(body);
+/** @param {Uint8Array} key @param {Row} row @returns {Head} */
+export function readHead(key, row) {
+  const reader = new Reader(row.metadata());
   const [oldest, forgotten] = [reader.uint(64), reader.uint(64), reader.flag()];
-  const newest = readVersion(key, reader, forgotten);
+  const newest = readVersion(key, row, forgotten, reader);
   need(oldest >= 1 && oldest <= newest.version, "a key's oldest version is out of range");
   return { oldest, forgotten, newest };
 }
 
-/** @param {Uint8Array} key @param {Reader} reader @param {number} forgotten @returns {Version} */
-export function readVersion(key, reader, forgotten) {
+/**
+ * @param {Uint8Array} key @param {Row | null} row @param {number} forgotten
+ * @param {Reader} [reader] For an `e` row, the metadata after its first fields.
+ * @returns {Stored}
+ */
+export function readVersion(key, row, forgotten, reader) {
+  need(row, "the proof lacks a version");
+  reader ??= new Reader(row.metadata());
   const [version, height, time] = [reader.uint(64), reader.uint(64), timeOf(reader.wide())];
   const [client, signer] = [reader.digest(), reader.text(8) || null];
   const value = reader.flag() ? reader.rest : null;
   if (!value) reader.end();
   const state = !value ? "deleted" : version <= forgotten ? "forgotten" : "present";
-  return { key, state, value, version, height, time, client, signer };
+  return { key, state, value, version, height, time, client, signer, row };
+}
+
+/**
+ * Returns an entry with all of its value. Only a version in the result may ask for it.
+ * @param {Entry & {row?: Row}} stored @returns {Entry}
+ */
+export function whole({ row, ...entry }) {
+  if (!entry.value) return entry;
+  const rest = row.value();
+  return rest.length > 0 ? { ...entry, value: join([entry.value, rest]) } : entry;
 }
 
 /** @param {Uint8Array} prefix @param {Uint8Array} body @returns {Space} */

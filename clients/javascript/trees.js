@@ -6,12 +6,10 @@
 import { compare, hex, join, Reader, same } from "./bytes.js";
 import { need, ProofError } from "./errors.js";
 import { hash, sha256 } from "./hashes.js";
+import { DEPTH_MAX, readPage } from "./rows.js";
 
-/** @typedef {{key: Uint8Array, body: Uint8Array}} Row */
+/** @import { Row } from "./rows.js" */
 /** @typedef {{digest: string, isLeaf: boolean, rows: Row[], below: (Page | null)[]}} Page */
-
-const [LEAF, INNER] = [5, 6];
-const LEVELS_MAX = 32;
 
 /**
  * The root of a log of `size` receipts that has `receipt` at `place`.
@@ -62,25 +60,32 @@ export function mapValue(root, key, way) {
 }
 
 /** Reads as much of an ordered tree as some of its pages hold, and notes which were opened. */
-export class Walk {
+export class WholePages {
   /** @type {string[]} */
   #given;
   /** @type {Set<string>} */
   #opened = new Set();
   #root;
+  #rows;
 
   /** @param {string} root @param {Uint8Array[]} pages */
   constructor(root, pages) {
-    const read = pages.map(readPage);
+    const read = pages.map(readPage).map((page) => ({ ...page, digest: hex(page.digest), below: [] }));
+    this.#rows = read.flatMap((page) => (page.isLeaf ? page.rows : []));
     this.#given = read.map(({ digest }) => digest);
-    this.#root = link(root, new Map(read.map((page) => [page.digest, page])), LEVELS_MAX);
+    this.#root = link(root, new Map(read.map((page) => [page.digest, page])), DEPTH_MAX);
   }
 
   /** The body of the row of `key`. @param {Uint8Array} key */
   get(key) {
+    return this.row(key)?.body() ?? null;
+  }
+
+  /** @param {Uint8Array} key */
+  row(key) {
     let page = this.#open(this.#root);
     while (!page.isLeaf) page = this.#open(page.below[childOf(page, key)]);
-    return page.rows.find((row) => same(row.key, key))?.body ?? null;
+    return page.rows.find((row) => same(row.key, key)) ?? null;
   }
 
   /**
@@ -93,10 +98,11 @@ export class Walk {
     for (const child of page.below.slice(childOf(page, from))) yield* this.scan(from, child);
   }
 
-  /** Refuses pages that no read opened: every byte of a proof counts. */
+  /** Rejects a page that no read has opened, and returns all rows of the proof. */
   end() {
     const isExact = [...this.#opened].sort().join() === this.#given.join();
     need(isExact, "the proof has pages that are not needed or are out of order");
+    return this.#rows;
   }
 
   /** @param {Page | null | undefined} page */
@@ -105,16 +111,6 @@ export class Walk {
     this.#opened.add(page.digest);
     return page;
   }
-}
-
-/** @param {Uint8Array} data @returns {Page} */
-function readPage(data) {
-  const reader = new Reader(data);
-  const rows = [];
-  const kind = reader.uint(8);
-  need(kind === LEAF || kind === INNER, "a page of the proof is of an unknown kind");
-  while (reader.rest.length > 0) rows.push({ key: reader.part(16), body: reader.part(32) });
-  return { digest: hex(hash("map", data)), isLeaf: kind === LEAF, rows, below: [] };
 }
 
 /**
@@ -127,7 +123,7 @@ function link(digest, pages, levels) {
   const page = pages.get(digest);
   if (!page || levels === 0) return null;
   if (!page.isLeaf || page.rows.length > 0) pages.delete(digest);
-  if (!page.isLeaf) page.below = page.rows.map(({ body }) => link(hex(body), pages, levels - 1));
+  if (!page.isLeaf) page.below = page.rows.map((row) => link(hex(row.body()), pages, levels - 1));
   return page;
 }
 

@@ -10,6 +10,7 @@ fn its_checks_agree_with_the_vectors() {
     if has_node("vectors in JavaScript") {
         run(&[], "clients/javascript/test/vectors.js");
         run(&[], "clients/javascript/test/updates.js");
+        run(&[], "clients/javascript/test/rows.js");
     }
 }
 

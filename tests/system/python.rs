@@ -18,13 +18,14 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const FAILURES: &str = "======================================================================";
 
 /// The modules of the default run. The others vary what the shared behaviours of all clients test.
-const QUICK_MODULES: [&str; 7] = [
+const QUICK_MODULES: [&str; 8] = [
     "confidential",
     "entries",
     "events",
     "imports",
     "outcome",
     "rule_mentions",
+    "tree",
     "updates",
 ];
 

@@ -1,7 +1,7 @@
 """Replays the queries about business rules, confidential spaces and agreements on a proof's pages.
 
-As in records.py, a proof contains no result, and every page of it must be used. The order of the
-reads is therefore part of the format (docs/reference/records-queries.md).
+As in records.py, a proof contains no result, and is rejected for a page or value that is not used.
+The order of the reads is therefore part of the format (docs/reference/records-queries.md).
 """
 
 from collections.abc import Callable
@@ -15,11 +15,9 @@ from .encoding import Reader, fixed, time_of
 from .errors import need
 from .records import (
     Entry,
-    Missing,
     Next,
     Reads,
     Space,
-    Tree,
     earlier,
     microseconds,
     read_head,
@@ -28,6 +26,7 @@ from .records import (
     signers_in,
 )
 from .terms import Grant, Transaction
+from .tree import Missing, Row, Tree
 from .updates import Update, is_placeholder, read_update, title_of
 
 STATES = ("open", "executed", "rejected", "expired")
@@ -217,8 +216,8 @@ def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
     """Fills `reads.items`, and returns the start of the next page."""
     tree, query, items = reads.tree, reads.query, reads.items
 
-    def listed(row: bytes, _: bytes) -> Agreement:
-        id = fixed(row[-64:].decode())
+    def listed(key: bytes, _: Row) -> Agreement:
+        id = fixed(key[-64:].decode())
         return read_agreement(id, tree.get(b"a" + id) or b"", proof, now)
 
     if query.name == "agreements":
@@ -269,10 +268,10 @@ def find_rules(
 ) -> tuple[RuleSet | None, bool]:
     """Returns the newest rule set for which `is_early` is true, and whether it was dropped."""
     start = b"r" + len(prefix).to_bytes(2, "big") + prefix
-    row, body = next(tree.scan(start), (b"", b""))
-    if not row.startswith(start):
+    row = next(tree.scan(start), None)
+    if row is None or not row.key.startswith(start):
         return None, False
-    newest = read_rules(prefix, ~int.from_bytes(row[len(start) :], "big") % 2**32, body)
+    newest = read_rules(prefix, ~int.from_bytes(row.key[len(start) :], "big") % 2**32, row.body())
     if is_early(newest.stamp):
         return newest, False
     # The first set that is too new is within `low` to `high`. A dropped set counts as early.
@@ -289,21 +288,21 @@ def find_rules(
 
 
 def provenance(tree: Tree, key: bytes, wanted: Next, proof: dict[str, Any]) -> Provenance | None:
-    if not (body := tree.get(b"e" + key)):
+    if not (row := tree.row(b"e" + key)):
         return None
-    oldest, forgotten, version = read_head(key, body)
+    oldest, forgotten, version = read_head(key, row)
     number = wanted if isinstance(wanted, int) else version.number
     if not 1 <= number <= version.number:
         return None
     if number < oldest:
         return Provenance(None, False, proof, Entry(key, "not_kept"), None)
     if number < version.number:
-        version = read_version(key, Reader(tree.get(earlier(key, number)) or b""), forgotten)
+        version = read_version(key, tree.row(earlier(key, number)), forgotten)
     for prefix in (key[:length] for length in range(1, len(key) + 1)):
         if space := tree.get(b"s" + prefix):
             rules = find_rules(tree, prefix, lambda it: microseconds(it.time) < version.time_us)
-            return Provenance(*rules, proof, version.entry, read_space(prefix, space))
-    return Provenance(None, False, proof, version.entry, None)
+            return Provenance(*rules, proof, version.whole(), read_space(prefix, space))
+    return Provenance(None, False, proof, version.whole(), None)
 
 
 def confidential(reads: Reads) -> Next:
@@ -322,14 +321,14 @@ def confidential(reads: Reads) -> Next:
         rows = b"g" + space.id + query.reader
         first = query.start if isinstance(query.start, int) else 0
         try:
-            for row, body in tree.scan(rows + first.to_bytes(4, "big")):
-                if not row.startswith(rows):
+            for row in tree.scan(rows + first.to_bytes(4, "big")):
+                if not row.key.startswith(rows):
                     break
-                epoch = int.from_bytes(row[len(rows) :], "big")
+                epoch = int.from_bytes(row.key[len(rows) :], "big")
                 if len(grants) >= query.limit:
                     following = epoch
                     break
-                grants.append(read_grant(query.reader.hex(), epoch, body))
+                grants.append(read_grant(query.reader.hex(), epoch, row.body()))
         except Missing:
             # A member ends a page early if its proof gets too long, but never before one row.
             if not grants:

@@ -62,7 +62,7 @@ from .member import Member
 from .members import FAILURES, PAUSE, Members
 from .opening import Opener
 from .operations import FORGETTABLE_BYTES_MAX, STAND_IN, encode_put, encode_sized_put
-from .proofs import Genesis, Json, Page, Result, Value, read_group, value_in
+from .proofs import Genesis, Json, Page, Result, Value, may_be_closed, read_group, value_in
 from .put_queue import Grouping, PutQueue, check_grouping, waiting_for
 from .readers import create_confidential
 from .reads import Read
@@ -630,7 +630,7 @@ class Client:
             try:
                 found, record = self._value_and_record(key)
                 # The map also proves a closed key absent, but the ordered tree cannot.
-                if found.value is None and self.genesis.parameters["application"] == "records":
+                if may_be_closed(found) and self.genesis.parameters["application"] == "records":
                     confirmed = value_in(record or self.page(Query("record", key)))
                     # Before format 4, a proof file shows an absence with the map.
                     if confirmed.value is not None or self.genesis.format >= 4:
@@ -659,7 +659,7 @@ class Client:
             sleep(PAUSE)
 
     def _value_and_record(self, key: bytes) -> tuple[Value, Page[Any] | None]:
-        """Reads `key` from the map. For an absence, members also send the ordered tree's page."""
+        """Reads `key`. For an absence from the map, members also send the ordered tree's page."""
         path, check = asking_value(key)
         verify_value = self._verifier(check)
         record_maps: builtins.list[tuple[int, object]] = []
@@ -892,7 +892,7 @@ def asking(query: Query, state: int | None) -> tuple[str, Callable[[object], Pag
 
 
 def asking_value(key: bytes) -> tuple[str, Callable[[object], Value]]:
-    """Like `asking`, for the value of a key in the state's map."""
+    """Like `asking`, for the present value of a key."""
 
     def check(shown: object) -> Value:
         need(isinstance(shown, Value) and shown.key == key, "the proof is about something else")

@@ -86,9 +86,14 @@ def tree(key: list[int], data: bytes, first: int, flags: int) -> list[int]:
     return value
 
 
+# A proof has three short inputs for each row, so deriving the key each time would add half again.
+@lru_cache(maxsize=32)
+def context_key(context: str) -> list[int]:
+    return tree(IV, context.encode(), 0, CONTEXT | ROOT)
+
+
 def derive(context: str, data: bytes) -> bytes:
-    key = tree(IV, context.encode(), 0, CONTEXT | ROOT)
-    return struct.pack("<8I", *tree(key, data, 0, MATERIAL | ROOT))
+    return struct.pack("<8I", *tree(context_key(context), data, 0, MATERIAL | ROOT))
 
 
 # --- Ed25519 verification according to ZIP-215 ---

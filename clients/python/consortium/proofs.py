@@ -27,13 +27,17 @@ from .errors import ProofError, need
 from .finality import is_guaranteed
 from .pages_file import AnswerPage, WholeAnswer, join_pages
 from .proof_file import DISCLOSURE, HEX, PAGES, TRANSACTION, disclosure_file, pick, read_proof
-from .records import NAMES, Next, Query, Reads, Tree, stand_in
+from .records import NAMES, Next, Query, Reads, stand_in
 from .results import Result as Result
+from .tree import NestedNodes, Tree, WholePages
 
 Json = dict[str, Any]
 Link = tuple[int, bytes]
 """A reference to a block: its height and the digest of its header."""
 T_co = TypeVar("T_co", covariant=True)
+
+MAP_PATH, WHOLE_PAGES, NESTED_NODES = 1, 2, 3
+"""The versions of a state proof, which is the first byte of its field `map`."""
 
 MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The exceptions that reading JSON of an unexpected shape can raise."""
@@ -194,7 +198,7 @@ class Genesis:
                 self._attachment(attached, shown)
         if self.format >= 4 and self.parameters["application"] == "records":
             need(
-                not isinstance(shown, Value) or shown.value is not None,
+                not (isinstance(shown, Value) and may_be_closed(shown)),
                 "the proof does not show that the key is absent, because the key may be closed",
             )
         # This is how `Client.get` proves that a key is absent.
@@ -240,11 +244,7 @@ class Genesis:
         )
         if proof["proof"] == TRANSACTION:
             return check_transaction(proof, header)
-        key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
-        if not key and self.parameters["application"] != "kv":
-            return check_page(proof, header, path)
-        value = check_path(key, path, header.state)
-        return Value(key, value, header.height, time_of(header.time_us), proof)
+        return check_state(proof, header, self.parameters["application"])
 
     def check_disclosure(self, proof: Json | Text) -> Disclosed:
         """Like `check`, but for a file from `Client.disclose` or `consortium disclose`."""
@@ -446,6 +446,11 @@ def value_in(page: Page[Any]) -> Value:
     return Value(page.query.key, value, page.height, page.time, page.proof)
 
 
+def may_be_closed(shown: Value) -> bool:
+    """Returns whether this is an absence from the map, which also lacks the closed keys."""
+    return shown.value is None and int(shown.proof["map"][:2], 16) == MAP_PATH
+
+
 def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]) -> None:
     """Checks that a quorum of `view` signed a PERSIST vote for `header`."""
     need(not bits.endswith(b"\0"), "the signer bitmap has trailing zero bytes")
@@ -553,10 +558,23 @@ def read_group(data: bytes) -> list[tuple[int, int, bytes]]:
     return [(r.u(64), r.u(64), r.part(64)) for _ in range(r.u(64))]
 
 
+def check_state(proof: Json, header: Header, application: str) -> Value | Page[Any]:
+    """Verifies the proof of one value, or that of a query if its key is empty."""
+    key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
+    if not key and application != "kv":
+        return check_page(proof, header, path)
+    if path[0] == NESTED_NODES:
+        page = check_page(proof, header, path)
+        need(page.query == Query("record", key), "the proof is for another key")
+        return value_in(page)
+    value = check_path(key, path, header.state)
+    return Value(key, value, header.height, time_of(header.time_us), proof)
+
+
 def check_path(key: bytes, way: bytes, root: bytes | None) -> bytes | None:
     """Verifies the Merkle path `way` to `root`. Returns the value of `key`, or None if absent."""
     r, path = Reader(way), digest("map", b"\4" + key)
-    need(r.u(8) == 1, "the Merkle path has an unknown format")
+    need(r.u(8) == MAP_PATH, "the Merkle path has an unknown format")
     kind, value = r.u(8), None
     if kind == 1:
         value = r.part()
@@ -577,20 +595,34 @@ def check_path(key: bytes, way: bytes, root: bytes | None) -> bytes | None:
     return value
 
 
+def check_tree(version: int, way: bytes, r: Reader, state: bytes | None) -> Tree:
+    """Reads the rest of a proof. `way` is the map's path to the tree, if the state has a map."""
+    if version == WHOLE_PAGES:
+        return WholePages(check_path(b"", way, state) or b"", r)
+
+    tree = NestedNodes(r)
+    if way:
+        is_certified = check_path(b"", way, state) == tree.root
+    else:
+        is_certified = digest("map", b"state\0" + tree.root) == state
+    need(is_certified, "the tree of the proof is not that of the certified state")
+    return tree
+
+
 def check_page(proof: Json, header: Header, data: bytes) -> Page[Any]:
     """Verifies a proof of a query, and returns its results in the header's state."""
     r = Reader(data)
-    version, named, asked, way, pages = r.u(8), r.take(32), r.part(), r.part(), []
-    need(version == 2 and named == digest("map", b"\7" + asked), "the page has an unknown format")
-    while r.left:
-        pages.append(r.part())
-    query, tree = Query.from_bytes(asked), Tree(check_path(b"", way, header.state) or b"", pages)
+    version, named, asked, way = r.u(8), r.take(32), r.part(), r.part()
+    is_known = version in (WHOLE_PAGES, NESTED_NODES)
+    need(is_known and named == digest("map", b"\7" + asked), "the page has an unknown format")
+    need(not (way and proof["key"]), "a state with a map must prove a single value with it")
+    query, tree = Query.from_bytes(asked), check_tree(version, way, r, header.state)
     need((query.height() or 0) <= header.height, "the state is older than the requested height")
     reads = Reads(tree, query)
     if query.name in (*NAMES, "histories"):
         start = reads.answer()
     else:
         start = answer(reads, proof, time_of(header.time_us))
-    need(len(tree.opened) == len(pages), "the proof contains a page that is not needed")
+    tree.end()
     state = header.height, time_of(header.time_us), header.receipts[0]
     return Page(query, tuple(reads.items), start, *state, proof, next_version=reads.next_version)

@@ -1,21 +1,21 @@
 """Encodes queries of the application `records`, and replays them on the pages of a proof.
 
-The proof of a query contains no results. It contains the pages of the Merkle tree that the member
+The proof of a query contains no results. It contains the parts of the Merkle tree that the member
 read, and the client runs the same query on them, so a member cannot omit a row between two others.
 proofs.py verifies the root of the tree. See docs/reference/records-queries.md for the formats.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from functools import lru_cache
 from typing import Any, NamedTuple, Self
 
 from .crypto import digest
 from .disclosure import KEY_BYTES_MAX, ConfidentialError
 from .encoding import EPOCH, Reader, part, time_of, u
 from .errors import ProofError, need
+from .tree import Missing, Row, Tree
 
 Moment = int | datetime
 """A block height or a timezone-aware time. It selects the state after all blocks up to then."""
@@ -29,8 +29,9 @@ AGREEMENT_TERMS_TAG = 0x34
 CLOSINGS = 0x2B
 """The tag of the query `closings`, whose fields are those of `spaces`."""
 MODES = ("change", "grow", "once")
-LEAF, INNER = 5, 6
 NAME_BYTES_MAX = 64
+HEAD_BYTES = 17
+"""The size of the fields that precede the version in an `e` row."""
 
 
 @dataclass(frozen=True)
@@ -295,59 +296,22 @@ def stand_in(key: bytes, salt: bytes, value: bytes) -> bytes:
     return b"forgettable:" + digest("map", b"\x08" + part(key) + salt + value).hex().encode()
 
 
-class Missing(ProofError):
-    """The query needs a page of the tree that the proof does not contain."""
-
-
-# Consecutive reads mostly pass through the same pages, and so do the responses of two members.
-@lru_cache(maxsize=32)
-def read_rows(data: bytes) -> list[tuple[bytes, bytes]]:
-    r, rows = Reader(data), []
-    while r.left:
-        rows.append((r.part(16), r.part()))
-    return rows
-
-
-class Tree:
-    """The part of the ordered Merkle tree that a proof contains."""
-
-    def __init__(self, root: bytes, pages: list[bytes]) -> None:
-        self.root, self.pages = root, {digest("map", page): page for page in pages}
-        need(list(self.pages) == sorted(self.pages), "the pages of the proof are out of order")
-        need(len(self.pages) == len(pages), "the proof contains a page twice")
-        self.opened: dict[bytes, tuple[int, list[tuple[bytes, bytes]]]] = {}
-
-    def open(self, name: bytes) -> tuple[int, list[tuple[bytes, bytes]]]:
-        if name not in self.pages:
-            raise Missing("the proof lacks a page that is needed")
-        if name not in self.opened:
-            r = Reader(self.pages[name])
-            kind = r.u(8)
-            need(kind in (LEAF, INNER), "a page of the proof is of an unknown kind")
-            self.opened[name] = kind, read_rows(r.take(r.left))
-        return self.opened[name]
-
-    def leaves(self, name: bytes, start: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
-        """Yields the rows of each leaf below a page, from the leaf that may contain `start`."""
-        kind, rows = self.open(name)
-        if kind == LEAF:
-            yield rows
-            return
-        for _, child in rows[sum(low <= start for low, _ in rows[1:]) :]:
-            yield from self.leaves(child, start)
-
-    def get(self, key: bytes) -> bytes | None:
-        return dict(next(self.leaves(self.root, key), [])).get(key)
-
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return (row for rows in self.leaves(self.root, start) for row in rows if row[0] >= start)
-
-
 class Version(NamedTuple):
+    """A version as its row's metadata shows it, so the value in `entry` may be cut short."""
+
     number: int
     height: int
     time_us: int
     entry: Entry
+    row: Row | None
+    """None if the version is not retained."""
+
+    def whole(self) -> Entry:
+        """Returns the entry with all of its value. Only a version in the result may ask for it."""
+        if self.row is None or self.entry.value is None:
+            return self.entry
+        rest = self.row.value()
+        return replace(self.entry, value=self.entry.value + rest) if rest else self.entry
 
 
 class Head(NamedTuple):
@@ -358,19 +322,22 @@ class Head(NamedTuple):
     newest: Version
 
 
-def read_version(key: bytes, r: Reader, forgotten: int) -> Version:
+def read_version(key: bytes, row: Row | None, forgotten: int, offset: int = 0) -> Version:
+    if row is None:
+        raise ProofError("the proof lacks a version")
+    r = Reader(row.metadata()[offset:])
     number, height, time_us, client, name = r.u(64), r.u(64), r.u(64), r.take(32), r.part(8)
     value = r.take(r.left) if r.flag() else None
     state = "deleted" if value is None else "forgotten" if number <= forgotten else "present"
     who = client.hex(), name.decode() or None
     entry = Entry(key, state, value, number, height, time_of(time_us), *who)
-    return Version(number, height, time_us, entry)
+    return Version(number, height, time_us, entry, row)
 
 
-def read_head(key: bytes, body: bytes) -> Head:
-    r = Reader(body)
+def read_head(key: bytes, row: Row) -> Head:
+    r = Reader(row.metadata())
     oldest, forgotten, _ = r.u(64), r.u(64), r.flag()
-    return Head(oldest, forgotten, read_version(key, r, forgotten))
+    return Head(oldest, forgotten, read_version(key, row, forgotten, HEAD_BYTES))
 
 
 def read_space(prefix: bytes, body: bytes) -> Space:
@@ -384,9 +351,9 @@ def earlier(key: bytes, number: int) -> bytes:
     return b"h" + len(key).to_bytes(2, "big") + key + (~number % 2**64).to_bytes(8, "big")
 
 
-def may_differ(before: Entry | None, after: Entry | None) -> bool:
+def may_differ(before: Version | None, after: Version | None) -> bool:
     """Returns whether `diff` reports a key. Versions that are not retained may have differed."""
-    return before != after or (before is not None and before.state == "not_kept")
+    return before != after or (before is not None and before.row is None)
 
 
 class Reads:
@@ -411,12 +378,14 @@ class Reads:
             return self.overlapping(b"s", read_space)
         if name == "histories":
             return self.histories()
-        body = self.tree.get(b"e" + key)
-        if body and name == "history":
-            return self.history(read_head(key, body), self.query.start, self.query.limit)
-        head = read_head(key, body) if body else None
-        if head and (entry := self.unless_unborn(self.entry(head, self.query.at), head)):
-            self.items.append(entry)
+        row = self.tree.row(b"e" + key)
+        if row is None:
+            return None
+        head = read_head(key, row)
+        if name == "history":
+            return self.history(head, self.query.start, self.query.limit)
+        if version := self.unless_unborn(self.version(head, self.query.at), head):
+            self.items.append(version.whole())
         return None
 
     def overlapping(self, kind: bytes, item: Callable[[bytes, bytes], object]) -> Next:
@@ -426,26 +395,27 @@ class Reads:
             if body := self.tree.get(kind + prefix):
                 self.items.append(item(prefix, body))
                 return None
-        return self.each_row(kind, item)
+        return self.each_row(kind, lambda prefix, row: item(prefix, row.body()))
 
     def each_row(
-        self, kind: bytes, item: Callable[[bytes, bytes], object], prefix: bytes | None = None
+        self, kind: bytes, item: Callable[[bytes, Row], object], prefix: bytes | None = None
     ) -> Next:
         start = self.query.start if isinstance(self.query.start, bytes) else b""
         prefix = kind + (prefix or self.query.key)
         lowest = max(kind + start, prefix)
         resume: bytes | None = None
         try:
-            for row, body in self.tree.scan(lowest):
-                if not row.startswith(prefix):
+            for row in self.tree.scan(lowest):
+                if not row.key.startswith(prefix):
                     break
+                key = row.key[1:]
                 if len(self.items) + self.omitted >= self.query.limit:
-                    return row[1:]
-                if kind == b"e" and resume is None and row > lowest:
-                    resume = row[1:]
-                if found := item(row[1:], body):
+                    return key
+                if kind == b"e" and resume is None and row.key > lowest:
+                    resume = key
+                if found := item(key, row):
                     self.items.append(found)
-                resume = row[1:] + b"\0"
+                resume = key + b"\0"
         except Missing:
             # A member ends a page early at the size limit or at a closed key, but it must advance.
             if resume is None:
@@ -453,50 +423,51 @@ class Reads:
             return resume
         return None
 
-    def listed(self, key: bytes, body: bytes) -> Entry | None:
-        head = read_head(key, body)
-        entry = self.entry(head, self.query.at)
-        if not entry or entry.state == "deleted":
+    def listed(self, key: bytes, row: Row) -> Entry | None:
+        head = read_head(key, row)
+        version = self.version(head, self.query.at)
+        if not version or version.entry.state == "deleted":
             return None
-        entry = self.unless_unborn(entry, head)
-        self.omitted += entry is None
-        return entry
+        version = self.unless_unborn(version, head)
+        self.omitted += version is None
+        return version.whole() if version else None
 
-    def difference(self, key: bytes, body: bytes) -> Difference | None:
-        head = read_head(key, body)
-        before, after = self.entry(head, self.query.since), self.entry(head, self.query.at)
+    def difference(self, key: bytes, row: Row) -> Difference | None:
+        head = read_head(key, row)
+        before, after = self.version(head, self.query.since), self.version(head, self.query.at)
         if not may_differ(before, after):
             return None
         before, after = self.unless_unborn(before, head), self.unless_unborn(after, head)
-        self.omitted += not may_differ(before, after)
-        return Difference(key, before, after) if may_differ(before, after) else None
+        if not may_differ(before, after):
+            self.omitted += 1
+            return None
+        return Difference(key, before.whole() if before else None, after.whole() if after else None)
 
-    def unless_unborn(self, entry: Entry | None, head: Head) -> Entry | None:
+    def unless_unborn(self, version: Version | None, head: Head) -> Version | None:
         """Removes a `not_kept` entry if the key began above version 1 and has lost no version."""
-        if not entry or entry.state != "not_kept" or head.forgotten != head.oldest - 1:
-            return entry
-        first = head.newest
+        if not version or version.row or head.forgotten != head.oldest - 1:
+            return version
+        key, first = version.entry.key, head.newest
         if head.oldest < first.number:
-            body = self.tree.get(earlier(entry.key, head.oldest))
-            first = read_version(entry.key, Reader(body or b""), head.forgotten)
+            first = read_version(key, self.tree.row(earlier(key, head.oldest)), head.forgotten)
         value = first.entry.value
-        return entry if value is None or value.startswith(b"forgettable:") else None
+        return version if value is None or value.startswith(b"forgettable:") else None
 
     def histories(self) -> Next:
         """Reads the versions of each key in turn. A page can end in the middle of a key."""
         unfinished = None
 
-        def versions(key: bytes, body: bytes) -> None:
+        def versions(key: bytes, row: Row) -> None:
             nonlocal unfinished
-            head = read_head(key, body)
+            head = read_head(key, row)
             # A closing stores a deletion at height 0 under its prefix, which nobody has written.
             if head.newest.entry.state == "deleted" and head.newest.height == 0:
                 return
-            newest = self.entry(head, self.query.at)
+            newest = self.version(head, self.query.at)
             if newest is None:
                 return
 
-            start = newest.version or 0
+            start = newest.number
             if key == self.query.start and self.query.version is not None:
                 start = min(start, self.query.version)
             before = len(self.items)
@@ -525,13 +496,13 @@ class Reads:
         due = min(start, newest) if isinstance(start, int) else newest
         lowest = max(head.oldest, due - limit + 1)
         if due == newest:
-            self.items.append(head.newest.entry)
+            self.items.append(head.newest.whole())
             due -= 1
         if due >= lowest:
             with suppress(Missing):
-                for row, body in self.tree.scan(earlier(key, due)):
-                    need(row == earlier(key, due), "the proof lacks a version")
-                    self.items.append(read_version(key, Reader(body), head.forgotten).entry)
+                for row in self.tree.scan(earlier(key, due)):
+                    need(row.key == earlier(key, due), "the proof lacks a version")
+                    self.items.append(read_version(key, row, head.forgotten).whole())
                     due -= 1
                     if due < lowest:
                         break
@@ -544,22 +515,23 @@ class Reads:
             return time_us <= microseconds(moment)
         return moment is None or height <= moment or time_us < self.succeeded_us
 
-    def entry(self, head: Head, moment: Moment | None) -> Entry | None:
+    def version(self, head: Head, moment: Moment | None) -> Version | None:
         """Returns the newest version at `moment`, or None if the key had none yet."""
 
         def was_there(version: Version) -> bool:
             return self.includes(moment, version.height, version.time_us)
 
         if was_there(head.newest):
-            return head.newest.entry
+            return head.newest
         key, found = head.newest.entry.key, None
         low, high = head.oldest, head.newest.number
         while low < high:
             middle = (low + high) // 2
-            body = self.tree.get(earlier(key, middle))
-            version = read_version(key, Reader(body or b""), head.forgotten)
+            version = read_version(key, self.tree.row(earlier(key, middle)), head.forgotten)
             if was_there(version):
-                low, found = middle + 1, version.entry
+                low, found = middle + 1, version
             else:
                 high = middle
-        return found or (Entry(key, "not_kept") if head.oldest > 1 else None)
+        if found is None and head.oldest > 1:
+            return Version(0, 0, 0, Entry(key, "not_kept"), None)
+        return found
