@@ -223,6 +223,12 @@ class Entries {
   }
 
   /** @param {unknown[]} surplus */
+  withNeighbours(...surplus) {
+    checkNoSurplus("withNeighbours()", surplus);
+    return new Entries(this.#parts, { ...this.#mode, withNeighbours: true });
+  }
+
+  /** @param {unknown[]} surplus */
   rewritingErased(...surplus) {
     checkNoSurplus("rewritingErased()", surplus);
     return new Entries(this.#parts, { ...this.#mode, rewritesErased: true });

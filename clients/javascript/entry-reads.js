@@ -14,6 +14,7 @@ import { closingOf, isClosed } from "./closed.js";
 import { ConfidentialError } from "./disclosure.js";
 import { unopened } from "./entry-content.js";
 import { Entry, noValue } from "./entry.js";
+import { hasNeighboursError } from "./errors.js";
 import { noSpace, notReader } from "./keyring.js";
 
 /** @import { Connection } from "./connection.js" */
@@ -24,14 +25,16 @@ import { noSpace, notReader } from "./keyring.js";
 /** @import { Moment, Query } from "./queries.js" */
 /** @import { Confidential } from "./readers.js" */
 /** @import { Entry as Version } from "./records.js" */
-/** @typedef {{at: Moment, isWithholding: boolean}} Mode */
+/** @typedef {{at: Moment, isWithholding: boolean, withNeighbours?: boolean}} Mode */
 /**
  * @typedef {object} Target How the members are asked about a caller's key or prefix.
  * @property {Uint8Array} asked What the caller gave.
  * @property {Uint8Array} sent What the members may see.
  * @property {"plain" | "confidential" | "unused"} place An unused key has no space and no entry.
  */
-/** @typedef {{entry: Entry, opened: Opened, proof: string | null}} Found */
+/**
+ * @typedef {{entry: Entry, opened: Opened, proof: string | null, hasNeighbours?: boolean}} Found
+ */
 /** @typedef {(sequence: number) => void} OnState Learns which transaction follows the state. */
 
 /** The number of items in a page of a listing or a history. */
@@ -82,12 +85,14 @@ export class EntryReader {
       target = { asked: key, sent: key, place: "plain" };
     }
 
-    const { entry, opened, proof } = await this.#lookUp(target, mode);
+    const { entry, opened, proof, hasNeighbours } = await this.#lookUp(target, mode);
     if (proof === null) throw noValue(entry);
+    const { withNeighbours } = mode;
+    if (hasNeighbours && !withNeighbours) throw hasNeighboursError();
 
     if (opened.isDecrypted) {
       const version = entry.version ?? undefined;
-      const disclosure = await this.#confidential.disclose(key, { version });
+      const disclosure = await this.#confidential.disclose(key, { version, withNeighbours });
       return { entry, file: disclosure.proof, revealsSecret: true };
     }
     if (opened.salt && opened.value) {
@@ -171,7 +176,7 @@ export class EntryReader {
     try {
       page = await this.#ledger.page(query);
     } catch (error) {
-      // The proof of a query shows neighbouring keys, which a narrow token may not see.
+      // The proof of a query can show neighbouring keys, which a narrow token may not see.
       if (isWithheld(error) && !mode.at && place === "plain") {
         return this.#lookUpWithNarrowToken(target, mode);
       }
@@ -180,13 +185,13 @@ export class EntryReader {
       return { entry: closed(target), opened: { content: "closed" }, proof: null };
     }
 
-    const { proof, certified } = page;
+    const { proof, certified, hasNeighbours } = page;
     const version = place === "unused" ? undefined : page.entries.at(0);
     if (!version) {
       /** @type {Opened} */
       const opened = { content: "absent", key };
       const entry = new Entry(storedKeyOf(target), opened, { version: 0 });
-      return { entry, opened, proof };
+      return { entry, opened, proof, hasNeighbours };
     }
 
     // The state of a closed key does not show a later erasure.
@@ -194,7 +199,7 @@ export class EntryReader {
     const hasNoValue = version.state === "deleted" || version.state === "forgotten";
     const isProved = hasNoValue || opened.content === "value";
     const entry = entryOf(version, { ...opened, key });
-    return { entry, opened, proof: isProved ? proof : null };
+    return { entry, opened, proof: isProved ? proof : null, hasNeighbours };
   }
 
   /** @param {Target} target @param {Mode} mode @returns {Promise<Found>} */
@@ -210,7 +215,7 @@ export class EntryReader {
   }
 
   /**
-   * Reads a key that is stored as it is from the Merkle map, which has only the value.
+   * Reads only the value of a key that is stored as it is, which needs no right to query.
    * @param {Uint8Array} key @param {Mode} mode @returns {Promise<Found>}
    */
   async #lookUpInMap(key, { isWithholding }) {

@@ -54,6 +54,15 @@ export class LedgerError extends Error {
   }
 }
 
+/** Returns the error for a proof file that would show values which were not asked for. */
+export function hasNeighboursError() {
+  return new LedgerError(
+    "proof_has_neighbours",
+    "the proof would also show other records that the ledger stores next to this one",
+    "Move the ledger to format 7, or use withNeighbours if the recipient may see them.",
+  );
+}
+
 /** No quorum has confirmed that a read has the newest state, so it returned nothing. */
 export class NotCurrent extends LedgerError {
   name = "NotCurrent";

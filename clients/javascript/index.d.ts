@@ -296,6 +296,8 @@ export interface ProvedPage extends Proved {
   spaces: Space[];
   /** The `from` of the next page, or null on the last page. */
   next: Uint8Array | number | null;
+  /** Whether `proof` also shows values that were not asked for, as it does before format 7. */
+  hasNeighbours: boolean;
   /** This and the following fields exist only for the query that asks for them. */
   nextVersion?: number | null;
   ruleSet?: RuleSet | null;
@@ -645,7 +647,10 @@ export interface Confidential {
   /** Accepts the space as it is now, after an error with the code `changed`. */
   trust(prefix: Data): Promise<ConfidentialSpace>;
   /** Reveals one version, by default the newest. The result's `proof` is the file's content. */
-  disclose(key: Data, options?: { version?: number }): Promise<ProvedDisclosure>;
+  disclose(
+    key: Data,
+    options?: { version?: number; withNeighbours?: boolean },
+  ): Promise<ProvedDisclosure>;
 }
 
 // --- Entries ---
@@ -779,6 +784,11 @@ export interface Entries {
   at(moment: When): Entries;
   /** Returns entries whose reads give `withheld` instead of fetching a forgettable value. */
   withholding(): Entries;
+  /**
+   * Returns entries whose `prove` accepts a file that also shows other records, instead of failing
+   * with `proof_has_neighbours`. A proof has them before format 7, and under older closings.
+   */
+  withNeighbours(): Entries;
   /**
    * Returns entries whose writes may give values to keys that have been forgotten. Never use them
    * for a value from a queue, a file or an earlier read, which may be older than the erasure.

@@ -82,6 +82,7 @@ export function joinPages(pages) {
         const items = /** @type {unknown[] | undefined} */ (whole[name]);
         items?.push(...(page[name] ?? []));
       }
+      whole.hasNeighbours ||= page.hasNeighbours;
       expected = continued(page.query, page.next, page.nextVersion);
     } else {
       const closing = droppedAtStart(expected, page);

@@ -10,7 +10,7 @@ import { bytes, hex, part, same, startsWith, unhex } from "./bytes.js";
 import { EpochKeys } from "./confidential.js";
 import { ConfidentialError, isPrivate, shown } from "./disclosure.js";
 import { NotHeld } from "./erasable.js";
-import { LedgerError } from "./errors.js";
+import { hasNeighboursError, LedgerError } from "./errors.js";
 import { findFirst } from "./first-attempt.js";
 import * as format3 from "./format3.js";
 import { idInUse } from "./ids.js";
@@ -196,10 +196,11 @@ export class Confidential {
 
   /**
    * Returns a file that proves one version of one value to an outsider.
-   * @param {Data} key @param {{version?: number}} [options] @param {unknown[]} surplus
+   * @param {Data} key @param {{version?: number, withNeighbours?: boolean}} [options]
+   * @param {unknown[]} surplus
    */
   async disclose(key, options = {}, ...surplus) {
-    checkCall("confidential.disclose(key", ["version"], options, surplus);
+    checkCall("confidential.disclose(key", ["version", "withNeighbours"], options, surplus);
     const storedKey = await this.#opener.storedKey(privateKey(key));
     const read = (/** @type {number | null} */ version) =>
       this.#ledger.page({ name: "provenance", key: storedKey, version });
@@ -210,6 +211,7 @@ export class Confidential {
       throw new LedgerError("absent", message, "Look up its versions with history(key).");
     }
     if (entry.state === "forgotten") throw new NotHeld(bytes(key), "forgotten");
+    if (page.hasNeighbours && !options.withNeighbours) throw hasNeighboursError();
     const { height } = page.certified;
     const envelope = await this.#opener.behind(storedKey, entry.value, height);
     const content = await this.#opener.disclose(storedKey, envelope, entry, height);

@@ -3,7 +3,8 @@
 // Source: docs/reference/records.md. Holds: a proof holds no answer, so it cannot lie about one; a
 // page has every item from its beginning up to where it says that the next one begins.
 
-import { bytes, compare, hex, join, part, Reader, same, startsWith, timeOf, uint } from "./bytes.js";
+import { bytes, compare, hex, join, part, Reader, same } from "./bytes.js";
+import { startsWith, timeOf, uint } from "./bytes.js";
 import { need, ProofError } from "./errors.js";
 import { hash } from "./hashes.js";
 import { readRules } from "./operations.js";
@@ -65,7 +66,8 @@ export function checkAnswer(root, proof, answerOther) {
   const next = answer(walk, page);
   need(next !== undefined || answerOther, "the query is of an unknown kind");
   page.next = next === undefined ? answerOther(walk, page) : next;
-  page.hasNeighbours = walk.end().some((row) => row.isNeighbour);
+  walk.end();
+  page.hasNeighbours = walk.rows.some((row) => row.isNeighbour);
   return page;
 }
 

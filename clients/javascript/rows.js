@@ -123,11 +123,13 @@ export class NestedNodes {
     }
   }
 
-  /** Rejects a value that no read has taken, and returns all rows of the proof. */
+  get rows() {
+    return this.#items.filter((item) => item instanceof Row);
+  }
+
+  /** Rejects a value that no read has taken. */
   end() {
-    const rows = this.#items.filter((item) => item instanceof Row);
-    need(!rows.some((row) => row.isSurplus), "the proof contains a value that is not needed");
-    return rows;
+    need(!this.rows.some((row) => row.isSurplus), "the proof contains a value that is not needed");
   }
 
   /**

@@ -66,12 +66,14 @@ export class WholePages {
   /** @type {Set<string>} */
   #opened = new Set();
   #root;
-  #rows;
 
   /** @param {string} root @param {Uint8Array[]} pages */
   constructor(root, pages) {
-    const read = pages.map(readPage).map((page) => ({ ...page, digest: hex(page.digest), below: [] }));
-    this.#rows = read.flatMap((page) => (page.isLeaf ? page.rows : []));
+    const read = pages.map((data) => {
+      const { digest, isLeaf, rows } = readPage(data);
+      return { digest: hex(digest), isLeaf, rows, below: [] };
+    });
+    this.rows = read.flatMap((page) => (page.isLeaf ? page.rows : []));
     this.#given = read.map(({ digest }) => digest);
     this.#root = link(root, new Map(read.map((page) => [page.digest, page])), DEPTH_MAX);
   }
@@ -98,11 +100,10 @@ export class WholePages {
     for (const child of page.below.slice(childOf(page, from))) yield* this.scan(from, child);
   }
 
-  /** Rejects a page that no read has opened, and returns all rows of the proof. */
+  /** Refuses pages that no read opened: every byte of a proof counts. */
   end() {
     const isExact = [...this.#opened].sort().join() === this.#given.join();
     need(isExact, "the proof has pages that are not needed or are out of order");
-    return this.#rows;
   }
 
   /** @param {Page | null | undefined} page */

@@ -9,6 +9,7 @@ import * as answers from "../answers.js";
 import { bytes, hex, join, part, Reader, text, uint, unhex } from "../bytes.js";
 import { followChanges } from "../changes.js";
 import { readHeader } from "../disclosure.js";
+import { NestedNodes } from "../rows.js";
 import * as format3 from "../format3.js";
 import { statement } from "../genesis.js";
 import { Guard } from "../guard.js";
@@ -577,12 +578,10 @@ test("changed proofs are rejected, and changed rows and queries cause no other e
     const reader = new Reader(unhex((file.state ?? file).map).subarray(33));
     const [query] = [reader.part(), reader.part()];
     samples.set(query[0], ["query", query]);
-    while (reader.rest.length > 0) {
-      const page = new Reader(reader.part());
-      for (const isLeaf = page.uint(8) === 5; isLeaf && page.rest.length > 0;) {
-        const [kind, body] = [text(page.part(16).subarray(0, 1)), page.part()];
-        if (kind in parsers) samples.set(kind, [kind, body]);
-      }
+    // No query has run, so each row with a value counts as surplus.
+    for (const row of new NestedNodes(reader).rows) {
+      const kind = text(row.key.subarray(0, 1));
+      if (kind in parsers && row.isSurplus) samples.set(kind, [kind, row.body()]);
     }
   }
   for (const kind of "agnr") assert.ok(samples.has(kind), kind);

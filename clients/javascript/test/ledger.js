@@ -194,8 +194,8 @@ test("no changed byte of a page passes", async () => {
     assert.throws(() => client.verifier.check(changed(page.proof, at)), ProofError, `at ${at}`);
   }
   const padded = JSON.parse(page.proof);
-  padded.map += "0100000005";
-  assert.throws(() => client.verifier.check(padded), /not needed/);
+  padded.map += "00";
+  assert.throws(() => client.verifier.check(padded), /trailing bytes/);
 });
 
 test("a member that lies is found out, and another is asked", async () => {

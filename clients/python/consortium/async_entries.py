@@ -43,6 +43,7 @@ class AsyncEntries:
     _at: Moment | None = None
     _fetches: bool = True
     _rewrites_erased: bool = False
+    _accepts_neighbours: bool = False
 
     def at(self, moment: Moment) -> Self:
         """Like `Entries.at`."""
@@ -52,6 +53,10 @@ class AsyncEntries:
     def withholding(self) -> Self:
         """Like `Entries.withholding`."""
         return replace(self, _fetches=False)
+
+    def with_neighbours(self) -> Self:
+        """Like `Entries.with_neighbours`."""
+        return replace(self, _accepts_neighbours=True)
 
     def rewriting_erased(self) -> Self:
         """Like `Entries.rewriting_erased`."""
@@ -86,7 +91,9 @@ class AsyncEntries:
 
     async def _call(self, work: Callable[[Entries], R]) -> R:
         client = await self._client._connected()
-        entries = Entries(client, self._at, self._fetches, self._rewrites_erased)
+        entries = Entries(
+            client, self._at, self._fetches, self._rewrites_erased, self._accepts_neighbours
+        )
         return await self._client._run(lambda: work(entries))
 
 

@@ -58,6 +58,7 @@ class Entries:
     _at: Moment | None = None
     _fetches: bool = True
     _rewrites_erased: bool = False
+    _accepts_neighbours: bool = False
 
     def at(self, moment: Moment) -> Self:
         """Returns entries whose `read`, `list`, `history` and `prove` show a past moment."""
@@ -70,6 +71,13 @@ class Entries:
         Use them to fill a copy that `forget` could not reach.
         """
         return replace(self, _fetches=False)
+
+    def with_neighbours(self) -> Self:
+        """Returns entries whose `prove` accepts a file that also shows other records.
+
+        A proof has such records before format 7, and under a prefix that was closed before that.
+        """
+        return replace(self, _accepts_neighbours=True)
 
     def rewriting_erased(self) -> Self:
         """Returns entries whose writes may give values to keys that have been forgotten.
@@ -182,10 +190,10 @@ class Entries:
     def prove(self, key: Text) -> EntryProof:
         """Returns the entry with a file that proves its value, or that it is absent or forgotten.
 
-        **The file contains the plain value**, and `forget` cannot erase it there. It also shows
-        the entries that the ledger stores next to the key. Raises `NoValue` for other content.
+        **The file contains the plain value**, and `forget` cannot erase it there. Raises `NoValue`
+        for other content, and `ProofHasNeighbours` if the file would show other records.
         """
-        return entry_lookup.prove(self._reader(), raw(key), self._at)
+        return entry_lookup.prove(self._reader(), raw(key), self._at, self._accepts_neighbours)
 
     def _rewrite(self, transaction: Transaction, id: str | None) -> Written:
         """Makes a transaction that follows all erasures of its keys so far."""

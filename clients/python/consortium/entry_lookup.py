@@ -10,7 +10,7 @@ from .disclosure import ConfidentialError
 from .entry import Entry, EntryProof, NoValue
 from .entry_listing import EntryListing
 from .entry_reader import EntryReader, unopened, without_value
-from .errors import AccessError, Refused
+from .errors import AccessError, ProofHasNeighbours, Refused
 from .keyring import Place, no_space
 from .proof_file import proof_text
 from .records import Moment, Query
@@ -23,6 +23,7 @@ class Found(NamedTuple):
     proof: dict[str, Any] | None = None
     stored: bytes | None = None
     """The value in that proof, unless the proof shows that it was forgotten."""
+    has_neighbours: bool = False
 
 
 def read(reader: EntryReader, key: bytes, at: Moment | None) -> Entry:
@@ -41,7 +42,7 @@ def look_up(reader: EntryReader, key: bytes, at: Moment | None, place: Place) ->
     try:
         listing = EntryListing(reader, Query("record", key, at=at), place)
     except AccessError as error:
-        # The proof of a query shows neighbouring keys, which a narrow token may not see.
+        # The proof of a query can show neighbouring keys, which a narrow token may not see.
         if error.code != "proof_withheld" or at is not None or place.view or place.is_unused:
             raise
         return look_up_in_map(reader, key)
@@ -54,11 +55,11 @@ def look_up(reader: EntryReader, key: bytes, at: Moment | None, place: Place) ->
 
     page = listing._first
     stored = next((item.value for item in page.items if item.state == "present"), None)
-    return Found(entry, page.proof, stored)
+    return Found(entry, page.proof, stored, page.has_neighbours)
 
 
 def look_up_in_map(reader: EntryReader, key: bytes) -> Found:
-    """Reads a key that is stored as it is from the Merkle map, which has only the value."""
+    """Reads only the value of a key that is stored as it is, which needs no right to query."""
     client = reader.client
     try:
         found = client._stored_value(key)
@@ -74,7 +75,7 @@ def look_up_in_map(reader: EntryReader, key: bytes) -> Found:
     return Found(reader.open(key, found.value, None, None, found.height), found.proof, found.value)
 
 
-def prove(reader: EntryReader, key: bytes, at: Moment | None) -> EntryProof:
+def prove(reader: EntryReader, key: bytes, at: Moment | None, with_neighbours: bool) -> EntryProof:
     client, place = reader.client, reader.opener.place(key)
     if place.is_unused:
         # A proof names its key, and before format 3 such a key could have had a plain value.
@@ -82,18 +83,21 @@ def prove(reader: EntryReader, key: bytes, at: Moment | None) -> EntryProof:
             raise no_space(key)
         place = Place(None, key)
 
-    entry, proof, stored = look_up(reader, key, at, place)
+    entry, proof, stored, has_neighbours = look_up(reader, key, at, place)
     # The state of a closed key does not show a later erasure.
     shows_no_value = entry.content in ("absent", "forgotten") and stored is None
     if entry.content != "value" and not shows_no_value:
         raise NoValue(entry)
     if not proof:
         raise NoValue(replace(entry, problem="a token for a prefix gets no proof of that"))
+    if has_neighbours and not with_neighbours:
+        raise ProofHasNeighbours
 
     if stored is None or stored == entry.value():
         return EntryProof(entry, proof_text(proof), False)
     if place.view:
-        return EntryProof(entry, readers.disclose(client, key, entry.version).file, True)
+        disclosed = readers.disclose(client, key, entry.version, with_neighbours=with_neighbours)
+        return EntryProof(entry, disclosed.file, True)
 
     # The ledger has only a salted digest, so the file must carry the salt and the value.
     try:

@@ -118,6 +118,16 @@ class Forgotten(Error):
     """The owner of the space has erased this value."""
 
 
+class ProofHasNeighbours(Error):
+    """A proof file would also show other records, because their page is from before format 7."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the proof would also show other records that the ledger stores next to this one. "
+            "Move the ledger to format 7, or use with_neighbours if the recipient may see them"
+        )
+
+
 class UnusableHome(Error, OSError):
     """The client cannot keep its files."""
 

@@ -86,6 +86,8 @@ class Page(Generic[T_co]):
     proof: Json = field(repr=False)
     next_version: int | None = field(default=None, repr=False, kw_only=True)
     """For `histories`, the `version` of the next page's query."""
+    has_neighbours: bool = field(default=False, repr=False, compare=False, kw_only=True)
+    """Whether `proof` also shows values that were not asked for, as it does before format 7."""
 
 
 @dataclass(frozen=True)
@@ -623,6 +625,14 @@ def check_page(proof: Json, header: Header, data: bytes) -> Page[Any]:
         start = reads.answer()
     else:
         start = answer(reads, proof, time_of(header.time_us))
-    tree.end()
+    has_neighbours = any(row.is_neighbour() for row in tree.end())
     state = header.height, time_of(header.time_us), header.receipts[0]
-    return Page(query, tuple(reads.items), start, *state, proof, next_version=reads.next_version)
+    return Page(
+        query,
+        tuple(reads.items),
+        start,
+        *state,
+        proof,
+        next_version=reads.next_version,
+        has_neighbours=has_neighbours,
+    )

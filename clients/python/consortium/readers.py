@@ -13,7 +13,7 @@ from . import first_attempt, ids, terms
 from .answers import AnnouncedKey, ConfidentialSpace
 from .disclosure import HIDDEN, PRIVATE, VISIBLE, ConfidentialError
 from .encoding import Text, part, raw, u
-from .errors import Error, Forgotten, Refused, warn_signer
+from .errors import Error, Forgotten, ProofHasNeighbours, Refused, warn_signer
 from .interface import ClientInterface
 from .keyring import Keyring, need_library
 from .opening import Opener
@@ -112,10 +112,13 @@ def change_readers(
     return result
 
 
-def disclose(self: ClientInterface, key: Text, version: int | None = None) -> Disclosed:
+def disclose(
+    self: ClientInterface, key: Text, version: int | None = None, *, with_neighbours: bool = False
+) -> Disclosed:
     """Reveals one version of a confidential value, by default the newest.
 
-    Write the result's `file` to a file, and give it to the outsider.
+    Write the result's `file` to a file, and give it to the outsider. Raises
+    `ProofHasNeighbours` if it would show other records, unless `with_neighbours` is true.
     """
     opener = Opener(self)
     stored_key = opener.stored_key(opener.find(private(key)), raw(key))
@@ -128,6 +131,8 @@ def disclose(self: ClientInterface, key: Text, version: int | None = None) -> Di
         raise Error(f"{raw(key)!r} has no confidential value in that version: see its history")
     if entry.state == "forgotten":
         raise Forgotten(f"version {entry.version} of {raw(key)!r} was forgotten")
+    if page.has_neighbours and not with_neighbours:
+        raise ProofHasNeighbours
     envelope = opener.behind(stored_key, entry.value, page.height)
     content = opener.disclose(stored_key, envelope, entry.client, entry.signer, page.height)
     file = disclosure_file(page.proof, content, None if envelope == entry.value else envelope)

@@ -7,7 +7,7 @@ docs/reference/records-queries.md for both forms.
 
 from abc import ABC, abstractmethod
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -21,6 +21,8 @@ LEAF_TAG, INNER_TAG, ROW_TAG, BODY_TAG, VALUE_TAG, BOUNDS_TAG = range(0x10, 0x16
 WITHHELD_NODE, WHOLE_PAGE, LEAF_NODE, INNER_NODE, INNER_NODE_WITH_BOUNDS = range(5)
 WITHHELD_ROW, KEY_ONLY, WITHOUT_VALUE, WHOLE_ROW = range(4)
 DEPTH_MAX = 32
+NAME_OFFSETS = {b"e": 73, b"h": 56}
+"""The offset of the signer's name in the body of the rows that contain a version."""
 
 
 class Missing(ProofError):
@@ -51,6 +53,15 @@ class Row:
     def body(self) -> bytes:
         return self.metadata() + self.value()
 
+    def is_neighbour(self) -> bool:
+        """Returns whether a whole page shows a value in this row that was not asked for."""
+        if self.is_taken or not self.shown_metadata or self.shown_value is None:
+            return False
+        # A version's value follows the length of the name, the name and a flag.
+        offset = NAME_OFFSETS.get(self.key[:1])
+        value_start = 0 if offset is None else offset + self.shown_metadata[offset] + 2
+        return len(self.shown_metadata) > value_start
+
 
 class Tree(ABC):
     """The rows of a proof. They can be trusted once the caller has verified `root`."""
@@ -66,8 +77,8 @@ class Tree(ABC):
         """Yields every row from the key `start` on."""
 
     @abstractmethod
-    def end(self) -> None:
-        """Rejects a proof that contains more than its query has read."""
+    def end(self) -> Iterable[Row]:
+        """Rejects a proof that contains more than its query has read, and returns all its rows."""
 
     def get(self, key: bytes) -> bytes | None:
         """Returns the whole body of a row."""
@@ -97,31 +108,32 @@ class WholePages(Tree):
         self.root, self.pages = root, {digest("map", page): page for page in pages}
         need(list(self.pages) == sorted(self.pages), "the pages of the proof are out of order")
         need(len(self.pages) == len(pages), "the proof contains a page twice")
-        self.opened: dict[bytes, tuple[int, list[tuple[bytes, bytes]]]] = {}
+        self.opened: dict[bytes, tuple[int, list[Row]]] = {}
 
-    def leaves(self, name: bytes, start: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+    def leaves(self, name: bytes, start: bytes) -> Iterator[list[Row]]:
         """Yields the rows of each leaf below a page, from the leaf that may contain `start`."""
         if name not in self.pages:
             raise Missing("the proof lacks a page that is needed")
         if name not in self.opened:
-            self.opened[name] = read_page(self.pages[name])
+            kind, pairs = read_page(self.pages[name])
+            self.opened[name] = kind, [Row(key, body, b"") for key, body in pairs]
         kind, rows = self.opened[name]
         if kind == LEAF:
             yield rows
             return
-        for _, child in rows[sum(low <= start for low, _ in rows[1:]) :]:
-            yield from self.leaves(child, start)
+        for child in rows[sum(row.key <= start for row in rows[1:]) :]:
+            yield from self.leaves(child.body(), start)
 
     def row(self, key: bytes) -> Row | None:
-        body = dict(next(self.leaves(self.root, key), [])).get(key)
-        return None if body is None else Row(key, body, b"")
+        rows = next(self.leaves(self.root, key), [])
+        return next((row for row in rows if row.key == key), None)
 
     def scan(self, start: bytes) -> Iterator[Row]:
-        for rows in self.leaves(self.root, start):
-            yield from (Row(key, body, b"") for key, body in rows if key >= start)
+        return (row for rows in self.leaves(self.root, start) for row in rows if row.key >= start)
 
-    def end(self) -> None:
+    def end(self) -> Iterable[Row]:
         need(len(self.opened) == len(self.pages), "the proof contains a page that is not needed")
+        return (row for kind, rows in self.opened.values() if kind == LEAF for row in rows)
 
 
 def tagged(tag: int, *parts: bytes) -> bytes:
@@ -154,10 +166,11 @@ class NestedNodes(Tree):
             if isinstance(item, Row) and item.key >= start:
                 yield item
 
-    def end(self) -> None:
-        rows = (item for item in self.items if isinstance(item, Row))
+    def end(self) -> Iterable[Row]:
+        rows = [item for item in self.items if isinstance(item, Row)]
         is_exact = all(row.is_taken or not row.shown_value for row in rows)
         need(is_exact, "the proof contains a value that is not needed")
+        return rows
 
     def _items_from(self, key: bytes) -> Iterator[Row | bytes]:
         """Starts at the last item that is not above `key`, so no earlier gap can hide the key."""

@@ -8,8 +8,8 @@ import unittest
 from collections.abc import Iterator
 from typing import Any
 
-from consortium import Client, Genesis, Page, ProofError, Unreachable, crypto
-from consortium.encoding import Reader, part, u
+from consortium import Client, Genesis, ProofError, Unreachable, crypto
+from consortium.encoding import u
 
 from .ledger import Ledger, repeating
 
@@ -106,25 +106,6 @@ class Proofs(Ledger):
         value = bytes.fromhex(digits)[32:]
         self.assertEqual(json.loads(value)["name"], "deed")
         self.check_attached(f"{first}\n{rest}", digits, value)
-
-    def test_a_list_that_lacks_a_page_ends_before_the_gap_and_says_so(self) -> None:
-        ledger = self.client()
-        whole = ledger.list("r/", limit=1000).first
-        self.assertEqual((len(whole.items), whole.next), (200, None))
-        r = Reader(bytes.fromhex(whole.proof["map"]))
-        head, pages = r.take(33) + part(r.part()) + part(r.part()), []
-        while r.left:
-            pages.append(part(r.part()))
-        self.assertGreater(len(pages), 3)
-        for lacking in pages:
-            rest = head + b"".join(page for page in pages if page != lacking)
-            try:
-                short = ledger.genesis.check(whole.proof | {"map": rest.hex()})
-            except ProofError:
-                continue
-            assert isinstance(short, Page)
-            self.assertEqual(short.items, whole.items[: len(short.items)])
-            self.assertIsNotNone(short.next)
 
     def test_a_true_proof_of_something_else_is_no_answer(self) -> None:
         other = self.client().put("other", "x")

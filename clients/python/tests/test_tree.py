@@ -6,7 +6,7 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from consortium import Difference, Entry, ProofError, Value
+from consortium import Difference, Entry, Page, ProofError, Value
 from consortium.proofs import Header, check_state
 
 
@@ -17,12 +17,20 @@ def described(entry: Entry) -> str:
     return f"{entry.key.decode()} {entry.version} {value}"
 
 
-def outcome(case: dict[str, Any]) -> dict[str, Any]:
-    """Returns what the proof of `case` shows, in the fields of the vectors."""
+def vectors() -> Any:
+    return json.loads(Path(os.environ["TEST_GOLDEN"], "records-proofs.json").read_text())
+
+
+def checked(case: dict[str, Any]) -> Value | Page[Any]:
     header = Header(b"", 1000, 0, b"", b"", (0, b""), bytes.fromhex(case["root"]), 0, (0, b""), b"")
     proof = {"key": case.get("key", "").encode().hex(), "map": case["proof"]}
+    return check_state(proof, header, "records")
+
+
+def outcome(case: dict[str, Any]) -> dict[str, Any]:
+    """Returns what the proof of `case` shows, in the fields of the vectors."""
     try:
-        shown = check_state(proof, header, "records")
+        shown = checked(case)
     except ProofError:
         return {"rejected": True}
     if isinstance(shown, Value):
@@ -39,7 +47,17 @@ def outcome(case: dict[str, Any]) -> dict[str, Any]:
 
 class Vectors(unittest.TestCase):
     def test_each_proof_has_its_stated_outcome(self) -> None:
-        for case in json.loads(Path(os.environ["TEST_GOLDEN"], "records-proofs.json").read_text()):
+        for case in vectors():
             given = {name: case.pop(name) for name in ("root", "key", "proof") if name in case}
             with self.subTest(case.pop("name")):
                 self.assertEqual(outcome(given), case)
+
+    def test_only_a_page_that_is_hashed_whole_shows_the_values_of_neighbours(self) -> None:
+        cases = {case["name"]: case for case in vectors()}
+        for name, has_neighbours in (
+            ("a value in a page that is hashed whole", True),
+            ("a diff has no unchanged value", False),
+        ):
+            page = checked(cases[name] | {"key": ""})
+            assert isinstance(page, Page)
+            self.assertEqual(page.has_neighbours, has_neighbours, name)

@@ -1,8 +1,9 @@
-"""Plain values under `_private/` from format 2, before and after the ledger's upgrade."""
+"""Ledgers of older formats: plain values under `_private/`, and proofs with whole pages."""
 
 import json
 
-from consortium import ConfidentialError, Refused
+from consortium import ConfidentialError, Page, ProofError, ProofHasNeighbours, Refused
+from consortium.encoding import Reader, part
 from consortium.operations import encode_put
 
 from .ledger import TIMEOUT, Ledger
@@ -32,3 +33,38 @@ class Upgrade(Ledger):
         self.assertEqual(alice.entries().read(NOTE).text(), "plain")
         alice.delete(NOTE)
         alice.put("notes/1", "new")
+
+
+class WholePages(Ledger):
+    names, flags = "alice", ("--members", "1", "--format", "6")
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls().client().transact({f"r/{number:03}": "x" * 100 for number in range(200)})
+
+    def test_a_file_with_other_records_is_made_only_on_request(self) -> None:
+        entries = self.client().entries()
+        self.assertRaises(ProofHasNeighbours, entries.prove, "r/100")
+        page = self.genesis().check(entries.with_neighbours().prove("r/100").file)
+        assert isinstance(page, Page)
+        self.assertEqual([entry.key for entry in page.items], [b"r/100"])
+
+    def test_a_list_that_lacks_a_page_ends_before_the_gap_and_says_so(self) -> None:
+        ledger = self.client()
+        whole = ledger.list("r/", limit=1000).first
+        self.assertEqual((len(whole.items), whole.next), (200, None))
+        r = Reader(bytes.fromhex(whole.proof["map"]))
+        head, pages = r.take(33) + part(r.part()) + part(r.part()), []
+        while r.left:
+            pages.append(part(r.part()))
+        self.assertGreater(len(pages), 3)
+        for lacking in pages:
+            rest = head + b"".join(page for page in pages if page != lacking)
+            try:
+                short = ledger.genesis.check(whole.proof | {"map": rest.hex()})
+            except ProofError:
+                continue
+            assert isinstance(short, Page)
+            self.assertEqual(short.items, whole.items[: len(short.items)])
+            self.assertIsNotNone(short.next)

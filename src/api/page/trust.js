@@ -71,10 +71,12 @@ export function trustBar(changed) {
 /**
  * Says what `proved` is worth, and offers its file.
  * @param {{genesis: {chain: string}}} member
- * @param {import("./proofs.js").Proved & {kind?: string, code?: number}} proved
+ * @param {import("./proofs.js").Proved & {kind?: string, code?: number, neighbours?: number,
+ *   hasNeighbours?: boolean}} proved
  * @param {string} [file] Without it, the proof cannot be saved.
  */
-export function verdict({ genesis }, { certified, proof, kind, code }, file) {
+export function verdict({ genesis }, proved, file) {
+  const { certified, proof, kind, code } = proved;
   const { signers, seats, height } = certified;
   const who = signers.length <= 7 && [" (", listed(signers), ")"].flat(2);
   const how = [`${signers.length} of ${seats} members`, who, " certified this in block "];
@@ -94,8 +96,11 @@ export function verdict({ genesis }, { certified, proof, kind, code }, file) {
         " Enter the chain id to check this proof from block ",
         when,
       );
+  const showsOthers = Boolean(proved.hasNeighbours || proved.neighbours);
+  const others = kind === "transaction" ? "transactions that were signed with it" : "other records";
+  if (file && showsOthers) said.append(` The proof also shows ${others}.`);
   // At `http://` Chromium holds a file back unless it ends as JSON or text does.
-  const saving = button("Save proof", () =>
+  const saving = button(showsOthers ? "Save proof anyway" : "Save proof", () =>
     save(new Blob([proof], { type: "application/json" }), `${file}-${height}.proof.json`),
   );
   const tone = isRejected ? "bad" : isChecked ? "good" : "plain";
@@ -136,7 +141,7 @@ export function verdictOfDocument({ genesis }, proved, isCurrent, statement) {
  */
 export function verdictOfAll(member, proofs, file) {
   const [{ certified }] = [...proofs].sort((a, b) => a.certified.height - b.certified.height);
-  return verdict(member, { certified, proof: proofs[0].proof }, file);
+  return verdict(member, { ...proofs[0], certified }, file);
 }
 
 /**
