@@ -11,6 +11,7 @@ use consortium_blocks::{GROUP_TRANSACTIONS_MAX, Genesis};
 use consortium_engine_client::Api;
 use consortium_engine_client::committee::Height;
 use futures_util::future::LocalBoxFuture;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -25,6 +26,8 @@ use crate::{BenchError, Load, Pace, Payment, Profile, Progress, block_on};
 
 /// The interval at which a member is asked for its latest checkpoint.
 const CHECKPOINT_POLL: Duration = Duration::from_millis(250);
+/// The interval at which a killed member is asked whether it still runs.
+const EXIT_POLL: Duration = Duration::from_millis(10);
 /// How much longer a flood lasts than the warm-up and the measurement beside it.
 const FLOOD_MARGIN: Duration = Duration::from_millis(300);
 
@@ -37,6 +40,8 @@ pub struct LedgerTarget<'a> {
     /// The members to which the clients submit.
     pub submit_to: SubmitTo,
     pub flood: Option<Flood>,
+    /// Whether to kill a follower first. `local` must then have a running member for each of `apis`.
+    pub has_one_down: bool,
     /// Whether to measure typed puts and then transfers. The ledger's application must have an
     /// [`Extension`](crate::Extension), and must be ready for its payments.
     pub has_transfers: bool,
@@ -95,6 +100,10 @@ impl<'a> LedgerTarget<'a> {
         progress: Progress<'_>,
     ) -> Result<Report, BenchError> {
         let fill_seconds = self.fill(shared, load).await?;
+        if self.has_one_down {
+            self.kill_follower().await?;
+        }
+
         let first = newest_status(&self.apis).await?.tip.sequence;
         shared.executed.store(0, Ordering::Relaxed);
 
@@ -204,14 +213,33 @@ impl<'a> LedgerTarget<'a> {
             return Ok(0..self.apis.len());
         };
 
+        let member = self.first_in_role(role).await?;
+        Ok(member..member + 1)
+    }
+
+    async fn first_in_role(&self, role: Role) -> Result<usize, BenchError> {
         for (member, api) in self.apis.iter().enumerate() {
             let status = api.status(STATUS_TIMEOUT).await;
             if status.is_ok_and(|status| status.order.role == role) {
-                return Ok(member..member + 1);
+                return Ok(member);
             }
         }
 
         Err(BenchError::NoMemberInRole)
+    }
+
+    /// Kills a follower, and waits until it no longer responds.
+    async fn kill_follower(&self) -> Result<(), BenchError> {
+        let member = self.first_in_role(Role::Follower).await?;
+        let pid = self.local[member].pid;
+        let pid = pid.and_then(|pid| Pid::from_raw(pid.cast_signed()));
+        let pid = pid.expect("a member that was just started must have a process id");
+        kill_process(pid, Signal::KILL).map_err(|error| BenchError::System(error.into()))?;
+
+        while self.apis[member].status(STATUS_TIMEOUT).await.is_ok() {
+            sleep(EXIT_POLL).await;
+        }
+        Ok(())
     }
 
     /// Collects the heights of the checkpoint blocks that the members report.

@@ -42,6 +42,8 @@ pub(crate) struct Reading {
     pub(crate) table_bytes: Option<f64>,
     pub(crate) syncs: Option<f64>,
     pub(crate) hashed_bytes: Option<f64>,
+    /// All frames between members, counted once per recipient.
+    pub(crate) frames: Option<f64>,
     /// Proposals, votes and acknowledgements, counted once per recipient.
     pub(crate) vote_frames: Option<f64>,
     /// Bytes sent on the peer connections that carry votes.
@@ -104,6 +106,7 @@ impl Gauge {
             table_bytes: bytes(|path| !is_log(path)),
             syncs: sum(&texts, "fsync", ""),
             hashed_bytes: sum(&texts, "hashed_bytes", ""),
+            frames: sum(&texts, "sent_frames", ""),
             vote_frames: sum(&texts, "sent_frames", r#"lane="votes""#),
             vote_bytes: sum(&texts, "sent_bytes", r#"lane="votes""#),
             bulk_bytes: sum(&texts, "sent_bytes", r#"lane="bulk""#),

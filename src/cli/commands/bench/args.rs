@@ -43,6 +43,9 @@ pub(crate) struct BenchArgs {
     /// Members that the clients submit to [default: any, or follower with --round-trip-ms].
     #[arg(long, value_enum, value_name = "MEMBER")]
     pub(crate) submit_to: Option<Receiver>,
+    /// Kill one follower before the measurement.
+    #[arg(long, conflicts_with_all = ["beside", "compare_tls"])]
+    pub(crate) one_down: bool,
     /// Measure the load again while other clients keep this many transactions in flight.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) flood: Option<u32>,

@@ -204,6 +204,7 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
     let options = [
         ("--checkpoint-mib", args.checkpoint_mib.is_some()),
         ("--cold", args.cold),
+        ("--one-down", args.one_down),
         ("--transfers", args.transfers),
         ("--round-trip-ms", args.round_trip_ms.is_some()),
         ("--program", args.program.is_some()),
@@ -222,6 +223,12 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
         let what = "--cold needs a state of `records` that is larger than a member's cache";
         let next = "add --application records --fill 600000, for example";
         return Err(Failure::usage(ErrorName::ConflictingOptions, what, next));
+    }
+
+    if args.one_down && args.members.iter().any(|members| *members < 4) {
+        let what = "--one-down needs at least 4 members, because fewer cannot tolerate a failure";
+        let next = "give another number to --members";
+        return Err(Failure::usage(ErrorName::OutOfRange, what, next));
     }
 
     let can_be_delayed = |members| (2..=DELAYED_MEMBERS_MAX).contains(members);
@@ -408,6 +415,7 @@ impl Bench<'_> {
                 .collect(),
             submit_to: self.submit_to(),
             flood,
+            has_one_down: self.args.one_down,
             has_transfers: self.args.transfers,
         };
 

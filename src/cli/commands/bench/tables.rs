@@ -248,6 +248,7 @@ fn costs(per_tx: &PerTransaction) -> String {
         ("blocks", per_tx.blocks),
         ("syncs", per_tx.syncs),
         ("hashed_bytes", per_tx.hashed_bytes),
+        ("frames", per_tx.frames),
         ("vote_frames", per_tx.vote_frames),
         ("vote_bytes", per_tx.vote_bytes),
         ("bulk_bytes", per_tx.bulk_bytes),
