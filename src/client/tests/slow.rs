@@ -172,3 +172,21 @@ async fn a_near_member_that_swallows_or_delays_a_write_is_avoided_for_a_minute()
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_whose_caller_has_given_up_in_the_queue_is_not_signed() {
+    let world = World::new([Acts::After(100); 4]);
+    let client = world.client(Options::default());
+    let impatient = || {
+        let write = client.submit(OPERATION, Wait::Durable);
+        timeout(Duration::from_millis(50), write)
+    };
+
+    let (first, second, third) = tokio::join!(impatient(), impatient(), impatient());
+    assert!(first.is_err() && second.is_err() && third.is_err());
+    drop(client.enqueue(OPERATION, Wait::Durable).await.unwrap());
+    client.submit(OPERATION, Wait::Durable).await.unwrap();
+
+    // These are the first write, the one that was only queued, and the last.
+    assert_eq!(world.group_sizes(), [1, 1, 1]);
+}

@@ -224,7 +224,8 @@ impl Client {
     /// Submits `operation`, and waits until it has reached the stage `wait`.
     ///
     /// Concurrent submissions share requests, and execute in any order. An operation that the
-    /// application rejects still returns `Ok`, so check the code in [`Submitted::result`].
+    /// application rejects still returns `Ok`, so check the code in [`Submitted::result`]. If the
+    /// call is cancelled while it waits for earlier ones, its operation may never be sent.
     ///
     /// On a ledger of `records`, an operation that would publish a secret is refused (see
     /// `docs/use/safeguards.md`). Unlike [`Client::put`], this method can miss a space that another

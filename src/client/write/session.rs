@@ -52,6 +52,16 @@ pub(crate) struct GroupBounds {
     pub(crate) bytes_max: usize,
 }
 
+/// Drops the jobs at the front of `waiting` whose callers have given up, and returns whether any
+/// job is left. If callers time out in a long queue, their writes would otherwise use up the
+/// ledger's capacity, and the later callers would time out too.
+fn skip_abandoned(waiting: &mut VecDeque<Job>) -> bool {
+    // A caller that only queues an operation need not keep the receiver of its result.
+    let is_abandoned = |job: &mut Job| !job.keeps_order && job.reply.is_closed();
+    while waiting.pop_front_if(is_abandoned).is_some() {}
+    !waiting.is_empty()
+}
+
 /// Removes from the front of the queue `waiting` the jobs that will be signed and sent together.
 /// Takes at least one job unless the queue is empty.
 pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Vec<Job> {
@@ -119,7 +129,7 @@ impl Session {
         let mut in_flight = FuturesUnordered::new();
         let mut is_open = true;
         loop {
-            while in_flight.len() < in_flight_max && !self.waiting.is_empty() {
+            while in_flight.len() < in_flight_max && skip_abandoned(&mut self.waiting) {
                 let jobs = if sends_bundles {
                     take_bundle(&mut self.waiting, bounds.bytes_max)
                 } else {
