@@ -1,6 +1,6 @@
 //! Read-only queries on the pool.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::{BatchRef, CheckedBatch};
 use consortium_crypto::{Digest, Verified};
@@ -50,6 +50,13 @@ impl Pool {
             BatchRef::Named(digest) => self.get(digest).map_or(0, |batch| batch.bytes.len()),
             BatchRef::Inline(bytes) => bytes.len(),
         }
+    }
+
+    /// Returns how many different keys have signed the groups in the given batches.
+    pub(crate) fn signers_among(&self, digests: &[Digest]) -> usize {
+        let batches = digests.iter().filter_map(|digest| self.get(digest));
+        let groups = batches.flat_map(|batch| &batch.groups);
+        BTreeSet::from_iter(groups.map(|group| group.client)).len()
     }
 
     /// Returns the given digests whose batches are not in the pool, without duplicates.

@@ -143,7 +143,7 @@ impl Consortium {
             self.pacing.proposed(Proposed {
                 height,
                 at: now,
-                batches: digests.len(),
+                senders: digests.len().max(self.pool.signers_among(&digests)),
                 light_bytes,
                 other_cost: self.pool.other_cost_among(&digests),
                 bytes,

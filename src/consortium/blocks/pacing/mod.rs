@@ -53,9 +53,9 @@ const PAUSE_MAX: Span = Span::from_ms(100);
 const RETURN_MAX: Span = Span::from_ms(10);
 /// A block with more bytes than this is assumed to serve several clients.
 const CROWD_BYTES: usize = 2048;
-/// A block of at least this many batches and at most [`PIPELINE_BYTES`] serves many clients with
+/// A block with at least this many senders and at most [`PIPELINE_BYTES`] serves many clients with
 /// little data each. Its fixed cost then exceeds the cost of its transactions.
-const SMALL_CLIENTS_BATCHES: usize = 4;
+const SMALL_CLIENTS_MIN: usize = 4;
 /// If a block completes in less time than this, network latency cannot have been the main delay.
 const QUICK: Span = Span::from_ms(50);
 /// How many blocks after a light one are also kept small, in case its signer returns late. Each of
@@ -116,7 +116,9 @@ pub(crate) enum Plan {
 pub(crate) struct Proposed {
     pub(crate) height: Height,
     pub(crate) at: Time,
-    pub(crate) batches: usize,
+    /// The number of its batches or of their signers, whichever is larger. Signed groups would be
+    /// the wrong count, because one client can send many in a request, and must not wait for itself.
+    pub(crate) senders: usize,
     pub(crate) bytes: usize,
     pub(crate) light_bytes: usize,
     /// The cost of the batches that have no priority.
@@ -347,8 +349,7 @@ impl Pacing {
         // Small clients submit again one by one, which takes about as long as their last block did.
         // Proposing sooner would split them into two sets that each pay for a block. Some will not
         // return, so do not wait for all of them.
-        let has_small_clients =
-            last.batches >= SMALL_CLIENTS_BATCHES && last.bytes <= PIPELINE_BYTES;
+        let has_small_clients = last.senders >= SMALL_CLIENTS_MIN && last.bytes <= PIPELINE_BYTES;
         let expected = (last.bytes + self.completed.waiting_bytes) / 8 * 7;
         if is_crowded && has_small_clients && ready < expected {
             Some((self.completed.at, lap))

@@ -31,7 +31,7 @@ impl Leader {
         self.pacing.proposed(Proposed {
             height: self.height,
             at: self.now,
-            batches: bytes / 1_000,
+            senders: bytes / 1_000,
             bytes,
             light_bytes,
             other_cost: bytes - light_bytes,

@@ -7,6 +7,7 @@ mod clocks;
 mod committee_draw;
 mod costly_accounts;
 mod costs;
+mod crowds;
 mod distances;
 mod ended_views;
 mod floods;

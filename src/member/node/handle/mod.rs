@@ -32,7 +32,8 @@ use super::current::CurrentReads;
 use super::directory::Directory;
 use super::forgettable::Holdings;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response, Settlement};
-use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
+use super::intake::requests::{Requests, is_small};
+use super::intake::verifier::DroppedFrames;
 use super::overlay::board::Board;
 use super::status::SharedStatus;
 use super::status::commit_latency::CommitLatency;
@@ -81,7 +82,7 @@ pub(crate) struct Parts {
     pub(crate) dir: PathBuf,
     /// The setting `disk_free_min_mib`.
     pub(crate) disk_free_min_mib: u32,
-    pub(crate) submission_queue: SubmissionQueue,
+    pub(crate) requests: Arc<Requests>,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) index: Arc<Index>,
     pub(crate) latest: Arc<Latest>,
@@ -153,14 +154,16 @@ impl Handle {
         group: SignedGroup,
         promise: Promise,
     ) -> Result<Settlement, Refused> {
-        Ok(self.submit_group(group, promise).await?.settlement)
+        Ok(self.submit_group(group, promise, false).await?.settlement)
     }
 
-    /// Like [`Handle::submit`], but also returns the digest of the group.
+    /// Like [`Handle::submit`], but also returns the digest of the group. If `is_bundled`, other
+    /// groups have arrived in the same request.
     pub(crate) async fn submit_group(
         &self,
         group: SignedGroup,
         promise: Promise,
+        is_bundled: bool,
     ) -> Result<Response, Refused> {
         // From format 3, a block can postpone a transaction that it contains. The client must learn
         // that in order to send it again, so its position is reported only after execution.
@@ -169,16 +172,16 @@ impl Handle {
             register.rules_in_effect().has(Feature::Postponement)
         };
         let is_held = promise == Promise::Ordered && may_postpone();
+        let promise = if is_held { Promise::Executed } else { promise };
 
         let received = Instant::now();
-        let (reply, answer) = oneshot::channel();
-        self.parts.submission_queue.submit(Submission {
-            group,
-            promise: if is_held { Promise::Executed } else { promise },
-            reply,
-        });
+        let requests = &self.parts.requests;
+        let mut response = if is_small(&group) && !is_bundled {
+            requests.submit_small(group, promise).await?
+        } else {
+            requests.submit_bulk(group, promise).await?
+        };
 
-        let mut response = answer.await.unwrap_or(Err(Refused::Ending))?;
         self.parts.counts.commit_latency.record(received.elapsed());
         if is_held {
             response.settlement.drop_new_results();

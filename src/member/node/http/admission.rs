@@ -11,6 +11,7 @@
 
 use consortium_api::{self as api, Answers, DryRunRequest, Problem};
 use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_replica::Verdict;
 
@@ -23,6 +24,20 @@ use crate::threads::messages::ToReplica;
 fn guard(parts: &Parts) -> Option<Guard> {
     let (services, member) = parts.services()?;
     services.guard(member)
+}
+
+/// Fails if the pool has just had no room for `client`. A member's own key is always checked,
+/// because the pool reserves room for its governance operations.
+pub(super) fn refuse_if_busy(parts: &Parts, client: &PublicKey) -> Result<(), Refused> {
+    let Err(busy) = parts.requests.refuse_if_busy(client) else {
+        return Ok(());
+    };
+
+    let (_, register) = parts.shared_status.register();
+    match register.get(&MemberId::of(client)) {
+        Some(_) => Ok(()),
+        None => Err(busy),
+    }
 }
 
 /// Returns the error for `group` if it would publish a value that must be protected.

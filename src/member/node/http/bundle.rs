@@ -25,6 +25,7 @@ pub(super) async fn submit(
         let reason = "the bundle is empty".into();
         return Err(Refusal::Malformed { reason });
     };
+    admission::refuse_if_busy(&handle.parts, &client).map_err(refusal)?;
 
     let submissions = stream::iter(bundle)
         .map(|(sequence, group)| async move { (sequence, submit_one(handle, group, wait).await) });
@@ -85,6 +86,6 @@ async fn submit_one(handle: &Handle, group: SignedGroup, wait: Wait) -> Result<R
         return Err(problem);
     }
 
-    let response = handle.submit_group(group, promise(wait)).await;
+    let response = handle.submit_group(group, promise(wait), true).await;
     response.map_err(to_problem)
 }

@@ -29,13 +29,14 @@ use super::{
 };
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
+use crate::intake::requests::is_small;
 use crate::threads::messages::ToReplica;
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
         let genesis = &self.parts.who.genesis;
         api::About {
-            chain: genesis.chain(),
+            chain: self.parts.who.chain,
             bounds: genesis.parameters.bounds(),
             signs_operations: self.parts.who.client.is_some(),
         }
@@ -48,12 +49,16 @@ impl api::Host for Handle {
     fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, api::DeferredAnswers> {
         Box::pin(async move {
             refuse_if_removed(&self.parts)?;
+            if !is_small(&group) {
+                admission::refuse_if_busy(&self.parts, &group.client).map_err(refusal)?;
+            }
+
             let refused = admission::refuse(self, &group).await;
             if let Some(answers) = refused.map_err(refusal)? {
                 return Ok(answers.into());
             }
 
-            let response = self.submit_group(group, promise(wait)).await;
+            let response = self.submit_group(group, promise(wait), false).await;
             let Response { settlement, group } = response.map_err(refusal)?;
 
             let origins = (0..).map(|index| Origin { group, index });

@@ -80,7 +80,7 @@ fn sign_with(
         ),
         operation: bytes.into(),
     };
-    let chain = parts.who.genesis.chain();
+    let chain = parts.who.chain;
     Ok(SignedGroup::sign(&chain, secret, &[transaction]))
 }
 

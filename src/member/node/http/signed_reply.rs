@@ -19,7 +19,7 @@ pub(crate) fn reply(
 ) -> Reply {
     let name = (client, sequence);
     let place = (executed.height, executed.index);
-    let chain = parts.who.genesis.chain();
+    let chain = parts.who.chain;
     let statement = api::reply_statement(&chain, name, place, &executed.outcome_digest);
 
     Reply {

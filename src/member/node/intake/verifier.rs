@@ -7,14 +7,15 @@
 //! the driver, which knows whether a quorum still needs them.
 //!
 //! Invariants:
-//! - Only verified inputs reach the replica. Enforced by `check_frames`. Enforced by `admit`.
+//! - Only verified inputs reach the replica. Enforced by `check_frames`. Enforced by
+//!   `verify_groups`.
 //! - One peer's frames on one connection stay in order. Enforced by `on_frame`.
-//! - Every queue is bounded. If a queue is full, a peer has to wait and a client is told that we
-//!   are busy. Enforced by `IntakeThreads`.
+//! - Every queue is bounded. If a queue is full, a peer has to wait. Enforced by
+//!   `IntakeThreads`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread;
 
@@ -31,32 +32,19 @@ use consortium_machine::Input;
 use consortium_membership::register::{self, Act};
 use consortium_net::{Inbound, Lane};
 use consortium_replica::{Command, FrameChecker, HearError, Heard, Opened};
-use tokio::sync::oneshot;
 
-use super::pending_replies::{PendingReplies, Promise, Refused, Response};
+use super::pending_replies::Refused;
 use super::signature_cache::SignatureCache;
 use crate::status::latest::Latest;
-use crate::threads::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
+use crate::threads::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs};
 use crate::threads::unverified_vote::UnverifiedVote;
 use crate::threads::wakeup::WakingSender;
-
-/// A client's signed group of transactions that is waiting to be verified.
-pub(crate) struct Submission {
-    /// The signed transactions.
-    pub(crate) group: SignedGroup,
-    /// The stage that the client is waiting for.
-    pub(crate) promise: Promise,
-    /// The channel for the response.
-    pub(crate) reply: oneshot::Sender<Result<Response, Refused>>,
-}
 
 /// The maximum number of frames that are verified and passed to the replica together.
 const FRAMES_AT_ONCE: usize = 64;
 /// Frames up to this size, such as votes and small proposals, are verified on the network's thread.
 /// Under load, this applies only to urgent frames.
 const SHORT_BYTES_MAX: usize = 2048;
-/// The maximum number of clients' signatures that are verified together.
-const SIGNATURES_AT_ONCE: usize = 256;
 
 /// The number of invalid frames from each peer. The map is bounded, because only known members and
 /// observers can connect.
@@ -349,6 +337,40 @@ impl Checks {
         Ok(true)
     }
 
+    /// Validates clients' groups of transactions, and verifies their signatures together.
+    pub(super) fn verify_groups<'a>(
+        &self,
+        groups: impl Iterator<Item = &'a SignedGroup>,
+    ) -> Vec<Result<CheckedGroup, Refused>> {
+        let mut opened = Vec::new();
+        let mut signatures = Vec::new();
+        for signed in groups {
+            opened.push(self.open_group(signed).map(|(group, check)| {
+                signatures.push(check);
+                (signed.clone(), group, signatures.len() - 1)
+            }));
+        }
+
+        let verifier = &self.frame_checker().verifier;
+        let all = verifier.all_valid(&signatures);
+
+        let verify = |opened: Result<(SignedGroup, Group, usize), Refused>| {
+            let (signed, group, position) = opened?;
+            let check = &signatures[position];
+            if !all && !verifier.is_valid(&check.key, &check.statement, &check.signature) {
+                return Err(Refused::BadSignature);
+            }
+
+            // We will see the signature again in the proposal that orders these transactions.
+            self.signature_cache.note([check.name()].into_iter());
+            Ok(CheckedGroup {
+                read_bytes: self.read_bytes(&group),
+                group: vouch((signed, group)),
+            })
+        };
+        opened.into_iter().map(verify).collect()
+    }
+
     /// Decodes and validates a client's group of transactions, and returns it with its unverified
     /// signature.
     fn open_group(&self, signed: &SignedGroup) -> Result<(Group, Check), Refused> {
@@ -391,16 +413,13 @@ pub(crate) struct IntakeThreads {
     inbox: WakingSender<InboxItem>,
     votes: Vec<FrameQueue>,
     bulk: Vec<FrameQueue>,
-    submissions: SyncSender<Submission>,
 }
 
 impl IntakeThreads {
-    /// Starts three sets of `threads` threads: one set for urgent frames, one for bulk frames and
-    /// one for clients' submissions. A thread stops when its queue's senders are dropped or the
-    /// replica has stopped.
+    /// Starts two sets of `threads` threads, for urgent frames and for bulk frames. A thread stops
+    /// when its queue's senders are dropped or the replica has stopped.
     pub(crate) fn start(
         checks: &Arc<Checks>,
-        pending_replies: &Arc<PendingReplies>,
         inbox: &WakingSender<InboxItem>,
         threads: usize,
     ) -> std::io::Result<Self> {
@@ -422,25 +441,12 @@ impl IntakeThreads {
             }
         }
 
-        let (submissions, waiting) = sync_channel(SUBMISSIONS_MAX);
-        let waiting = Arc::new(Mutex::new(waiting));
-        for number in 0..threads {
-            let checks = Arc::clone(checks);
-            let inbox = inbox.clone();
-            let pending_replies = Arc::clone(pending_replies);
-            let waiting = Arc::clone(&waiting);
-            let name = format!("verify-client-{number}");
-            let admit = move || admit(&checks, &waiting, &pending_replies, &inbox);
-            thread::Builder::new().name(name).spawn(admit)?;
-        }
-
         let [votes, bulk] = lanes;
         Ok(Self {
             checks: Arc::clone(checks),
             inbox: inbox.clone(),
             votes,
             bulk,
-            submissions,
         })
     }
 
@@ -484,28 +490,6 @@ impl IntakeThreads {
         // This fails only during shutdown, and the protocols tolerate a lost frame.
         queue.frames.send(frame).ok();
     }
-
-    /// Returns the queue for submissions.
-    pub(crate) fn submissions(&self) -> SubmissionQueue {
-        SubmissionQueue(self.submissions.clone())
-    }
-}
-
-/// The queue for clients' submissions.
-#[derive(Clone)]
-pub(crate) struct SubmissionQueue(pub(crate) SyncSender<Submission>);
-
-impl SubmissionQueue {
-    /// Queues a submission, or responds that the member is busy or shutting down.
-    pub(crate) fn submit(&self, submission: Submission) {
-        if let Err(refused) = self.0.try_send(submission) {
-            let (submission, why) = match refused {
-                TrySendError::Full(submission) => (submission, Refused::BUSY),
-                TrySendError::Disconnected(submission) => (submission, Refused::Ending),
-            };
-            submission.reply.send(Err(why)).ok();
-        }
-    }
 }
 
 fn listen(
@@ -548,65 +532,4 @@ fn refuse(
 
     checks.dropped.count(from);
     frame_checker.convict(frame, &error).map(Command::Accuse)
-}
-
-fn admit(
-    checks: &Checks,
-    waiting: &Mutex<Receiver<Submission>>,
-    pending_replies: &PendingReplies,
-    inbox: &WakingSender<InboxItem>,
-) {
-    while let Some(submissions) = next_submissions(waiting) {
-        let mut opened = Vec::new();
-        let mut signatures = Vec::new();
-        for submission in submissions {
-            match checks.open_group(&submission.group) {
-                Ok((group, check)) => {
-                    opened.push((submission, group));
-                    signatures.push(check);
-                }
-                Err(refused) => {
-                    submission.reply.send(Err(refused)).ok();
-                }
-            }
-        }
-
-        let frame_checker = checks.frame_checker();
-        let verifier = &frame_checker.verifier;
-        let all = verifier.all_valid(&signatures);
-
-        let mut groups = Vec::with_capacity(opened.len());
-        for ((submission, group), check) in opened.into_iter().zip(&signatures) {
-            if !all && !verifier.is_valid(&check.key, &check.statement, &check.signature) {
-                submission.reply.send(Err(Refused::BadSignature)).ok();
-                continue;
-            }
-
-            // Cache the signature, because we will see it again in the proposal that orders these
-            // transactions.
-            checks.signature_cache.note([check.name()].into_iter());
-            let signed = submission.group;
-            let promise = submission.promise;
-            if pending_replies.wait(&group, promise, submission.reply) {
-                let read_bytes = checks.read_bytes(&group);
-                let group = vouch((signed, group));
-                groups.push(CheckedGroup { group, read_bytes });
-            }
-        }
-
-        if !groups.is_empty() && inbox.enqueue(InboxItem::Groups(groups)).is_err() {
-            return;
-        }
-        inbox.help();
-    }
-}
-
-/// Waits for a submission, and returns it with any others that are queued. Returns `None` at
-/// shutdown. Holding the lock while waiting is harmless, because the other threads would find
-/// nothing either.
-fn next_submissions(waiting: &Mutex<Receiver<Submission>>) -> Option<Vec<Submission>> {
-    let waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
-    let first = waiting.recv().ok()?;
-    let more = waiting.try_iter().take(SIGNATURES_AT_ONCE - 1);
-    Some(std::iter::once(first).chain(more).collect())
 }

@@ -8,7 +8,7 @@ use consortium_machine::Time;
 use consortium_membership::register::{Marks, Operation, Register};
 
 use super::own_transaction::OwnTransaction;
-use crate::intake::verifier::SubmissionQueue;
+use crate::intake::submissions::SubmissionQueue;
 use crate::threads::identity::MemberIdentity;
 
 /// Submits [`Operation::CaughtUp`] until the ledger's membership list shows that this member has

@@ -10,7 +10,7 @@ use std::time::Duration;
 use consortium_committee::{Height, MemberId};
 
 use super::own_transaction::OwnTransaction;
-use crate::intake::verifier::SubmissionQueue;
+use crate::intake::submissions::SubmissionQueue;
 use crate::status::SharedStatus;
 use crate::status::latest::Latest;
 use crate::threads::identity::MemberIdentity;

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::intake::pending_replies::{Promise, Refused, Response};
-use crate::intake::verifier::{Submission, SubmissionQueue};
+use crate::intake::submissions::{Submission, SubmissionQueue};
 use crate::threads::identity::MemberIdentity;
 
 /// Submits this member's own transactions, with at most one attempt pending at a time.

@@ -11,7 +11,7 @@ use consortium_membership::register::Operation;
 
 use super::own_transaction::OwnTransaction;
 use crate::clock::Clock;
-use crate::intake::verifier::SubmissionQueue;
+use crate::intake::submissions::SubmissionQueue;
 use crate::status::SharedStatus;
 use crate::threads::identity::MemberIdentity;
 

@@ -11,7 +11,7 @@ use consortium_replica::Ledger;
 use consortium_storage::StoreError;
 
 use super::own_transaction::OwnTransaction;
-use crate::intake::verifier::SubmissionQueue;
+use crate::intake::submissions::SubmissionQueue;
 use crate::threads::identity::MemberIdentity;
 
 /// How often the member reads the operator's consent, and looks at the consents of the others.

@@ -335,6 +335,7 @@ impl MemberFiles {
     /// Returns the identity that the member's handles use.
     pub(crate) fn who(&self, config: &Config) -> MemberIdentity {
         MemberIdentity {
+            chain: self.genesis.chain(),
             genesis: self.genesis.clone(),
             identity: self.identity.clone(),
             me: self.me,

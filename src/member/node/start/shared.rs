@@ -20,7 +20,9 @@ use crate::forgettable::Holdings;
 use crate::handle::services::Services;
 use crate::handle::{Counts, Handle, Parts};
 use crate::intake::pending_replies::PendingReplies;
-use crate::intake::verifier::{Checks, DroppedFrames, SubmissionQueue};
+use crate::intake::requests::Requests;
+use crate::intake::submissions::SubmissionQueue;
+use crate::intake::verifier::{Checks, DroppedFrames};
 use crate::overlay::board::{Board, OverlayState};
 use crate::peers::removal::frames::Mailbox;
 use crate::status::SharedStatus;
@@ -65,6 +67,7 @@ pub(super) struct Senders {
     pub(super) net: Arc<Net>,
     pub(super) to_replica: WakingSender<ToReplica>,
     pub(super) submissions: SubmissionQueue,
+    pub(super) requests: Arc<Requests>,
 }
 
 impl Shared {
@@ -136,7 +139,7 @@ impl Shared {
             data: self.data,
             dir: self.dir,
             disk_free_min_mib,
-            submission_queue: senders.submissions.clone(),
+            requests: Arc::clone(&senders.requests),
             to_replica: senders.to_replica.clone(),
             index: self.index,
             latest: self.latest,

@@ -24,6 +24,8 @@ use super::{Node, resume};
 use crate::clock::Clock;
 use crate::clock::trusted_time::TrustedTime;
 use crate::handle::Counts;
+use crate::intake::requests::Requests;
+use crate::intake::submissions::SubmissionChecker;
 use crate::intake::verifier::IntakeThreads;
 use crate::overlay::{self, Prepared};
 use crate::peers::Peers;
@@ -73,9 +75,14 @@ pub(super) fn start(
     let (inbox, inputs) = waking_queue(&shared.wakeup, INBOX_MAX);
     let (to_replica, from_threads) = waking_queue(&shared.wakeup, TO_REPLICA_MAX);
     let count = shared.config.verify_threads();
-    let verifier = IntakeThreads::start(&shared.checks, &shared.pending_replies, &inbox, count);
+    let verifier = IntakeThreads::start(&shared.checks, &inbox, count);
     let verifier = verifier.map_err(no_thread)?;
-    let submissions = verifier.submissions();
+    let checker = SubmissionChecker {
+        checks: Arc::clone(&shared.checks),
+        pending_replies: Arc::clone(&shared.pending_replies),
+        inbox: inbox.clone(),
+    };
+    let submissions = checker.start(count).map_err(no_thread)?;
 
     let overlay = consortium_net::OverlayOptions {
         is_on_demand: sparse.is_some(),
@@ -95,6 +102,7 @@ pub(super) fn start(
     let senders = Senders {
         net,
         to_replica,
+        requests: Requests::new(checker, submissions.clone()),
         submissions,
     };
     let membership = known.into_membership(&files, &shared, &senders);

@@ -7,7 +7,7 @@ use consortium_membership::register::Operation;
 
 use super::register::{Members, id, key};
 use crate::Refused;
-use crate::intake::verifier::{Submission, SubmissionQueue};
+use crate::intake::submissions::{Submission, SubmissionQueue};
 use crate::replica::caught_up::CaughtUpReporter;
 use crate::threads::identity::MemberIdentity;
 
@@ -23,6 +23,7 @@ impl Rejoining {
         let members = Members::new();
         let who = MemberIdentity {
             genesis: members.genesis.clone(),
+            chain: members.genesis.chain(),
             identity: key(3),
             me: id(3),
             name: String::new(),

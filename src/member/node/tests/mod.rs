@@ -16,6 +16,7 @@ mod recent_blocks;
 pub(super) mod register;
 mod removal;
 mod repeats;
+mod requests;
 #[cfg(feature = "threshold")]
 mod samples;
 mod selftest;

@@ -14,17 +14,17 @@ use consortium_replica::{FrameChecker, HearError, Heard, Message, Opened};
 use crate::intake::signature_cache::SignatureCache;
 use crate::threads::wakeup::{self, Wakeup};
 
-const CHAIN: Digest = Digest([7; 32]);
+pub(super) const CHAIN: Digest = Digest([7; 32]);
 
 fn member(number: u8) -> MemberId {
     MemberId(Digest([number; 32]))
 }
 
-fn secret(number: u8) -> SecretKey {
+pub(super) fn secret(number: u8) -> SecretKey {
     SecretKey::from_seed([number + 1; 32])
 }
 
-fn frame_checker() -> FrameChecker {
+pub(super) fn frame_checker() -> FrameChecker {
     let seats = (0..4).map(|number| SeatKey {
         member: member(number),
         key: Some(secret(number).public()),

@@ -4,12 +4,14 @@ use std::path::Path;
 
 use consortium_blocks::Genesis;
 use consortium_committee::MemberId;
-use consortium_crypto::{Domain, Hasher, SecretKey};
+use consortium_crypto::{Digest, Domain, Hasher, SecretKey};
 use consortium_datadir::keys::{self, KeyError};
 
 /// The member's identity and ledger.
 pub(crate) struct MemberIdentity {
     pub(crate) genesis: Genesis,
+    /// The digest of `genesis`, which is too costly to compute for each request.
+    pub(crate) chain: Digest,
     pub(crate) identity: SecretKey,
     pub(crate) me: MemberId,
     pub(crate) name: String,
