@@ -7,7 +7,11 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
+use consortium_crypto::Digest;
 use consortium_lanes::Region;
+
+use super::digests::bounds_digest;
+use super::page::Hashing;
 
 /// The size of the header: the number of bounds and the length of the shared prefix (u32 each).
 const HEADER_BYTES: usize = 8;
@@ -16,15 +20,18 @@ const SLOT_BYTES: usize = 12;
 /// The number of bytes that are prefetched. It covers all bounds unless they are unusually long.
 const PREFETCHED_BYTES: usize = 512;
 
-/// The header, a slot for each bound, and the bounds. Versions of a node share them until one of
-/// its children is split or joined.
+/// The header, a slot for each bound, the bounds, and their digest if the node is hashed by rows.
+/// Versions of a node share them until one of its children is split or joined.
 #[derive(Clone, Debug)]
 pub(super) struct Bounds(Arc<[u8]>);
 
 impl Bounds {
     /// Packs `lows`, which must be ascending. The first one is never searched, so the shared prefix
     /// is that of the others.
-    pub(super) fn new<'a>(lows: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Self {
+    pub(super) fn new<'a>(
+        lows: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+        hashing: Hashing,
+    ) -> Self {
         let number = |number: usize| {
             let number = u32::try_from(number).expect("a page must be under 4 GiB");
             number.to_le_bytes()
@@ -38,7 +45,9 @@ impl Bounds {
         };
 
         let mut end = HEADER_BYTES + lows.len() * SLOT_BYTES;
-        let length = end + lows.clone().map(<[u8]>::len).sum::<usize>();
+        let digest = (hashing == Hashing::ByRows).then(|| bounds_digest(lows.clone()));
+        let digest = digest.as_ref().map_or(&[][..], |digest| &digest.0);
+        let length = end + lows.clone().map(<[u8]>::len).sum::<usize>() + digest.len();
         let mut packed = Arc::<[u8]>::from_iter(std::iter::repeat_n(0, length));
         let bytes = Arc::get_mut(&mut packed).expect("new bounds must not be shared");
 
@@ -50,8 +59,16 @@ impl Bounds {
             slot[..8].copy_from_slice(&head(low.get(shared..).unwrap_or_default()).to_le_bytes());
             slot[8..].copy_from_slice(&number(end));
         }
+        bytes[end..].copy_from_slice(digest);
 
         Self(packed)
+    }
+
+    /// Returns the digest of the bounds, if their node is hashed by rows.
+    #[inline]
+    pub(super) fn digest(&self) -> Option<Digest> {
+        let end = self.range(self.len().checked_sub(1)?).end;
+        self.0[end..].try_into().ok().map(Digest)
     }
 
     pub(super) fn bytes(&self) -> &[u8] {

@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use consortium_application::Store;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, Domain};
 
 use super::leaf::Leaf;
-use super::page::{NewPage, Page};
 use super::slots::{Frame, Slots, memory_bytes};
+use super::stored_page::{Layout, NewPage, Rows};
 use crate::merkle::CacheShares;
-use crate::merkle::saving::{Storable, store_all};
+use crate::merkle::saving::store_all;
 
 /// The size of one eviction. It makes a write worth its system call, but does not delay the log.
 const EVICTED_BYTES_MAX: usize = 256 << 10;
@@ -64,31 +64,35 @@ impl Cache {
         self.slots.held_bytes()
     }
 
-    /// Returns an empty page with room for exactly `row_bytes` bytes of rows.
-    pub(super) fn page(&self, row_bytes: usize) -> NewPage {
-        NewPage::new(self.slots.buffer(1 + row_bytes), row_bytes)
+    /// Returns an empty page with room for exactly the rows of `layout`.
+    pub(super) fn page(&self, layout: Layout) -> NewPage {
+        NewPage::new(self.slots.buffer(layout.stored_bytes()), layout)
     }
 
     /// Creates a leaf from a complete page and its hash.
     pub(super) fn leaf(&self, page: NewPage, hash: Digest) -> Arc<Leaf> {
-        let leaf = Arc::new(Leaf::describing(page.bytes(), hash));
+        let leaf = Arc::new(Leaf::describing(page.rows(), hash));
         if leaf.bytes == 0 {
             // Evicting an empty page would free next to nothing, and take a block of the store.
             leaf.keep(|| Frame::untracked(Bytes::copy_from_slice(page.bytes())));
         } else {
-            self.admit(&leaf, page.into_buffer());
+            self.admit(&leaf, page.into_buffer().freeze());
         }
         leaf
     }
 
-    /// Creates a leaf from runs of encoded rows. `NewLeaves` is faster for many leaves.
-    pub(super) fn leaf_of(&self, runs: &[&[u8]]) -> Arc<Leaf> {
-        let mut page = self.page(runs.iter().map(|run| run.len()).sum());
+    /// Creates a leaf from `runs`, which must be hashed alike. `NewLeaves` is faster for many.
+    pub(super) fn leaf_of(&self, runs: &[Rows<'_>]) -> Arc<Leaf> {
+        let mut page = self.page(Layout {
+            hashing: runs[0].hashing,
+            row_bytes: runs.iter().map(|run| run.encoded.len()).sum(),
+            digests: runs.iter().map(|run| run.digests.len()).sum(),
+        });
         for run in runs {
-            page.append(run);
+            page.append(*run);
         }
 
-        let hash = page.hash();
+        let hash = Digest::of(Domain::Map, page.hashed_bytes());
         self.leaf(page, hash)
     }
 
@@ -99,25 +103,18 @@ impl Cache {
             return body;
         }
 
-        let page = leaf.page();
-        let body = page.get(key);
+        let page = leaf.stored_page();
+        let body = leaf.get_in(&page, key);
         self.keep(leaf, page);
         body
     }
 
     /// Keeps a page that was read from the store in memory, unless it is oversized.
-    pub(super) fn keep(&self, leaf: &Arc<Leaf>, page: Page) {
-        let length = page.bytes().len();
-        assert_eq!(
-            length,
-            leaf.page_bytes(),
-            "a page must have its leaf's size"
-        );
-
+    pub(super) fn keep(&self, leaf: &Arc<Leaf>, page: Bytes) {
         // If the store is full, nothing can be evicted, and reads must not fill the memory.
         let has_room = self.store.is_some() && self.excess_bytes(self.slots.held_bytes()) == 0;
         if !leaf.is_long() && has_room {
-            self.admit(leaf, page.into_bytes());
+            self.admit(leaf, page);
         }
     }
 

@@ -1,8 +1,8 @@
 //! Applies a sorted batch of edits to the ordered tree, splitting and merging pages as needed.
 //!
 //! The page boundaries determine the root digest, so all members must compute the same ones, and
-//! the rules for splitting and merging must not change. Rows stay encoded throughout: the unchanged
-//! rows between two edits are copied as one run.
+//! the rules for splitting and merging must not change. `edit_leaves` has those for
+//! splitting leaves.
 //!
 //! The tree is rewritten one level at a time, starting with the leaves. A node's children therefore
 //! have their hashes when it is built, and each of them is fetched from memory only once. Nodes
@@ -11,33 +11,32 @@
 //! Invariants:
 //! - Untouched subtrees are shared with the old tree, unless they are merged with a neighbour.
 //!   Tested by `reopening_reads_no_values_and_saving_writes_only_what_has_changed`.
-//! - A leaf has at most [`LEAF_BYTES_MAX`] bytes of rows, or a single row. Tested by
-//!   `batches_of_edits_do_what_they_do_to_a_plain_map`. Asserted in `add_leaf`.
 //! - An inner page has at most [`CHILDREN_MAX`] children, and an inner root has at least two.
-//!   Enforced by `apply`. Asserted in `cut`.
+//!   Enforced by `rewrite_root`. Asserted in `cut`.
 
-use std::ops::Range;
-
-use bytes::Bytes;
 use consortium_application::Change;
 use smallvec::SmallVec;
 
-use super::bounds::{Bounds, shared_bytes};
+use super::bounds::Bounds;
 use super::cache::Cache;
-use super::fence;
+use super::edit_leaves::rewrite_leaves;
+use super::mark::Mark;
 use super::node::{Inner, Node};
-use super::page::{encode_row, row_bytes, rows_in};
-use super::route::{Position, Visit, announce, edit_count, next_level};
-use super::unhashed::{NewLeaves, NewParents};
+use super::page::Hashing;
+use super::route::{Position, Visit, edit_count, next_level, next_to_convert};
+use super::stored_page::STORED_BYTES_MAX;
+use super::unhashed::NewParents;
+use super::{fence, first_fence};
 use crate::merkle::workers;
 
-/// The maximum size of a leaf's rows. Together with the kind byte, they fill a 4 KiB page.
-pub(crate) const LEAF_BYTES_MAX: usize = 4095;
+/// The maximum size of the rows of a leaf that is not oversized. Together with the tag, they fill a
+/// stored page.
+pub(crate) const LEAF_BYTES_MAX: usize = STORED_BYTES_MAX - 1;
 /// The maximum number of children of an inner page.
 pub(super) const CHILDREN_MAX: usize = 16;
 /// Two neighbouring leaves are merged if together they have at most this many bytes, which is half
 /// a page. A fuller page would soon be split again.
-const LEAF_BYTES_JOINED: u64 = 2048;
+const LEAF_BYTES_JOINED: usize = 2048;
 const CHILDREN_JOINED: usize = 8;
 
 /// How many steps ahead an inner node is prefetched. Its children follow half as far ahead.
@@ -59,48 +58,75 @@ pub(super) fn apply(
         return root.clone();
     }
 
-    let visit = Visit {
-        node: root,
-        position: Position::default(),
-        edits: 0..edits.len(),
-    };
     let part_edits = match workers::count(edits.len()) {
         1 => edits.len(),
         count => edits.len().div_ceil(count * PARTS_PER_WORKER),
     };
     let batch = Batch {
         edits,
+        last_converted: None,
+        hashing: root.hashing(),
         cache,
         part_edits,
     };
-    let mut parents = NewParents::default();
-    let mut rewritten = batch.rewrite(&[visit], fences, &mut parents);
+    batch.rewrite_root(root, fences)
+}
 
-    // If the root was split, the tree grows until one node covers all parts again.
-    let mut editor = ParentEditor::new(cache, fences, &mut parents);
-    while rewritten.len() > 1 {
-        let children = rewritten.iter().map(|new| new.placed(&[]));
-        editor.cut(Position::default(), &Vec::from_iter(children));
-        rewritten = editor.finish_level();
-    }
-
-    // If the root is left with a single child, the tree shrinks.
-    let mut root = rewritten.remove(0).node;
-    while let [only] = root.below() {
-        root = only.clone();
-    }
-    root
+/// Like [`apply`], but rewrites the pages that need a conversion and start at or before `last`.
+pub(super) fn convert(root: &Node, last: &[u8], cache: &Cache, fences: &mut Vec<Change>) -> Node {
+    let batch = Batch {
+        edits: &[],
+        last_converted: Some(last),
+        hashing: Hashing::ByRows,
+        cache,
+        part_edits: 0,
+    };
+    batch.rewrite_root(root, fences)
 }
 
 /// The edits that are being applied, which all workers share.
-struct Batch<'a> {
-    edits: &'a [Change],
-    cache: &'a Cache,
+pub(super) struct Batch<'a> {
+    pub(super) edits: &'a [Change],
+    /// The lower bound of the last page to rewrite, if this is a conversion, which has no edits.
+    last_converted: Option<&'a [u8]>,
+    /// How the rewritten pages are hashed.
+    pub(super) hashing: Hashing,
+    pub(super) cache: &'a Cache,
     /// Subtrees with at most this many edits are rewritten on one thread.
     part_edits: usize,
 }
 
 impl Batch<'_> {
+    fn rewrite_root(&self, old: &Node, fences: &mut Vec<Change>) -> Node {
+        let visit = Visit {
+            node: old,
+            position: Position::default(),
+            edits: 0..self.edits.len(),
+        };
+        let mut parents = NewParents::default();
+        let mut rewritten = self.rewrite(&[visit], fences, &mut parents);
+        let mut editor = ParentEditor::new(self, fences, &mut parents);
+        editor.note_hashing(&[], old.hashing(), &rewritten[0].node);
+
+        // If the root was split, the tree grows until one node covers all parts again.
+        while rewritten.len() > 1 {
+            let children = rewritten.iter().map(|new| new.placed(&[]));
+            editor.cut(Position::default(), &Vec::from_iter(children));
+            rewritten = editor.finish_level();
+
+            // A missing fence stands for a page that is hashed whole.
+            editor.note_hashing(&[], Hashing::Whole, &rewritten[0].node);
+        }
+
+        // If the root is left with a single child, the tree shrinks.
+        let mut root = rewritten.remove(0).node;
+        while let [only] = root.below() {
+            fences.extend(first_fence(&root).map(|(key, _)| (key, None)));
+            root = only.clone();
+        }
+        root
+    }
+
     /// Rewrites the subtrees of `visits`, which are on one level, and returns the nodes that
     /// replace them. `parents` only lends its buffers.
     fn rewrite(
@@ -109,15 +135,22 @@ impl Batch<'_> {
         fences: &mut Vec<Change>,
         parents: &mut NewParents,
     ) -> Vec<Rewritten> {
+        if visits.is_empty() {
+            return Vec::new();
+        }
         if visits.len() > 1 && edit_count(visits) > self.part_edits {
             return self.rewrite_halves(visits, fences, parents);
         }
         if visits[0].node.level() == 0 {
-            return rewrite_leaves(visits, self.edits, self.cache, fences);
+            return rewrite_leaves(self, visits, fences);
         }
 
-        let children = self.rewrite(&next_level(visits, self.edits), fences, parents);
-        ParentEditor::new(self.cache, fences, parents).rewrite_level(visits, children)
+        let below = match self.last_converted {
+            Some(last) => next_to_convert(visits, last),
+            None => next_level(visits, self.edits),
+        };
+        let children = self.rewrite(&below, fences, parents);
+        ParentEditor::new(self, fences, parents).rewrite_level(visits, children)
     }
 
     /// Like [`Batch::rewrite`], but offers half of the subtrees to another worker.
@@ -142,7 +175,7 @@ impl Batch<'_> {
 }
 
 /// The place of a new node in the tree.
-struct Origin {
+pub(super) struct Origin {
     /// The position of the node that it replaces.
     position: Position,
     /// Its lower bound if it was split off, or `None` if it has the bound of the replaced node.
@@ -150,25 +183,41 @@ struct Origin {
 }
 
 impl Origin {
-    /// Returns the origin of a node of `level`, and records its boundary if that is new.
-    fn new(position: Position, level: u8, low: Option<&[u8]>, fences: &mut Vec<Change>) -> Self {
-        if let Some(low) = low {
-            fences.push((fence(level, low), Some(Bytes::new())));
+    /// Returns the origin of the first node that replaces the one at `position`.
+    pub(super) fn replacing(position: Position) -> Self {
+        Self {
+            position,
+            low: None,
         }
+    }
 
-        let low = low.map(Box::from);
+    /// Returns the origin of a later node, and records its boundary `low`.
+    pub(super) fn split_off(
+        position: Position,
+        level: u8,
+        low: &[u8],
+        hashing: Hashing,
+        fences: &mut Vec<Change>,
+    ) -> Self {
+        let mark = Mark {
+            hashing,
+            is_pinned: false,
+        };
+        fences.push((fence(level, low), Some(mark.to_bytes())));
+
+        let low = Some(Box::from(low));
         Self { position, low }
     }
 }
 
 /// A new node that has no parent yet.
-struct Rewritten {
+pub(super) struct Rewritten {
     origin: Origin,
     node: Node,
 }
 
 impl Rewritten {
-    fn all(origins: Vec<Origin>, nodes: Vec<Node>) -> Vec<Self> {
+    pub(super) fn all(origins: Vec<Origin>, nodes: Vec<Node>) -> Vec<Self> {
         assert_eq!(origins.len(), nodes.len(), "each node must have an origin");
         let both = origins.into_iter().zip(nodes);
         both.map(|(origin, node)| Self { origin, node }).collect()
@@ -188,76 +237,9 @@ struct Placed<'a> {
     node: Node,
 }
 
-/// Applies `edits` to the leaves that they reach, and returns the resulting leaves in key order.
-fn rewrite_leaves(
-    visits: &[Visit<'_>],
-    edits: &[Change],
-    cache: &Cache,
-    fences: &mut Vec<Change>,
-) -> Vec<Rewritten> {
-    let pages = announce(visits);
-    // Some of the leaves will be split.
-    let count = visits.len() + visits.len() / 2;
-    let mut leaves = NewLeaves::new(cache, count);
-    let mut origins = Vec::with_capacity(count);
-    let mut merge = Merge::default();
-    let mut rows = Vec::new();
-
-    for (step, visit) in visits.iter().enumerate() {
-        if let Some(next) = visits.get(step + 1) {
-            next.node.prefetch();
-            pages[step + 1].prefetch();
-        }
-
-        let leaf = visit
-            .node
-            .as_leaf()
-            .expect("an edited page must be present");
-        let edits = &edits[visit.edits.clone()];
-
-        // Rows that fit in one leaf are copied straight into its page.
-        let page = leaf.with_rows(|old| {
-            let bytes = merge.plan(old, edits);
-            let mut page = (bytes <= LEAF_BYTES_MAX).then(|| leaves.cache.page(bytes));
-            rows.clear();
-            match &mut page {
-                Some(page) => merge.write(old, edits, |part| page.append(part)),
-                None => merge.write(old, edits, |part| rows.extend_from_slice(part)),
-            }
-            page
-        });
-        leaves.cache.retire(leaf);
-
-        origins.push(Origin::new(visit.position, 0, None, fences));
-        if let Some(page) = page {
-            leaves.add(page);
-            continue;
-        }
-
-        let mut rest = &rows[..];
-        while let (bytes, Some(separator)) = first_leaf(rest) {
-            add_leaf(&mut leaves, &rest[..bytes]);
-            origins.push(Origin::new(visit.position, 0, Some(separator), fences));
-            rest = &rest[bytes..];
-        }
-        add_leaf(&mut leaves, rest);
-    }
-
-    Rewritten::all(origins, leaves.finish())
-}
-
-/// Adds a leaf with the encoded `rows`, which [`first_leaf`] has measured.
-fn add_leaf(leaves: &mut NewLeaves<'_>, rows: &[u8]) {
-    if rows.len() > LEAF_BYTES_MAX {
-        let second_row = rows_in(rows).nth(1);
-        assert!(second_row.is_none(), "an oversized leaf must have one row");
-    }
-
-    leaves.add_rows(rows);
-}
-
 /// Rewrites an inner level.
 struct ParentEditor<'a> {
+    hashing: Hashing,
     cache: &'a Cache,
     fences: &'a mut Vec<Change>,
     /// The new nodes of the current level, and the origin of each.
@@ -266,9 +248,10 @@ struct ParentEditor<'a> {
 }
 
 impl<'e> ParentEditor<'e> {
-    fn new(cache: &'e Cache, fences: &'e mut Vec<Change>, parents: &'e mut NewParents) -> Self {
+    fn new(batch: &Batch<'e>, fences: &'e mut Vec<Change>, parents: &'e mut NewParents) -> Self {
         Self {
-            cache,
+            hashing: batch.hashing,
+            cache: batch.cache,
             fences,
             parents,
             origins: Vec::new(),
@@ -281,9 +264,8 @@ impl<'e> ParentEditor<'e> {
         self.parents.reserve(count);
         self.origins.reserve(count);
 
-        let parent = |child: &Rewritten| child.origin.position.parent;
-        for changed in children.chunk_by(|one, next| parent(one) == parent(next)) {
-            let step = parent(&changed[0]);
+        let mut rest = &children[..];
+        for (step, visit) in visits.iter().enumerate() {
             if let Some(later) = visits.get(step + STEPS_AHEAD) {
                 later.node.prefetch();
             }
@@ -294,10 +276,15 @@ impl<'e> ParentEditor<'e> {
                 soon.below().iter().for_each(Node::prefetch_summary);
             }
 
-            let Node::Inner(inner) = visits[step].node else {
+            let Node::Inner(inner) = visit.node else {
                 unreachable!("a parent must be an inner node")
             };
-            self.rewrite(visits[step].position, inner, changed);
+            let changed;
+            let own = rest
+                .iter()
+                .take_while(|child| child.origin.position.parent == step);
+            (changed, rest) = rest.split_at(own.count());
+            self.rewrite(visit.position, inner, changed);
         }
 
         self.finish_level()
@@ -309,8 +296,18 @@ impl<'e> ParentEditor<'e> {
 
     /// Adds the nodes that replace `inner`, some of whose children have `changed`.
     fn rewrite(&mut self, position: Position, inner: &Inner, changed: &[Rewritten]) {
+        if inner.has_whole_pages && self.hashing == Hashing::ByRows {
+            for new in changed.iter().filter(|new| new.origin.low.is_none()) {
+                let index = new.origin.position.index;
+                let before = inner.below()[index].hashing();
+                self.note_hashing(inner.bounds().get(index), before, &new.node);
+            }
+        }
+
         // Usually no child is split or joined, so that the new node can share the old bounds.
-        if inner.below().len() <= CHILDREN_MAX && changed.iter().all(|new| new.origin.low.is_none())
+        if inner.hashing == self.hashing
+            && inner.below().len() <= CHILDREN_MAX
+            && changed.iter().all(|new| new.origin.low.is_none())
         {
             let mut children = SmallVec::<&Node, CHILDREN_MAX>::from_iter(inner.below());
             for new in changed {
@@ -318,10 +315,7 @@ impl<'e> ParentEditor<'e> {
             }
             if !children.windows(2).any(|two| fit_one([two[0], two[1]])) {
                 let below = children.into_iter().cloned().collect();
-                self.origins.push(Origin {
-                    position,
-                    low: None,
-                });
+                self.origins.push(Origin::replacing(position));
                 let bounds = inner.bounds().clone();
                 return self.parents.add(Inner::unhashed(bounds, below));
             }
@@ -345,13 +339,26 @@ impl<'e> ParentEditor<'e> {
         self.cut(position, &children);
     }
 
+    /// Updates the fence at `low` if `node` is hashed differently than the page `before` it was.
+    fn note_hashing(&mut self, low: &[u8], before: Hashing, node: &Node) {
+        if node.hashing() == before {
+            return;
+        }
+
+        let has_fence = !low.is_empty() || first_fence(node).is_some();
+        let key = fence(node.level(), low);
+        self.fences.push((key, has_fence.then(|| node.mark())));
+    }
+
     /// Appends `right` to `children`, or merges it into the last one if both are small or empty.
     fn push_or_join<'a>(&mut self, children: &mut Children<'a>, right: Placed<'a>) {
         match children.last_mut() {
             Some(left) if fit_one([&left.node, &right.node]) => {
                 let key = fence(right.node.level(), right.low);
                 self.fences.push((key, None));
+                let before = left.node.hashing();
                 left.node = joined([&left.node, &right.node], self.cache);
+                self.note_hashing(left.low, before, &left.node);
             }
             Some(_) | None => children.push(right),
         }
@@ -364,11 +371,15 @@ impl<'e> ParentEditor<'e> {
         assert!(share <= CHILDREN_MAX, "the children must fit in one page");
 
         for (index, children) in children.chunks(share).enumerate() {
-            let bounds = Bounds::new(children.iter().map(|child| child.low));
+            let bounds = Bounds::new(children.iter().map(|child| child.low), self.hashing);
             let below = children.iter().map(|child| child.node.clone());
             let parent = Inner::unhashed(bounds, below.collect());
-            let low = (index > 0).then_some(children[0].low);
-            let origin = Origin::new(position, parent.level, low, self.fences);
+            let origin = if index == 0 {
+                Origin::replacing(position)
+            } else {
+                let low = children[0].low;
+                Origin::split_off(position, parent.level, low, self.hashing, self.fences)
+            };
             self.origins.push(origin);
             self.parents.add(parent);
         }
@@ -378,24 +389,25 @@ impl<'e> ParentEditor<'e> {
 /// The children of a rewritten node, which can be too many for one page.
 type Children<'a> = SmallVec<Placed<'a>, { 2 * CHILDREN_MAX }>;
 
-fn fit_one([left, right]: [&Node; 2]) -> bool {
-    if let [Node::Inner(left), Node::Inner(right)] = [left, right] {
-        let width = usize::from(left.width) + usize::from(right.width);
-        return width <= CHILDREN_JOINED && !left.is_pinned && !right.is_pinned;
+fn fit_one(both: [&Node; 2]) -> bool {
+    match both {
+        [Node::Inner(left), Node::Inner(right)] => {
+            let width = usize::from(left.width) + usize::from(right.width);
+            width <= CHILDREN_JOINED && !left.is_pinned && !right.is_pinned
+        }
+        [Node::Leaf(left), Node::Leaf(right)] => {
+            let bytes = left.layout().content_bytes() + right.layout().content_bytes();
+            let is_small = bytes <= LEAF_BYTES_JOINED && left.hashing == right.hashing;
+            is_small || left.bytes == 0 || right.bytes == 0
+        }
+        _ => false,
     }
-
-    if left.is_dropped() || right.is_dropped() {
-        return false;
-    }
-
-    let one = left.bytes();
-    let other = right.bytes();
-    one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0
 }
 
 fn joined(both: [&Node; 2], cache: &Cache) -> Node {
     let [Node::Leaf(left), Node::Leaf(right)] = both else {
-        return Node::parent_of(&both.map(Node::children).concat());
+        let hashing = both[0].hashing().max(both[1].hashing());
+        return Node::parent_of(&both.map(Node::children).concat(), hashing);
     };
 
     // A leaf that is joined with an empty one keeps its page, which then need not be read.
@@ -403,71 +415,10 @@ fn joined(both: [&Node; 2], cache: &Cache) -> Node {
         return both[usize::from(left.bytes == 0)].clone();
     }
 
-    let one = left.page();
-    let other = right.page();
+    let one = left.stored_page();
+    let other = right.stored_page();
     cache.retire(left);
     cache.retire(right);
-    Node::Leaf(cache.leaf_of(&[one.row_bytes(), other.row_bytes()]))
-}
-
-/// Returns the size of the first leaf that the encoded `rows` are split into. If more leaves
-/// follow, also returns the shortest key that separates the next one from it.
-fn first_leaf(rows: &[u8]) -> (usize, Option<&[u8]>) {
-    if rows.len() <= LEAF_BYTES_MAX {
-        return (rows.len(), None);
-    }
-
-    let share = rows.len().div_ceil(rows.len().div_ceil(LEAF_BYTES_MAX));
-    let mut bytes = 0;
-    let mut last_key: &[u8] = &[];
-    for row in rows_in(rows) {
-        let (key, _) = row;
-        if bytes > 0 && (bytes >= share || bytes + row_bytes(row) > LEAF_BYTES_MAX) {
-            return (bytes, Some(&key[..=shared_bytes(last_key, key)]));
-        }
-        bytes += row_bytes(row);
-        last_key = key;
-    }
-
-    (rows.len(), None)
-}
-
-/// Merges edits into the encoded rows of a leaf.
-#[derive(Default)]
-struct Merge {
-    /// The runs of old rows that are kept: one before each edit, and one after the last.
-    kept: Vec<Range<usize>>,
-}
-
-impl Merge {
-    /// Finds the places of `edits` in `old`, and returns the size of the resulting rows.
-    fn plan(&mut self, old: &[u8], edits: &[Change]) -> usize {
-        self.kept.clear();
-        let mut rows = rows_in(old).peekable();
-        let mut start = 0;
-        let mut added = 0;
-        for (key, body) in edits {
-            let mut end = start;
-            while let Some(row) = rows.next_if(|row| row.0 < &key[..]) {
-                end += row_bytes(row);
-            }
-            self.kept.push(start..end);
-            start = end + rows.next_if(|row| row.0 == &key[..]).map_or(0, row_bytes);
-            added += body.as_ref().map_or(0, |body| row_bytes((key, body)));
-        }
-
-        self.kept.push(start..old.len());
-        added + self.kept.iter().map(Range::len).sum::<usize>()
-    }
-
-    /// Passes the resulting rows to `append`. The other arguments must be those of the last plan.
-    fn write(&self, old: &[u8], edits: &[Change], mut append: impl FnMut(&[u8])) {
-        append(&old[self.kept[0].clone()]);
-        for ((key, body), kept) in edits.iter().zip(&self.kept[1..]) {
-            if let Some(body) = body {
-                encode_row(key, body, &mut append);
-            }
-            append(&old[kept.clone()]);
-        }
-    }
+    let runs = [left.layout().rows_in(&one), right.layout().rows_in(&other)];
+    Node::Leaf(cache.leaf_of(&runs))
 }

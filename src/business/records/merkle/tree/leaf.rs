@@ -19,8 +19,9 @@ use consortium_crypto::Digest;
 use consortium_lanes::Region;
 
 use super::edit::LEAF_BYTES_MAX;
-use super::page::{Page, body_in, rows_in};
+use super::page::{Hashing, Page, body_in, rows_in};
 use super::slots::Frame;
+use super::stored_page::{Layout, Rows};
 use crate::merkle::saving::{Storable, address_of, unreadable};
 
 /// A leaf. The fields that are read when its parent is rewritten come first, so that they are next
@@ -30,6 +31,9 @@ use crate::merkle::saving::{Storable, address_of, unreadable};
 pub(super) struct Leaf {
     /// The total size of its rows.
     pub(super) bytes: u32,
+    pub(super) hashing: Hashing,
+    /// See [`Layout::digests`].
+    digests: u8,
     /// Whether only earlier versions of the tree contain the leaf.
     is_replaced: AtomicBool,
     pub(super) hash: Digest,
@@ -150,27 +154,32 @@ impl Location {
 }
 
 impl Leaf {
-    /// Creates a leaf that stays in memory, because no cache knows about it.
+    /// Creates a leaf that stays in memory, because no cache knows about it. It has no digests of
+    /// rows, so it can be edited only if `page` is hashed whole.
     pub(super) fn new(page: Page) -> Arc<Self> {
-        let leaf = Self::describing(page.bytes(), page.hash());
+        let rows = Rows {
+            hashing: Hashing::Whole,
+            encoded: page.row_bytes(),
+            digests: &[],
+        };
+        let leaf = Self::describing(rows, page.hash());
         leaf.keep(|| Frame::untracked(page.into_bytes()));
         Arc::new(leaf)
     }
 
-    /// Creates a leaf for `page`. The caller must pass the page itself to [`Leaf::keep`].
-    pub(super) fn describing(page: &[u8], hash: Digest) -> Self {
-        let rows = &page[1..];
+    /// Creates a leaf for `rows`. The caller must pass their stored form to [`Leaf::keep`].
+    pub(super) fn describing(rows: Rows<'_>, hash: Digest) -> Self {
         let mut details = Box::<Details>::default();
-        if rows.len() > LEAF_BYTES_MAX {
-            details.long = rows_in(rows).next().map(|(key, _)| Long::new(key));
+        if rows.encoded.len() > LEAF_BYTES_MAX {
+            details.long = rows_in(rows.encoded).next().map(|(key, _)| Long::new(key));
         }
-        Self::at(hash, rows.len(), Location::Detailed(details))
+        Self::at(hash, rows.layout(), Location::Detailed(details))
     }
 
     /// Creates a leaf for a page that is already in the store, without reading it.
     pub(super) fn stored(
         hash: Digest,
-        bytes: usize,
+        layout: Layout,
         long_key: Option<&[u8]>,
         handle: Box<dyn Stored>,
     ) -> Arc<Self> {
@@ -178,15 +187,26 @@ impl Leaf {
         if let Some(key) = long_key {
             location.details_mut().long = Some(Long::new(key));
         }
-        Arc::new(Self::at(hash, bytes, location))
+        Arc::new(Self::at(hash, layout, location))
     }
 
-    fn at(hash: Digest, bytes: usize, location: Location) -> Self {
+    fn at(hash: Digest, layout: Layout, location: Location) -> Self {
         Self {
-            bytes: u32::try_from(bytes).expect("a page must be under 4 GiB"),
+            bytes: u32::try_from(layout.row_bytes).expect("a page must be under 4 GiB"),
+            hashing: layout.hashing,
+            digests: u8::try_from(layout.digests).expect("the digests must fit in one page"),
             is_replaced: AtomicBool::new(false),
             hash,
             location: Mutex::new(location),
+        }
+    }
+
+    #[inline]
+    pub(super) fn layout(&self) -> Layout {
+        Layout {
+            hashing: self.hashing,
+            row_bytes: self.bytes as usize,
+            digests: self.digests.into(),
         }
     }
 
@@ -219,11 +239,6 @@ impl Leaf {
         location.details_mut().frame = Some(frame());
     }
 
-    /// Returns the encoded rows in the leaf's own `frame`.
-    fn rows_in<'a>(&self, frame: &'a Frame) -> &'a [u8] {
-        &frame.buffer[1..self.page_bytes()]
-    }
-
     /// Returns the memory of the page, or `None` if it is only on disk. The region of an oversized
     /// page is empty, because it is too long to prefetch.
     pub(super) fn page_region(&self) -> Option<Region> {
@@ -238,26 +253,30 @@ impl Leaf {
         }
     }
 
-    /// Passes the encoded rows to `read`, which must not use a leaf or admit one to the cache.
-    /// Unlike [`Leaf::page`], this does not share a page, which would allocate its reference count.
-    pub(super) fn with_rows<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+    /// Passes the rows to `read`, which must not use a leaf or admit one to the cache. Unlike
+    /// [`Leaf::page`], this does not share a page, which would allocate its reference count.
+    pub(super) fn with_rows<T>(&self, read: impl FnOnce(Rows<'_>) -> T) -> T {
         if let Some(frame) = self.location().frame() {
-            return read(self.rows_in(frame));
+            return read(self.layout().rows_in(&frame.buffer));
         }
-        read(self.page().row_bytes())
+        read(self.layout().rows_in(&self.stored_page()))
     }
 
     /// Returns the body of the row with this `key`.
     pub(super) fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.get_in_memory(key)
-            .unwrap_or_else(|| self.page().get(key))
+            .unwrap_or_else(|| self.get_in(&self.stored_page(), key))
     }
 
     /// Returns the result of [`Leaf::get`] if the page is in memory.
     pub(super) fn get_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let location = self.location();
-        let frame = location.frame()?;
-        Some(body_in(self.rows_in(frame), key).map(|body| frame.buffer.slice_ref(body)))
+        Some(self.get_in(&self.location().frame()?.buffer, key))
+    }
+
+    /// Like [`Leaf::get`], given a `buffer` that starts with the leaf's stored form.
+    pub(super) fn get_in(&self, buffer: &Bytes, key: &[u8]) -> Option<Bytes> {
+        let rows = self.layout().rows_in(buffer);
+        body_in(rows.encoded, key).map(|body| buffer.slice_ref(body))
     }
 
     /// Removes the page from memory if it has been stored, and returns whether it has.
@@ -275,20 +294,31 @@ impl Leaf {
 
     /// Returns the leaf's page. This unwinds if the store cannot read it.
     pub(super) fn page(&self) -> Page {
+        let mut bytes = self.stored_page();
+        bytes.truncate(1 + self.bytes as usize);
+        Page::trusted(bytes)
+    }
+
+    /// Like [`Leaf::page`], but returns the stored form.
+    pub(super) fn stored_page(&self) -> Bytes {
         let mut location = self.location();
         if let Some(frame) = location.frame() {
-            return Page::trusted(frame.buffer.slice(..self.page_bytes()));
+            return frame.buffer.slice(..self.page_bytes());
         }
 
         let bytes = location.read().unwrap_or_else(|error| unreadable(&error));
-        Page::from_bytes(bytes).expect("a page that was read from disk must decode")
+        assert_eq!(
+            bytes.len(),
+            self.page_bytes(),
+            "a page must have its leaf's size"
+        );
+        bytes
     }
 }
 
 impl Storable for Leaf {
-    /// Returns the size of the rows and the kind byte.
     fn page_bytes(&self) -> usize {
-        self.bytes as usize + 1
+        self.layout().stored_bytes()
     }
 
     fn is_stored(&self) -> bool {
@@ -296,7 +326,7 @@ impl Storable for Leaf {
     }
 
     fn to_page(&self) -> Bytes {
-        self.page().into_bytes()
+        self.stored_page()
     }
 
     fn set_stored(&self, handle: Box<dyn Stored>) {

@@ -9,11 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_crypto::Digest;
 
 use super::cache::Cache;
-use super::node::{Below, Child, DROPPED, Node, PINNED, PageId};
-use super::page::write_row;
+use super::digests::row_digests;
+use super::mark::{Mark, dropped_digest};
+use super::node::{Below, Child, Node, PageId};
+use super::page::{Hashing, rows_in, write_row};
+use super::stored_page::Rows;
 use super::unhashed::NewLeaves;
 use super::{FENCE, Tree};
 
@@ -57,7 +59,7 @@ impl<'a> Loader<'a> {
         while let Some(next) = self.fences.take(0, None) {
             self.close(next);
         }
-        self.leaves.add_rows(&self.rows);
+        self.add_leaf();
 
         let leaves = self.lows.into_iter().zip(self.leaves.finish());
         let leaves = leaves.map(|(low, node)| Child { low, node });
@@ -66,9 +68,31 @@ impl<'a> Loader<'a> {
 
     /// Finishes the current leaf, and starts one with the lower bound `next`.
     fn close(&mut self, next: Bytes) {
-        self.leaves.add_rows(&self.rows);
+        self.add_leaf();
         self.lows.push(next);
         self.rows.clear();
+    }
+
+    fn add_leaf(&mut self) {
+        let low = self.lows.last().expect("the first leaf must have a bound");
+        let mut rows = Rows {
+            hashing: self.fences.take_hashing(0, low),
+            encoded: &self.rows,
+            digests: &[],
+        };
+
+        let digests;
+        if rows.hashing == Hashing::ByRows {
+            digests = row_digests(rows_in(&self.rows));
+            rows.digests = &digests;
+
+            // No edit leaves so many rows in a leaf, so the fences are wrong, as the root will be.
+            if digests.len() > 1 && !rows.layout().fits() {
+                rows.hashing = Hashing::Whole;
+                rows.digests = &[];
+            }
+        }
+        self.leaves.add_rows(rows);
     }
 }
 
@@ -79,6 +103,8 @@ pub(super) struct Fences {
     lows: BTreeMap<u8, VecDeque<Bytes>>,
     /// The levels and lower bounds of the pins among them.
     pinned: BTreeSet<(u8, Bytes)>,
+    /// The same for the nodes that are hashed by rows.
+    by_rows: BTreeSet<(u8, Bytes)>,
     dropped: BTreeMap<u8, Vec<Child>>,
 }
 
@@ -93,10 +119,28 @@ impl Fences {
             return dropped.push(Child { low, node });
         }
 
-        if mark == [PINNED] {
+        let mark = Mark::read(mark);
+        if mark.hashing == Hashing::ByRows {
+            self.by_rows.insert((level, low.clone()));
+        }
+
+        // The first page of a level has a fence only to say how it is hashed.
+        if low.is_empty() {
+            return;
+        }
+        if mark.is_pinned {
             self.pinned.insert((level, low.clone()));
         }
         self.lows.entry(level).or_default().push_back(low);
+    }
+
+    /// Returns how the node of `level` that starts at `low` is hashed, and forgets it.
+    fn take_hashing(&mut self, level: u8, low: &Bytes) -> Hashing {
+        if self.by_rows.remove(&(level, low.clone())) {
+            Hashing::ByRows
+        } else {
+            Hashing::Whole
+        }
     }
 
     /// Removes and returns a level's next boundary, unless that boundary is above `key`.
@@ -123,11 +167,6 @@ impl Fences {
     }
 }
 
-/// Returns the digest in the [`Node::mark`] of a dropped node.
-pub(super) fn dropped_digest(mark: &[u8]) -> Option<Digest> {
-    mark.strip_prefix(&[DROPPED])?.try_into().ok().map(Digest)
-}
-
 /// Builds the inner levels above the leaves `nodes`, given each level's page boundaries.
 pub(super) fn root_of(mut nodes: Vec<Child>, mut fences: Fences) -> Tree {
     fences.complete(&mut nodes);
@@ -137,11 +176,14 @@ pub(super) fn root_of(mut nodes: Vec<Child>, mut fences: Fences) -> Tree {
             let fence = level.and_then(|level| fences.take(level, Some(&next.low)));
             fence.is_none()
         };
-        let above = |children: &[Child]| Child {
-            low: children[0].low.clone(),
-            node: Node::parent_of(children),
+        let families = Vec::from_iter(nodes.chunk_by(is_one));
+        let above = |children: &[Child]| {
+            let low = children[0].low.clone();
+            let hashing = fences.take_hashing(level.unwrap_or(u8::MAX), &low);
+            let node = Node::parent_of(children, hashing);
+            Child { low, node }
         };
-        nodes = nodes.chunk_by(is_one).map(above).collect();
+        nodes = families.into_iter().map(above).collect();
         fences.complete(&mut nodes);
     }
 

@@ -104,7 +104,7 @@ impl Located {
         let leaves = leaves.filter_map(|located| located.leaf.as_ref());
         workers::map(count, leaves.collect(), |leaf| {
             if leaf.page_region().is_none() {
-                cache.keep(leaf, leaf.page());
+                cache.keep(leaf, leaf.stored_page());
             }
         });
     }

@@ -1,11 +1,15 @@
 //! The *ordered tree*: a copy-on-write Merkle B+ tree (Comer, 1979), whose pages are hashed with
 //! BLAKE3 and whose leaves can be moved to disk.
 //!
-//! Unlike the shape of the map, the page boundaries depend on the history of edits, so they are
-//! part of the state. Each page that is not the first on its level is recorded as a *fence*. A
-//! fence is stored as an entry whose key is `!`, the level (0 for leaves) and the page's lower
-//! bound. Row keys must sort after `!`. Its body is empty, unless the page is pinned or dropped
-//! (see `pins`).
+//! Up to format 6, each page is hashed whole. From format 7, pages are hashed by rows (`digests`),
+//! so that a proof can omit the other rows of a page. A tree changes from one kind to the other
+//! gradually (`conversion`).
+//!
+//! The page boundaries depend on the history of edits, so they are part of the state. Each page is
+//! recorded as a *fence*, except for the first on its level if that is hashed whole. A fence is
+//! stored as an entry whose key is `!`, the level (0 for leaves) and the page's lower bound. Row
+//! keys must sort after `!`. Its body says how the page is hashed, and whether it is pinned or
+//! dropped (see `mark` and `pins`).
 //!
 //! Versions share their nodes by reference counts. After a start, the two lowest levels are loaded
 //! on first use (`outline`). The pages of leaves occupy the slots of a cache (`slots`), or are only
@@ -23,10 +27,14 @@
 
 mod bounds;
 mod cache;
+mod conversion;
+pub(crate) mod digests;
 mod edit;
+mod edit_leaves;
 mod leaf;
 mod load;
 mod lookup;
+mod mark;
 mod node;
 mod outline;
 mod page;
@@ -35,6 +43,7 @@ mod pins;
 mod route;
 mod saved;
 mod slots;
+mod stored_page;
 mod unhashed;
 mod walk;
 
@@ -53,7 +62,7 @@ pub(crate) use self::load::Loader;
 pub(crate) use self::lookup::{Located, Place};
 pub use self::node::PageId;
 use self::node::{Leaf, Node};
-pub(crate) use self::page::{BODY, Page, read_row, write_row};
+pub(crate) use self::page::{BODY, Hashing, Page, read_row, write_row};
 pub(crate) use self::pins::Pin;
 pub(crate) use self::saved::{Directory, NODE};
 pub use self::walk::Fetch;
@@ -65,6 +74,11 @@ const FENCE: u8 = b'!';
 /// Returns the key that records a page boundary, given the page's level and lower bound.
 fn fence(level: u8, low: &[u8]) -> Bytes {
     [&[FENCE, level], low].concat().into()
+}
+
+/// Returns the fence of the first node on a level, if it has one.
+fn first_fence(node: &Node) -> Option<(Bytes, Bytes)> {
+    (node.hashing() == Hashing::ByRows).then(|| (fence(node.level(), &[]), node.mark()))
 }
 
 /// A sorted, authenticated collection of rows. A clone is an independent snapshot.
@@ -146,7 +160,12 @@ impl Tree {
             edits.is_sorted_by(|(one, _), (next, _)| one < next),
             "edits must be sorted by key"
         );
+
+        let hashing = self.hashing();
         self.root = edit::apply(&self.root, edits, cache, fences);
+        if hashing == Hashing::ByRows {
+            self.convert_root(cache, fences);
+        }
     }
 
     /// Returns the page boundaries and then the rows, in key order, as a [`Loader`] expects them.
@@ -163,11 +182,18 @@ impl Tree {
     /// Returns the page boundaries in key order, without collecting them.
     fn fences(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Send + use<> {
         let root = self.root.clone();
-        (0..root.level()).flat_map(move |level| {
+        let top = first_fence(&root);
+        let lower = (0..root.level()).flat_map(move |level| {
             let parents = nodes_on(level + 1, vec![root.clone()]);
-            let later = parents.flat_map(|parent| parent.children()).skip(1);
-            later.map(move |child| (fence(level, &child.low), child.node.mark()))
-        })
+            let children = parents.flat_map(|parent| parent.children());
+            children.filter_map(move |child| {
+                if child.low.is_empty() {
+                    return first_fence(&child.node);
+                }
+                Some((fence(level, &child.low), child.node.mark()))
+            })
+        });
+        lower.chain(top)
     }
 }
 

@@ -9,30 +9,27 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_application::read::{Cursor, ReadError};
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, Domain};
 use consortium_lanes::Region;
 use smallvec::SmallVec;
 
 use super::bounds::Bounds;
 use super::edit::CHILDREN_MAX;
 pub(super) use super::leaf::Leaf;
+use super::mark::{Mark, dropped_mark};
 use super::outline::{OUTLINE_LEVEL, Outline};
-use super::page::{Page, write_inner};
+use super::page::{Hashing, Page, write_row};
 use super::walk::Missing;
 use crate::merkle::saving::unreadable;
 use crate::merkle::workers;
 
 /// The size of the first fields of a leaf or an inner node, which are read when its parent is
 /// rewritten.
-const SUMMARY_BYTES: usize = 44;
+const SUMMARY_BYTES: usize = 46;
 
 /// How many steps ahead a node is prefetched before it is dropped. The reference counts of its
 /// children follow half as far ahead.
 const DROPS_AHEAD: usize = 4;
-
-/// The first byte of the [`Node::mark`] of a pin, and of a dropped node.
-pub(super) const PINNED: u8 = 1;
-pub(super) const DROPPED: u8 = 2;
 
 /// The children of an inner node. Only a node from a forged proof or snapshot has too many to be
 /// stored inline.
@@ -84,6 +81,9 @@ pub(super) struct Inner {
     pub(super) is_pinned: bool,
     /// Whether any node below is a pin or has been dropped.
     pub(super) has_pins: bool,
+    pub(super) hashing: Hashing,
+    /// Whether the node is hashed whole, or any node below is that is not part of a pin.
+    pub(super) has_whole_pages: bool,
     /// The children, which are missing only until the outline has been read.
     contents: OnceLock<Contents>,
     /// The outline, if the node is on [`OUTLINE_LEVEL`] and has been saved.
@@ -100,15 +100,31 @@ pub(super) struct Contents {
 }
 
 impl Inner {
-    /// Creates a node whose hash the caller will set.
+    /// Creates a node whose hash the caller will set. It is hashed by rows if `bounds` are.
     pub(super) fn unhashed(bounds: Bounds, below: Below) -> Self {
+        let hashing = match bounds.digest() {
+            Some(_) => Hashing::ByRows,
+            None => Hashing::Whole,
+        };
+
+        let mut bytes = 0;
+        let mut has_pins = false;
+        let mut has_whole_pages = hashing == Hashing::Whole;
+        for child in &below {
+            bytes += child.bytes();
+            has_pins |= !child.is_unmarked();
+            has_whole_pages |= child.needs_conversion();
+        }
+
         Self {
-            bytes: below.iter().map(Node::bytes).sum(),
+            bytes,
             hash: Digest::ZERO,
             level: below.first().map_or(0, Node::level).saturating_add(1),
             width: below.len().try_into().unwrap_or(u8::MAX),
             is_pinned: false,
-            has_pins: !below.iter().all(Node::is_unmarked),
+            has_pins,
+            hashing,
+            has_whole_pages,
             contents: Contents { bounds, below }.into(),
             outline: OnceLock::new(),
             proved: None,
@@ -117,15 +133,21 @@ impl Inner {
 
     pub(super) fn hashed(bounds: Bounds, below: Below) -> Self {
         let mut inner = Self::unhashed(bounds, below);
-        inner.hash = inner.page().hash();
+        let mut input = Vec::with_capacity(1024);
+        inner.write_hashed(&mut input);
+        inner.hash = Digest::of(Domain::Map, &input);
         inner
     }
 
-    /// Appends everything that must be known about the node before its outline is read.
+    /// Appends everything that must be known about the node before its outline is read. Only a node
+    /// that is hashed by rows has the last byte.
     pub(super) fn write_summary(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.bytes.to_le_bytes());
         out.extend_from_slice(self.hash.as_bytes());
         out.extend([self.width, self.is_pinned.into(), self.has_pins.into()]);
+        if self.hashing == Hashing::ByRows {
+            out.push(self.has_whole_pages.into());
+        }
     }
 
     /// Creates a node that reads its children from `outline` when they are first needed.
@@ -140,6 +162,12 @@ impl Inner {
             width: summary.u8()?,
             is_pinned: summary.u8()? != 0,
             has_pins: summary.u8()? != 0,
+            hashing: if summary.is_empty() {
+                Hashing::Whole
+            } else {
+                Hashing::ByRows
+            },
+            has_whole_pages: summary.is_empty() || summary.u8()? != 0,
             contents: OnceLock::new(),
             outline: outline.into(),
             proved: None,
@@ -149,7 +177,8 @@ impl Inner {
     /// Returns the children if they match the summary of `owner`.
     pub(super) fn into_contents_of(self, owner: &Self) -> Option<Contents> {
         let summary = |inner: &Self| (inner.hash, inner.bytes, inner.width, inner.has_pins);
-        if summary(&self) != summary(owner) {
+        let hashing = |inner: &Self| (inner.hashing, inner.has_whole_pages);
+        if summary(&self) != summary(owner) || hashing(&self) != hashing(owner) {
             return None;
         }
         self.contents.into_inner()
@@ -214,10 +243,24 @@ impl Inner {
         Node::Inner(Arc::new(inner))
     }
 
-    /// Appends the node's page to `out`.
-    pub(super) fn write_page(&self, out: &mut Vec<u8>) {
-        let rows = self.children().map(|(low, child)| (low, child.hash()));
-        write_inner(rows, out);
+    /// Appends the input of the node's digest to `out`.
+    pub(super) fn write_hashed(&self, out: &mut Vec<u8>) {
+        let Some(bounds) = self.bounds().digest() else {
+            return self.write_page(out);
+        };
+
+        out.push(self.hashing.inner_tag());
+        out.extend_from_slice(&bounds.0);
+        for child in self.below() {
+            out.extend_from_slice(&child.hash().0);
+        }
+    }
+
+    fn write_page(&self, out: &mut Vec<u8>) {
+        out.push(self.hashing.inner_tag());
+        for (low, child) in self.children() {
+            write_row(low, &child.hash().0, out);
+        }
     }
 
     fn page(&self) -> Page {
@@ -230,15 +273,15 @@ impl Inner {
 
 impl Node {
     /// Creates the parent of `children`, which must not be empty.
-    pub(super) fn parent_of(children: &[Child]) -> Self {
-        let bounds = Bounds::new(children.iter().map(|child| &child.low[..]));
+    pub(super) fn parent_of(children: &[Child], hashing: Hashing) -> Self {
+        let bounds = Bounds::new(children.iter().map(|child| &child.low[..]), hashing);
         let below = children.iter().map(|child| child.node.clone());
         Self::Inner(Arc::new(Inner::hashed(bounds, below.collect())))
     }
 
     /// Creates an inner node from a page in a proof and its children.
     pub(super) fn proved(page: Page, below: Below) -> Self {
-        let mut inner = Inner::unhashed(Bounds::new(std::iter::empty()), below);
+        let mut inner = Inner::unhashed(Bounds::new(std::iter::empty(), Hashing::Whole), below);
         inner.hash = page.hash();
         inner.proved = Some(Box::new(page));
         Self::Inner(Arc::new(inner))
@@ -378,13 +421,35 @@ impl Node {
         matches!(self, Self::Dropped(_))
     }
 
-    /// Returns the body of the node's fence: [`PINNED`], or [`DROPPED`] and the digest, or nothing.
-    pub(super) fn mark(&self) -> Bytes {
+    /// Returns how the node's page is hashed. That is unknown, and not needed, if it is absent.
+    #[inline]
+    pub(super) fn hashing(&self) -> Hashing {
         match self {
-            Self::Inner(inner) if inner.is_pinned => Bytes::from_static(&[PINNED]),
-            Self::Dropped(id) => [&[DROPPED], &id.digest.0[..]].concat().into(),
-            Self::Leaf(_) | Self::Inner(_) | Self::Missing => Bytes::new(),
+            Self::Leaf(leaf) => leaf.hashing,
+            Self::Inner(inner) => inner.hashing,
+            Self::Dropped(_) | Self::Missing => Hashing::Whole,
         }
+    }
+
+    /// Returns whether the subtree has a page that is hashed whole and is not part of a pin.
+    #[inline]
+    pub(super) fn needs_conversion(&self) -> bool {
+        match self {
+            Self::Leaf(leaf) => leaf.hashing == Hashing::Whole,
+            Self::Inner(inner) => inner.has_whole_pages && !inner.is_pinned,
+            Self::Dropped(_) | Self::Missing => false,
+        }
+    }
+
+    /// Returns the body of the node's fence.
+    pub(super) fn mark(&self) -> Bytes {
+        if let Self::Dropped(id) = self {
+            return dropped_mark(&id.digest);
+        }
+
+        let hashing = self.hashing();
+        let is_pinned = self.is_pinned();
+        Mark { hashing, is_pinned }.to_bytes()
     }
 
     /// Returns the height above the leaves, which are level 0.

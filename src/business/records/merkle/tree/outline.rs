@@ -8,8 +8,9 @@
 //! child's lower bound, and its body depends on the child:
 //!
 //! ```text
-//! a leaf           digest, size of the rows (u32), address, and its row's key if it is oversized
-//! an inner node    0, or 1 for a pin, followed by the list of its own children
+//! a leaf           digest, size of the rows (u24), 0 or one more than its number of row digests,
+//!                  address, and its row's key if it is oversized
+//! an inner node    its mark, or 0 if that is empty, followed by the list of its own children
 //! a dropped node   2 and its digest
 //! ```
 //!
@@ -27,9 +28,10 @@ use consortium_application::{PageAddress, RestoreError, Store, Stored};
 use consortium_crypto::Digest;
 
 use super::bounds::Bounds;
-use super::load::dropped_digest;
-use super::node::{Below, Contents, Inner, Leaf, Node, PINNED, PageId};
-use super::page::{rows_in, write_row};
+use super::mark::{Mark, dropped_digest};
+use super::node::{Below, Contents, Inner, Leaf, Node, PageId};
+use super::page::{Hashing, rows_in, write_row};
+use super::stored_page::Layout;
 use crate::merkle::saving::{address_of, claim};
 
 /// The level of the nodes that have outlines. One level lower, a start would read eleven times as
@@ -78,7 +80,7 @@ impl Outline {
             return Ok(());
         };
 
-        let read = read_children(&self.handle.read()?, owner.level, &**store);
+        let read = read_children(&self.handle.read()?, owner.level, owner.hashing, &**store);
         let Some(contents) = read.ok().and_then(|inner| inner.into_contents_of(owner)) else {
             let what = "the page does not describe the records that it should";
             self.handle.report_damage(what);
@@ -108,9 +110,9 @@ pub(super) fn write_children(inner: &Inner, out: &mut Vec<u8>) -> io::Result<()>
         body.clear();
         match child {
             Node::Leaf(leaf) => write_leaf(leaf, &mut body)?,
-            Node::Inner(child) => {
-                body.push(if child.is_pinned { PINNED } else { 0 });
-                write_children(child, &mut body)?;
+            Node::Inner(parent) => {
+                body.push(child.mark().first().copied().unwrap_or(0));
+                write_children(parent, &mut body)?;
             }
             Node::Dropped(_) | Node::Missing => body.extend_from_slice(&child.mark()),
         }
@@ -120,7 +122,12 @@ pub(super) fn write_children(inner: &Inner, out: &mut Vec<u8>) -> io::Result<()>
 }
 
 /// Builds and hashes a node of `level` from the list of its children.
-fn read_children(list: &[u8], level: u8, store: &dyn Store) -> Result<Inner, RestoreError> {
+fn read_children(
+    list: &[u8],
+    level: u8,
+    hashing: Hashing,
+    store: &dyn Store,
+) -> Result<Inner, RestoreError> {
     let level = level - 1;
     let mut lows = Vec::new();
     let mut below = Below::new();
@@ -131,22 +138,32 @@ fn read_children(list: &[u8], level: u8, store: &dyn Store) -> Result<Inner, Res
         } else if level == 0 {
             read_leaf(body, store)?
         } else {
-            let (&mark, list) = body.split_first().ok_or(ReadError::Short)?;
-            let mut inner = read_children(list, level, store)?;
-            inner.is_pinned = mark == PINNED;
+            let (mark, list) = body.split_at_checked(1).ok_or(ReadError::Short)?;
+            let mark = Mark::read(mark);
+            let mut inner = read_children(list, level, mark.hashing, store)?;
+            inner.is_pinned = mark.is_pinned;
             Node::Inner(Arc::new(inner))
         };
         lows.push(low);
         below.push(child);
     }
 
-    Ok(Inner::hashed(Bounds::new(lows.iter().copied()), below))
+    Ok(Inner::hashed(
+        Bounds::new(lows.iter().copied(), hashing),
+        below,
+    ))
 }
 
 /// Appends the description of a stored leaf.
 pub(super) fn write_leaf(leaf: &Leaf, out: &mut Vec<u8>) -> io::Result<()> {
     out.extend_from_slice(leaf.hash.as_bytes());
-    out.extend_from_slice(&leaf.bytes.to_le_bytes());
+    let [size @ .., highest] = leaf.bytes.to_le_bytes();
+    assert_eq!(highest, 0, "a stored leaf must be under 16 MiB");
+    out.extend_from_slice(&size);
+    out.push(match leaf.hashing {
+        Hashing::Whole => 0,
+        Hashing::ByRows => 1 + leaf.layout().digests as u8,
+    });
     out.extend_from_slice(&leaf.address()?);
     if let Some(key) = leaf.long_key() {
         out.extend_from_slice(&key);
@@ -158,8 +175,17 @@ pub(super) fn write_leaf(leaf: &Leaf, out: &mut Vec<u8>) -> io::Result<()> {
 pub(super) fn read_leaf(description: &[u8], store: &dyn Store) -> Result<Node, RestoreError> {
     let mut cursor = cursor_over(description);
     let hash = Digest(cursor.array()?);
-    let bytes = cursor.u32()? as usize;
+    let [low, middle, high, digests] = cursor.array()?;
+    let layout = Layout {
+        hashing: if digests == 0 {
+            Hashing::Whole
+        } else {
+            Hashing::ByRows
+        },
+        row_bytes: u32::from_le_bytes([low, middle, high, 0]) as usize,
+        digests: digests.saturating_sub(1).into(),
+    };
     let handle = claim(store, cursor.array()?)?;
     let long_key = (!cursor.is_empty()).then(|| cursor.rest());
-    Ok(Node::Leaf(Leaf::stored(hash, bytes, long_key, handle)))
+    Ok(Node::Leaf(Leaf::stored(hash, layout, long_key, handle)))
 }

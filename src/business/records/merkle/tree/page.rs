@@ -1,19 +1,47 @@
-//! A page of the ordered tree, in the encoding that is hashed and included in proofs.
+//! A page of the ordered tree, in the encoding of closed books and of proofs with whole pages.
 //!
-//! A page is `05` for a leaf or `06` for an inner page, followed by its rows in ascending key
-//! order. A row is the key's length (u16), the key, the body's length (u32) and the body, with
-//! little-endian lengths. In an inner page, each row is a child's lower bound and digest.
+//! A page is a tag followed by its rows in ascending key order. A row is the key's length (u16),
+//! the key, the body's length (u32) and the body, with little-endian lengths. In an inner page,
+//! each row is a child's lower bound and digest.
 //!
-//! The digest is BLAKE3 under `Domain::Map`. It cannot collide with the map's hashes, whose tags
-//! end at `04`.
+//! The tag is `05` for a leaf and `06` for an inner page if the page is hashed whole, with BLAKE3
+//! under `Domain::Map`. That cannot collide with the map's hashes, whose tags end at `04`. The tags
+//! are `10` and `11` if the page is hashed by rows (see `digests`).
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use consortium_application::map::VALUE_BYTES_MAX;
-use consortium_application::read::{Bound, Cursor, ReadError, cursor_over};
+use consortium_application::read::{Bound, Cursor, ReadError, cursor_over, unknown};
 use consortium_crypto::{Digest, Domain};
+
+use super::digests;
 
 const LEAF: u8 = 5;
 const INNER: u8 = 6;
+
+/// How the digest of a page is computed. One tree can have pages of both kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Hashing {
+    /// From all its bytes, as in formats 1 to 6. A proof must contain the whole page.
+    Whole,
+    /// From the digests of its rows, or of its bounds and children.
+    ByRows,
+}
+
+impl Hashing {
+    pub(super) fn leaf_tag(self) -> u8 {
+        match self {
+            Self::Whole => LEAF,
+            Self::ByRows => digests::LEAF,
+        }
+    }
+
+    pub(super) fn inner_tag(self) -> u8 {
+        match self {
+            Self::Whole => INNER,
+            Self::ByRows => digests::INNER,
+        }
+    }
+}
 
 /// The length limits for the body of a row. A body is a value plus its metadata.
 pub(crate) const BODY: Bound = Bound {
@@ -30,7 +58,7 @@ pub(super) type Row<'a> = (&'a [u8], &'a [u8]);
 pub(crate) struct Page(Bytes);
 
 impl Page {
-    /// Creates a leaf from runs of encoded rows.
+    /// Creates a leaf that is hashed whole from runs of encoded rows.
     pub(super) fn of_rows(runs: &[&[u8]]) -> Self {
         let mut bytes = Vec::with_capacity(1 + runs.iter().map(|run| run.len()).sum::<usize>());
         bytes.push(LEAF);
@@ -56,15 +84,15 @@ impl Page {
     pub(crate) fn from_bytes(bytes: Bytes) -> Result<Self, ReadError> {
         let mut cursor = cursor_over(&bytes);
         let kind = cursor.u8()?;
-        if !matches!(kind, LEAF | INNER) {
-            return Err(ReadError::Unknown {
-                field: "page",
-                value: kind,
-            });
+        if !matches!(kind, LEAF | INNER | digests::LEAF | digests::INNER) {
+            return Err(unknown("page", kind));
         }
 
         while !cursor.is_empty() {
-            read_row(&mut cursor)?;
+            let (_, body) = read_row(&mut cursor)?;
+            if kind == digests::INNER && body.len() != size_of::<Digest>() {
+                return Err(unknown("page", kind));
+            }
         }
         Ok(Self(bytes))
     }
@@ -83,11 +111,38 @@ impl Page {
     }
 
     pub(super) fn is_leaf(&self) -> bool {
-        self.0[0] == LEAF
+        matches!(self.0[0], LEAF | digests::LEAF)
+    }
+
+    pub(crate) fn hashing(&self) -> Hashing {
+        match self.0[0] {
+            LEAF | INNER => Hashing::Whole,
+            _ => Hashing::ByRows,
+        }
     }
 
     pub(crate) fn hash(&self) -> Digest {
-        Digest::of(Domain::Map, &self.0)
+        match self.hashing() {
+            Hashing::Whole => Digest::of(Domain::Map, &self.0),
+            Hashing::ByRows if self.is_leaf() => digests::leaf_digest(self.row_digests()),
+            Hashing::ByRows => {
+                let children = self.rows().map(|(_, digest)| {
+                    Digest(digest.try_into().expect("a child must have a digest"))
+                });
+                digests::inner_digest(&self.bounds_digest(), children)
+            }
+        }
+    }
+
+    /// Computes the digests of the rows of a leaf.
+    pub(crate) fn row_digests(&self) -> Vec<Digest> {
+        let digests = digests::row_digests(self.rows());
+        digests.into_iter().map(Digest).collect()
+    }
+
+    /// Computes the digest of the bounds of an inner page.
+    pub(crate) fn bounds_digest(&self) -> Digest {
+        digests::bounds_digest(self.rows().map(|(low, _)| low))
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> + Clone {
@@ -111,57 +166,9 @@ impl Page {
     }
 }
 
-/// The page of a leaf that is being written, at the start of a buffer that may be longer.
-pub(super) struct NewPage {
-    buffer: BytesMut,
-    written: usize,
-    /// The size of the complete page.
-    length: usize,
-}
-
-impl NewPage {
-    pub(super) fn new(mut buffer: BytesMut, row_bytes: usize) -> Self {
-        buffer[0] = LEAF;
-        Self {
-            buffer,
-            written: 1,
-            length: 1 + row_bytes,
-        }
-    }
-
-    /// Appends encoded rows, or a part of one.
-    #[inline]
-    pub(super) fn append(&mut self, bytes: &[u8]) {
-        self.buffer[self.written..][..bytes.len()].copy_from_slice(bytes);
-        self.written += bytes.len();
-    }
-
-    /// Returns the page, which must be complete.
-    pub(super) fn bytes(&self) -> &[u8] {
-        assert_eq!(self.written, self.length, "a page must have its size");
-        &self.buffer[..self.length]
-    }
-
-    pub(super) fn hash(&self) -> Digest {
-        Digest::of(Domain::Map, self.bytes())
-    }
-
-    pub(super) fn into_buffer(self) -> Bytes {
-        self.buffer.freeze()
-    }
-}
-
 /// Returns the body of the row with this `key` among encoded `rows`.
 pub(super) fn body_in<'a>(rows: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {
     rows_in(rows).find(|row| row.0 == key).map(|row| row.1)
-}
-
-/// Appends an inner page with these lower bounds and hashes of children.
-pub(super) fn write_inner<'a>(rows: impl Iterator<Item = (&'a [u8], Digest)>, out: &mut Vec<u8>) {
-    out.push(INNER);
-    for (low, hash) in rows {
-        write_row(low, &hash.0, out);
-    }
 }
 
 /// Returns the rows in `bytes`, which must have been checked or written by this member.

@@ -24,8 +24,9 @@ use consortium_crypto::Digest;
 use super::cache::Cache;
 use super::edit::CHILDREN_MAX;
 use super::node::{Below, Child, Leaf, Node, PageId};
-use super::page::row_bytes;
-use super::{Tree, fence};
+use super::page::{row_bytes, rows_in};
+use super::stored_page::{Layout, Rows};
+use super::{Tree, fence, first_fence};
 
 /// The description of a pin.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ impl Tree {
         fences: &mut Vec<Change>,
     ) -> Pin {
         if self.root.level() == 0 {
-            self.root = Node::parent_of(&[self.root_child()]);
+            self.grow(&[self.root_child()], fences);
         }
 
         let level = self.level_around(range);
@@ -70,10 +71,10 @@ impl Tree {
                 cache,
                 fences,
             };
-            self.root = match &cutter.cut(self.root_child())[..] {
-                [only] => only.node.clone(),
-                both => Node::parent_of(both),
-            };
+            match &cutter.cut(self.root_child())[..] {
+                [only] => self.root = only.node.clone(),
+                both => self.grow(both, fences),
+            }
         }
 
         let is_pin = |node: &Node| node.level() == level;
@@ -128,6 +129,12 @@ impl Tree {
     pub(crate) fn pins(&self) -> Option<BTreeMap<(Bytes, Bytes), Pin>> {
         let mut pins = BTreeMap::new();
         collect_pins(&self.root, &[], &[], &mut pins).then_some(pins)
+    }
+
+    /// Replaces the root by a parent of `children`.
+    fn grow(&mut self, children: &[Child], fences: &mut Vec<Change>) {
+        self.root = Node::parent_of(children, self.hashing());
+        fences.extend(first_fence(&self.root).map(|(key, mark)| (key, Some(mark))));
     }
 
     fn root_child(&self) -> Child {
@@ -187,7 +194,7 @@ impl Cutter<'_> {
                 let halves = [&children[..middle], &children[middle..]].into_iter();
                 let parents = halves.filter_map(|half| {
                     let low = half.first()?.low.clone();
-                    let node = Node::parent_of(half);
+                    let node = Node::parent_of(half, inner.hashing);
                     Some(Child { low, node })
                 });
                 parents.collect()
@@ -197,21 +204,23 @@ impl Cutter<'_> {
 
         if let [_, right] = &parts[..] {
             let key = fence(right.node.level(), &right.low);
-            self.fences.push((key, Some(Bytes::new())));
+            self.fences.push((key, Some(right.node.mark())));
         }
         parts
     }
 
     fn cut_leaf(&mut self, leaf: &Arc<Leaf>, low: &Bytes) -> Vec<Child> {
-        let page = leaf.page();
-        let before = page.rows().take_while(|(key, _)| *key < &self.key[..]);
-        let (left, right) = page.row_bytes().split_at(before.map(row_bytes).sum());
-        if !left.is_empty() && !right.is_empty() {
+        let page = leaf.stored_page();
+        let all = leaf.layout().rows_in(&page);
+        let before = rows_in(all.encoded).take_while(|(key, _)| *key < &self.key[..]);
+        let before = before.map(row_bytes);
+        let (left, right) = all.split(before.fold(Layout::empty(all.hashing), Layout::with_row));
+        if !left.encoded.is_empty() && !right.encoded.is_empty() {
             self.cache.retire(leaf);
         }
 
-        let child = |low: &Bytes, rows: &[u8]| {
-            let leaf = if !rows.is_empty() && rows.len() == page.row_bytes().len() {
+        let child = |low: &Bytes, rows: Rows<'_>| {
+            let leaf = if !rows.encoded.is_empty() && rows.encoded.len() == all.encoded.len() {
                 Arc::clone(leaf)
             } else {
                 self.cache.leaf_of(&[rows])

@@ -58,7 +58,29 @@ pub(super) fn announce(leaves: &[Visit<'_>]) -> Vec<Region> {
     regions.map(Option::unwrap_or_default).collect()
 }
 
-/// Returns the visits to the children of `visits`, in key order.
+/// Returns the visits to those children of `visits` that need a conversion and start at or before
+/// the key `last`, in key order.
+pub(super) fn next_to_convert<'a>(visits: &[Visit<'a>], last: &[u8]) -> Vec<Visit<'a>> {
+    let mut below = Vec::new();
+    for (parent, visit) in visits.iter().enumerate() {
+        let Node::Inner(inner) = visit.node else {
+            unreachable!("all leaves must be on the lowest level")
+        };
+
+        for (index, (low, node)) in inner.children().enumerate() {
+            if low <= last && node.needs_conversion() {
+                below.push(Visit {
+                    node,
+                    position: Position { parent, index },
+                    edits: 0..0,
+                });
+            }
+        }
+    }
+    below
+}
+
+/// Returns the visits to the children of `visits` that `edits` reach, in key order.
 pub(super) fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
     let mut below = Vec::with_capacity(edit_count(visits).min(CHILDREN_MAX * visits.len()));
     for (step, visit) in visits.iter().enumerate() {

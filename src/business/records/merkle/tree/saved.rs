@@ -25,7 +25,8 @@ use consortium_application::read::{ReadError, cursor_over};
 use consortium_application::{PageAddress, PutEntry, RestoreError, Store};
 
 use super::Tree;
-use super::load::{Fences, dropped_digest, root_of};
+use super::load::{Fences, root_of};
+use super::mark::dropped_digest;
 use super::node::{Child, Inner, Leaf, Node};
 use super::outline::{
     OUTLINE_LEVEL, Outline, estimated_bytes, read_leaf, write_children, write_leaf,
@@ -254,7 +255,7 @@ impl Directory {
             let outline = Outline::claimed(store, cursor.array()?)?;
             let node = Node::Inner(Arc::new(Inner::from_summary(&mut cursor, outline)?));
             self.lowest.push(Child { low, node });
-        } else if !low.is_empty() {
+        } else {
             self.fences.add(level, low, value);
         }
         Ok(())

@@ -14,15 +14,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::{Bytes, BytesMut};
 
-use super::edit::LEAF_BYTES_MAX;
 use super::leaf::Leaf;
+use super::stored_page::STORED_BYTES_MAX;
 use crate::merkle::saving::Storable;
 
 /// The memory that a leaf and its slot take in addition to its page.
 const LEAF_OVERHEAD_BYTES: usize = 160;
 /// The size of a buffer is a multiple of this, unless its page is oversized.
 const CLASS_BYTES: usize = 512;
-const CLASSES: usize = (LEAF_BYTES_MAX + 1) / CLASS_BYTES;
+const CLASSES: usize = STORED_BYTES_MAX / CLASS_BYTES;
 /// The number of unused buffers of each size that are kept. That is enough for a block of about a
 /// thousand puts, and takes at most 4.5 MiB.
 const SPARE_BUFFERS_MAX: usize = 256;

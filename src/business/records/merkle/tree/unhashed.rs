@@ -10,13 +10,9 @@ use consortium_crypto::{Digest, Domain};
 use smallvec::SmallVec;
 
 use super::cache::Cache;
+use super::digests::{INPUTS_AT_ONCE, Inputs};
 use super::node::{Inner, Node};
-use super::page::NewPage;
-
-/// The number of nodes that are hashed together.
-const NODES_AT_ONCE: usize = 32;
-
-type Inputs<'a> = SmallVec<&'a [u8], NODES_AT_ONCE>;
+use super::stored_page::{NewPage, Rows};
 
 /// New leaves, in the order in which they were added.
 pub(super) struct NewLeaves<'a> {
@@ -31,20 +27,19 @@ impl<'a> NewLeaves<'a> {
         Self {
             cache,
             hashed: Vec::with_capacity(count),
-            unhashed: Vec::with_capacity(count.min(NODES_AT_ONCE)),
+            unhashed: Vec::with_capacity(count.min(INPUTS_AT_ONCE)),
         }
     }
 
     pub(super) fn add(&mut self, page: NewPage) {
         self.unhashed.push(page);
-        if self.unhashed.len() == NODES_AT_ONCE {
+        if self.unhashed.len() == INPUTS_AT_ONCE {
             self.hash();
         }
     }
 
-    /// Adds a leaf with these encoded rows.
-    pub(super) fn add_rows(&mut self, rows: &[u8]) {
-        let mut page = self.cache.page(rows.len());
+    pub(super) fn add_rows(&mut self, rows: Rows<'_>) {
+        let mut page = self.cache.page(rows.layout());
         page.append(rows);
         self.add(page);
     }
@@ -55,8 +50,11 @@ impl<'a> NewLeaves<'a> {
     }
 
     fn hash(&mut self) {
-        let inputs = self.unhashed.iter().map(NewPage::bytes);
-        let hashes = Digest::of_many(Domain::Map, &Inputs::from_iter(inputs));
+        let inputs = self.unhashed.iter().map(NewPage::hashed_bytes);
+        let hashes = Digest::of_many(
+            Domain::Map,
+            &SmallVec::<_, INPUTS_AT_ONCE>::from_iter(inputs),
+        );
         for (page, hash) in self.unhashed.drain(..).zip(hashes) {
             self.hashed.push(Node::Leaf(self.cache.leaf(page, hash)));
         }
@@ -67,9 +65,8 @@ impl<'a> NewLeaves<'a> {
 #[derive(Default)]
 pub(super) struct NewParents {
     nodes: Vec<Node>,
-    /// The pages of the last nodes, which have no hash yet, and the offset at which each one ends.
-    pages: Vec<u8>,
-    ends: Vec<usize>,
+    /// The inputs for the hashes of the last nodes, which have none yet.
+    inputs: Inputs,
 }
 
 impl NewParents {
@@ -78,12 +75,11 @@ impl NewParents {
         self.nodes.reserve(count);
     }
 
-    /// Encodes the node's page at once, while its children are still in the processor's cache.
+    /// Reads the children's hashes at once, while they are still in the processor's cache.
     pub(super) fn add(&mut self, inner: Inner) {
-        inner.write_page(&mut self.pages);
-        self.ends.push(self.pages.len());
+        self.inputs.add(|out| inner.write_hashed(out));
         self.nodes.push(Node::Inner(Arc::new(inner)));
-        if self.ends.len() == NODES_AT_ONCE {
+        if self.inputs.is_full() {
             self.hash();
         }
     }
@@ -95,11 +91,7 @@ impl NewParents {
     }
 
     fn hash(&mut self) {
-        let starts = std::iter::once(&0).chain(&self.ends);
-        let inputs = starts.zip(&self.ends);
-        let inputs = inputs.map(|(start, end)| &self.pages[*start..*end]);
-        let hashes = Digest::of_many(Domain::Map, &Inputs::from_iter(inputs));
-
+        let hashes = self.inputs.hash();
         let first = self.nodes.len() - hashes.len();
         for (node, hash) in self.nodes[first..].iter_mut().zip(hashes) {
             if let Node::Inner(inner) = node {
@@ -107,8 +99,5 @@ impl NewParents {
                 inner.hash = hash;
             }
         }
-
-        self.pages.clear();
-        self.ends.clear();
     }
 }

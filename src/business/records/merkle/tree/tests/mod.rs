@@ -1,5 +1,6 @@
 //! The ordered tree beside a plain map: in memory, in a store, stored and loaded again.
 
+mod by_rows;
 mod evictions;
 mod pins;
 mod previous;
@@ -17,6 +18,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::bounds::Bounds;
 use super::edit::{CHILDREN_MAX, LEAF_BYTES_MAX};
+use super::stored_page::Layout;
 use super::*;
 use crate::merkle::saving::store_all;
 use crate::merkle::workers::with_workers;
@@ -120,7 +122,10 @@ impl Subject {
         while let Some(node) = nodes.pop() {
             assert!(node.below().len() <= CHILDREN_MAX);
             let is_alone = || node.whole_page().rows().count() == 1;
-            assert!(node.level() > 0 || node.bytes() <= LEAF_BYTES_MAX as u64 || is_alone());
+            assert!(
+                node.as_leaf()
+                    .is_none_or(|leaf| leaf.layout().fits() || is_alone())
+            );
             nodes.extend(node.below().iter().cloned());
         }
     }
@@ -332,7 +337,7 @@ fn a_search_of_packed_bounds_finds_the_last_bound_that_is_not_above_the_key() {
         let mut lows = Vec::from_iter((0..=seed % 17).map(|_| any_key(&shared)));
         lows.sort();
         lows.dedup();
-        let bounds = Bounds::new(lows.iter().map(Vec::as_slice));
+        let bounds = Bounds::new(lows.iter().map(Vec::as_slice), Hashing::ByRows);
         let others = (0..40).map(|count| any_key(&shared[..shared.len().min(count)]));
         for key in others.chain(lows.clone()) {
             let expected = lows[1..].partition_point(|low| *low <= key);
@@ -369,7 +374,8 @@ fn a_leaf_is_read_once_for_a_change_and_is_never_written_twice() {
 fn a_leaf_can_be_made_from_its_stored_page_without_a_read() {
     let (store, page) = (Counted::default(), Page::of_rows(&[b"\x01\0k\0\0\0\0"]));
     let handle = store.put(page.bytes()).expect("the store has room");
-    let root = Node::Leaf(Leaf::stored(page.hash(), 7, None, handle));
+    let layout = Layout::empty(Hashing::Whole).with_row(7);
+    let root = Node::Leaf(Leaf::stored(page.hash(), layout, None, handle));
     let tree = Tree { root };
     assert_eq!((tree.root(), tree.bytes()), (page.hash(), 7));
     assert_eq!(store.reads.load(Ordering::Relaxed), 0);

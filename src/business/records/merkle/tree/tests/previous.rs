@@ -6,7 +6,7 @@ use consortium_application::Change;
 
 use crate::merkle::tree::fence;
 use crate::merkle::tree::node::{Child, Leaf, Node};
-use crate::merkle::tree::page::{Page, Row, row_bytes, write_row};
+use crate::merkle::tree::page::{Hashing, Page, Row, row_bytes, write_row};
 
 /// The maximum size of a leaf's rows. Together with the kind byte, they fill a 4 KiB page.
 const LEAF_BYTES_MAX: usize = 4095;
@@ -100,7 +100,10 @@ impl Editor<'_> {
             .len()
             .div_ceil(children.len().div_ceil(CHILDREN_MAX));
         for (index, children) in children.chunks(share).enumerate() {
-            let (low, node) = (children[0].low.clone(), Node::parent_of(children));
+            let (low, node) = (
+                children[0].low.clone(),
+                Node::parent_of(children, Hashing::Whole),
+            );
             if index > 0 {
                 let key = fence(node.level(), &low);
                 self.fences.push((key, Some(Bytes::new())));
@@ -123,7 +126,7 @@ impl Editor<'_> {
                 let [one, other] = both.map(Node::whole_page);
                 leaf(one.rows().chain(other.rows()))
             } else {
-                Node::parent_of(&both.map(Node::children).concat())
+                Node::parent_of(&both.map(Node::children).concat(), Hashing::Whole)
             };
             self.fences.push((fence(level, &child.low), None));
         }
