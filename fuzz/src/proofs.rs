@@ -14,7 +14,7 @@ use consortium::api::statements::{
 };
 use consortium::application::kv::Kv;
 use consortium::application::records::{self, Moment, Query, Range, Records};
-use consortium::application::{Application, Block};
+use consortium::application::{Application, Block, LedgerRules, Signers};
 use consortium::blocks::proof::{Proof, Proved, ProvedRoot};
 use consortium::blocks::receipts::{
     MemoryNodes, ReceiptTree, leaf_hash, verify_inclusion, verify_several,
@@ -62,6 +62,7 @@ const SCOPES: u8 = 8;
 const URL: u8 = 9;
 const FORK: u8 = 16;
 const RECORD: u8 = 17;
+const EXCERPT: u8 = 18;
 
 const FILES: [&str; 3] = [
     include_str!("../../tests/golden/transaction.proof.json"),
@@ -88,6 +89,9 @@ struct Truth {
     kv_root: Digest,
     records: Records,
     records_root: Digest,
+    /// The same records in format 7, whose pages are hashed by rows.
+    by_rows: Records,
+    by_rows_root: Digest,
     receipts: ReceiptTree<MemoryNodes>,
 }
 
@@ -100,6 +104,7 @@ static TRUTH: LazyLock<Truth> = LazyLock::new(|| {
         panic!("the proof of view 2 is a proof of state");
     };
     let (mut kv, mut records) = (Kv::new(), Records::new());
+    let (by_rows, by_rows_root) = converted();
     let mut receipts = ReceiptTree::default();
     for index in 0..ENTRIES {
         receipts.append(leaf_hash(&[index]));
@@ -112,6 +117,8 @@ static TRUTH: LazyLock<Truth> = LazyLock::new(|| {
         records_root: fill(&mut records),
         kv,
         records,
+        by_rows,
+        by_rows_root,
         receipts,
     }
 });
@@ -133,6 +140,23 @@ fn fill(application: &mut dyn Application) -> Digest {
     root.expect("a sealed block has a root")
 }
 
+/// Returns the records of [`fill`] after their conversion to format 7, and their state root.
+fn converted() -> (Records, Digest) {
+    let mut records = Records::new();
+    let mut root = Some(fill(&mut records));
+    let signers = Signers::default().under(LedgerRules::new(7, 0));
+    for height in 3..100 {
+        let block = Block {
+            height,
+            timestamp_us: height,
+            operations: &[],
+            sealed: true,
+        };
+        root = records.execute_signed(&block, &signers).state_root;
+    }
+    (records, root.expect("a sealed block has a root"))
+}
+
 fn body(input: &[u8]) -> Run {
     Run::accepted_if(match input {
         [FILE, text @ ..] => check_file(text),
@@ -141,6 +165,7 @@ fn body(input: &[u8]) -> Run {
         [STEP, step @ ..] => check_step(step),
         [VALUE, key, proof @ ..] => check_value(*key, proof),
         [QUERY, proof @ ..] => check_query(proof),
+        [EXCERPT, proof @ ..] => check_excerpt(proof),
         [RECEIPTS, index, size, path @ ..] => check_receipts(*index, *size, path),
         [STATEMENT, text @ ..] => check_statement(&String::from_utf8_lossy(text)),
         [STATEMENT_FRAME, frame @ ..] => check_statement_frame(frame),
@@ -273,13 +298,34 @@ fn check_query(proof: &[u8]) -> bool {
     let Ok((query, _)) = records::check_answer(&TRUTH.records_root, &proof) else {
         return false;
     };
-    assert_eq!(proof, prove_query(&query), "a query has one proof");
+    assert_eq!(
+        proof,
+        prove_query(&TRUTH.records, &query),
+        "a query has one proof"
+    );
     true
 }
 
-fn prove_query(query: &Query) -> Vec<u8> {
+/// Several excerpts can prove one query, and a short one ends the page early.
+fn check_excerpt(proof: &[u8]) -> bool {
+    let check = |proof: Vec<u8>| records::check_answer(&TRUTH.by_rows_root, &proof.into());
+    let Ok((query, answer)) = check(proof.to_vec()) else {
+        return false;
+    };
+
+    let (_, truth) = check(prove_query(&TRUTH.by_rows, &query)).expect("a valid proof");
+    if answer.next.is_none() {
+        assert_eq!(answer, truth, "a forged answer");
+    }
+    assert!(truth.entries.starts_with(&answer.entries), "a forged entry");
+    let is_true = truth.differences.starts_with(&answer.differences);
+    assert!(is_true, "a forged difference");
+    true
+}
+
+fn prove_query(records: &Records, query: &Query) -> Vec<u8> {
     let request = query.to_bytes().expect("a valid query");
-    TRUTH.records.query(&request).expect("a valid query")
+    records.query(&request).expect("a valid query")
 }
 
 /// Returns whether `path` verifies as the Merkle proof of receipt `index` among `size` receipts.
@@ -333,7 +379,8 @@ fn seeds() -> Vec<Vec<u8>> {
         add(&[VALUE, key], &proof.expect("the root is retained"));
     }
     for query in queries(&[7]) {
-        add(&[QUERY], &prove_query(&query));
+        add(&[QUERY], &prove_query(&TRUTH.records, &query));
+        add(&[EXCERPT], &prove_query(&TRUTH.by_rows, &query));
     }
     let tree = &TRUTH.receipts;
     let path = tree

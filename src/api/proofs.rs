@@ -52,14 +52,20 @@ impl StateProofs {
         }
     }
 
-    /// Removes the first proof for which `keeps` is false and all later ones. Returns the number of
-    /// proofs that remain.
+    /// Keeps the proofs before the first one for which `check` fails, which gets each with its
+    /// index. Returns that error if no proof remains.
     #[cfg(feature = "server")]
-    pub(crate) fn keep_while(&mut self, keeps: impl Fn(usize, &[u8]) -> bool) -> usize {
-        let maps = self.maps.iter().enumerate();
-        let count = maps.take_while(|(at, Hex(map))| keeps(*at, map)).count();
-        self.maps.truncate(count);
-        count
+    pub(crate) fn keep_while_ok<E>(
+        &mut self,
+        check: impl Fn(usize, &Bytes) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut maps = self.maps.iter().enumerate();
+        match maps.find_map(|(at, Hex(map))| Some((at, check(at, map).err()?))) {
+            Some((0, error)) => return Err(error),
+            Some((count, _)) => self.maps.truncate(count),
+            None => {}
+        }
+        Ok(())
     }
 
     /// Returns a standalone proof for each key that the response covers. `keys` must be the

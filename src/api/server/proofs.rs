@@ -22,10 +22,15 @@ use crate::{
     StateProofs,
 };
 
-/// A proof of absence opens the entry at which the search for the key ends. It shows the unsalted
-/// digests of that entry's key and value, so a caller could collect those of the whole state.
+/// A proof of absence shows other entries' keys or their unsalted digests, so a caller could
+/// collect those of the whole state.
 pub(super) const ABSENCE: &str = "a proof that this key is absent";
 pub(super) const OTHER_APPLICATION: &str = "a proof from this ledger's application";
+
+/// The help for a closed key that a credential for a prefix has requested.
+pub(super) const CLOSED_FOR_PREFIX: &str = "A credential for a prefix gets no proof of a closed \
+    key, so a client needs the same value from f + 1 members (2 of 4) that have the setting \
+    closed_books. Otherwise use the scope read, or read one of those archives with --archive URL.";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -108,19 +113,37 @@ pub(super) async fn keys(
     let first = keys.first().cloned().unwrap_or_default();
     let mut proofs = member.read_key(&first, proofs).await?;
 
-    let root = proofs.header.state.unwrap_or_default();
-    let is_present = |at: usize, map: &[u8]| {
-        let proof = MapProof::from_bytes(map);
-        proof.is_ok_and(|proof| matches!(proof.verify(&root, &keys[at]), Ok(Some(_))))
-    };
-    if is_limited && proofs.keep_while(is_present) == 0 {
-        return Err(Problem::proof_withheld(ABSENCE));
+    if is_limited {
+        let root = proofs.header.state.unwrap_or_default();
+        let check = |at: usize, map: &Bytes| check_for_prefix(&root, &keys[at], map);
+        proofs.keep_while_ok(check)?;
     }
 
     Ok(Json(WithAttestations {
         fields: member.with_chance(proofs),
         attestations,
     }))
+}
+
+/// Checks that the proof `map` shows a value of `key` and nothing about any other key, so that a
+/// caller with a prefix may have it.
+pub(super) fn check_for_prefix(root: &Digest, key: &[u8], map: &Bytes) -> Result<(), Problem> {
+    if let Ok(proof) = MapProof::from_bytes(map) {
+        return match proof.verify(root, key) {
+            Ok(Some(_)) => Ok(()),
+            Ok(None) | Err(_) => Err(Problem::proof_withheld(ABSENCE)),
+        };
+    }
+
+    match language().and_then(|language| language.verify(root, map).ok()) {
+        Some(query) if query.shows_only_value => Ok(()),
+        // Only a prefix that was closed before format 7 still has pages that are hashed whole.
+        Some(query) if query.value.is_some() => {
+            let message = "this key is closed, and its proof would show other keys";
+            Err(Problem::closed(message.into()).with_help(CLOSED_FOR_PREFIX))
+        }
+        Some(_) | None => Err(Problem::proof_withheld(ABSENCE)),
+    }
 }
 
 pub(super) async fn queries(
@@ -212,7 +235,7 @@ fn check_query(pass: &Pass, outline: &Outline, parameters: &Parameters) -> Resul
         Reveals::Anything => pass.require(Need::Read)?,
     }
 
-    // The proof consists of whole pages of the B+ tree, with the neighbouring entries.
+    // The proof can show the keys next to the result, and up to format 6 also their values.
     if parameters.certified {
         return Err(Problem::proof_withheld("the proof of this query"));
     }
@@ -262,7 +285,7 @@ pub(super) async fn records(
 }
 
 /// Returns the field `map` of the proof that `/v1/record` gives for `key` in the state at `height`,
-/// if there is one. A client needs it to confirm an absence. It shows the neighbouring entries.
+/// if there is one. A client needs it to confirm an absence from the map.
 pub(super) async fn record_map(member: &Member, key: &[u8], height: Height) -> Option<String> {
     let page = member.host.records(RecordsQuery {
         name: "record",

@@ -5,6 +5,7 @@
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use bytes::Bytes;
+use consortium_application::map::MapProof;
 use consortium_blocks::WithChance;
 use consortium_blocks::proof::Proof;
 use consortium_committee::{Height, ViewId};
@@ -16,7 +17,7 @@ use super::current::{self, CurrentRead, WithAttestations};
 use super::errors::respond;
 use super::extract::{Ask, Named, NoQuery, on, switch};
 use super::host::Proving;
-use super::proofs::{ABSENCE, OTHER_APPLICATION, record_map};
+use super::proofs::{ABSENCE, CLOSED_FOR_PREFIX, OTHER_APPLICATION, check_for_prefix, record_map};
 use super::rejected::respond_with_result;
 use super::slots::Caller;
 use super::state::Member;
@@ -208,11 +209,6 @@ pub(super) async fn value_of_query(
     }
 }
 
-/// The help for a closed key that a credential for a prefix has requested.
-const CLOSED_FOR_PREFIX: &str = "A credential for a prefix gets no proof of a closed key, so a \
-    client needs the same value from f + 1 members (2 of 4) that have the setting closed_books. \
-    Otherwise use the scope read, or read one of those archives with --archive URL.";
-
 async fn value(
     member: &Member,
     caller: Caller,
@@ -238,7 +234,15 @@ async fn value(
         }
         value => value?,
     };
+    let proof = match &value.proof {
+        Some(Proof::State(proof)) => Some(proof),
+        Some(Proof::Transaction(_)) | None => None,
+    };
+
     if value.value.is_some() {
+        if is_limited_proof && let Some(proof) = proof {
+            check_for_prefix(&proof.header.state.unwrap_or_default(), &key, &proof.map)?;
+        }
         let found = WithAttestations {
             fields: member.with_chance(value),
             attestations,
@@ -249,7 +253,8 @@ async fn value(
     if is_limited_proof {
         return Err(Problem::proof_withheld(ABSENCE));
     }
-    let record_map = if query.certified && query.nonce.is_some() {
+    let is_from_map = proof.is_some_and(|proof| MapProof::from_bytes(&proof.map).is_ok());
+    let record_map = if is_from_map && query.nonce.is_some() {
         record_map(member, &key, value.height).await
     } else {
         None

@@ -452,11 +452,15 @@ impl Application for Records {
         key: &[u8],
         proof: &[u8],
     ) -> Result<Option<Bytes>, VerifyError> {
-        if !key.is_empty() {
+        if !key.is_empty() && !proof::has_excerpt(proof) {
             return Kv::new().verify(root, key, proof);
         }
 
-        let (tree, ..) = proof::check(root, &Bytes::copy_from_slice(proof))?;
+        let proof = Bytes::copy_from_slice(proof);
+        if !key.is_empty() {
+            return proof::check_value(root, key, &proof);
+        }
+        let tree = proof::check(root, &proof)?.tree;
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
     }
 

@@ -95,7 +95,12 @@ impl Reader for View {
         KEY.check(key.len()).map_err(malformed)?;
         let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
 
-        let map = state.map.as_ref().expect("the state must have a map");
+        let Some(map) = &state.map else {
+            let query = Query::Get(Bytes::copy_from_slice(key), None);
+            let proof = Source::new(state.clone(), None).prove(&query, &|_| None);
+            return proof.map_err(malformed);
+        };
+
         let proof = map.prove_with(key, value(state, key)?).to_bytes();
         Ok(proof.expect("a stored value must be within the size limit"))
     }

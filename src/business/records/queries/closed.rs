@@ -2,45 +2,34 @@
 //!
 //! Dropped pages keep their digests, so a query about them has the usual proof. Whoever builds that
 //! proof must supply the pages, normally from an archive. Without a member, the pages around them
-//! come from an *anchor*, which has all that a query under the closed prefix reads in one state.
-//!
-//! An anchor consists of `01`, the level of the tree's root (u8), and then these parts, each with a
-//! u32 length prefix: the map's proof for the empty key, and the pages.
+//! come from an *anchor* (see `anchor`).
 //!
 //! Invariants:
 //! - Every page that is fetched or comes from an anchor is checked against its digest before it is
-//!   used. Enforced by `fetched`.
+//!   used. Enforced by `Walk` and `Anchor::read`.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::VerifyError;
-use consortium_application::read::{cursor_over, unknown};
+use consortium_application::read::cursor_over;
 use consortium_crypto::Digest;
 
+use super::anchor::{self, ANCHOR_BYTES, Anchor};
 use super::answer::answer;
 use super::answer_terms as terms;
-use super::proof::{self, PAGES_BYTES, PART, refused};
+use super::proof::{self, Frame, PAGES_BYTES};
 use crate::encoding::closing::{Closing, Phase, closed_range};
 use crate::encoding::closing_request::ClosingRequest;
 use crate::encoding::form::FormError;
-use crate::encoding::paid::Paid;
 use crate::encoding::query::{Answer, Entry, Query};
-use crate::encoding::reader_rows::ConfidentialSpace;
-use crate::encoding::rows::{
-    self, CLOSING, CLOSING_REQUEST, CONFIDENTIAL, EARLIER, ENTRY, GRANT, Head, SPACE, SUCCEEDED,
-    Version,
-};
+use crate::encoding::rows::{self, CLOSING, CLOSING_REQUEST, EARLIER, ENTRY, GRANT, Head, Version};
 pub use crate::merkle::tree::{Fetch, PageId};
-use crate::merkle::tree::{Missing, Page, Tree, Walk, read_row};
+use crate::merkle::tree::{Page, Reads, Row, Tree, Walk, read_row};
 use crate::state::closings::Closings;
 use crate::state::trees::State;
-
-const ANCHOR_VERSION: u8 = 1;
-/// An anchor omits further grants and rule sets once it has this size.
-const ANCHOR_BYTES: usize = 16 << 20;
 
 /// The reason why closed data cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -138,12 +127,7 @@ enum Origin {
         /// The index of the closings, which a past state lacks.
         closings: Option<Closings>,
     },
-    Anchor {
-        tree: Tree,
-        /// The map's proof of the tree's root.
-        way: Bytes,
-        pages: Arc<BTreeMap<Digest, Page>>,
-    },
+    Anchor(Arc<Anchor>),
 }
 
 impl Source {
@@ -157,10 +141,8 @@ impl Source {
     ///
     /// Fails if the anchor is malformed or belongs to another state.
     pub fn from_anchor(state_root: &Digest, anchor: &Bytes) -> Result<Self, VerifyError> {
-        let (level, way, pages) = read_anchor(anchor).map_err(refused)?;
-        let tree = Tree::dropped(proof::tree_root(state_root, &way)?, level);
-        let pages = Arc::new(pages.into_iter().map(|page| (page.hash(), page)).collect());
-        Ok(Self(Origin::Anchor { tree, way, pages }))
+        let anchor = Anchor::read(state_root, anchor)?;
+        Ok(Self(Origin::Anchor(Arc::new(anchor))))
     }
 
     /// Returns the closing that freezes `key`.
@@ -174,7 +156,7 @@ impl Source {
 
         self.walk(usize::MAX, &|_| None, |walk| {
             lengths.find_map(|length| {
-                let body = walk.get(&rows::row(CLOSING, &key[..length])).ok()??;
+                let body = walk.body(&rows::row(CLOSING, &key[..length])).ok()??;
                 Closing::read(&key[..length], &body).ok()
             })
         })
@@ -234,8 +216,9 @@ impl Source {
 
             // An anchor that has reached its size limit lacks the last grants.
             let start = rows::row(GRANT, &space.id);
-            let add = |row: Bytes, _| Ok(row.starts_with(&start) && found.insert(row));
-            walk.scan(&start, add).ok();
+            let mut add =
+                |row: &Row| Ok(row.key().starts_with(&start) && found.insert(row.key().clone()));
+            walk.scan(&start, &mut add).ok();
             found
         })
     }
@@ -252,7 +235,7 @@ impl Source {
             // The query can also fail if this ledger inherited malformed rows from a faulty earlier
             // ledger. In that case, return the proof anyway and let the verifier reject it.
             self.run(&walk, query)?;
-            Ok(proof::encode(&bytes, &self.way(), walk)?)
+            Ok(proof::encode(&bytes, &self.frame(), &walk)?)
         })
     }
 
@@ -276,15 +259,8 @@ impl Source {
     pub fn anchor(&self, prefix: &[u8]) -> Result<Vec<u8>, ClosedError> {
         let closing = self.sealed(prefix)?;
         self.walk(ANCHOR_BYTES, &|_| None, |walk| {
-            let starts = open_around(&walk, &closing).map_err(|_| self.failure(&walk))?;
-            for start in starts {
-                // This fails only when the anchor has reached its size limit.
-                walk.scan(&start, |row, _| Ok(row.starts_with(&start))).ok();
-            }
-
-            let mut out = vec![ANCHOR_VERSION, self.tree().level()];
-            proof::write_parts(&self.way(), walk, &mut out)?;
-            Ok(out)
+            anchor::read_around(&walk, &closing).map_err(|_| self.failure(&walk))?;
+            Ok(anchor::encode(self.tree().level(), &self.frame(), &walk)?)
         })
     }
 
@@ -380,78 +356,31 @@ impl Source {
     }
 
     fn walk<T>(&self, bytes_max: usize, fetch: Fetch<'_>, read: impl FnOnce(Walk<'_>) -> T) -> T {
-        let fetch = |id: &PageId| match &self.0 {
-            Origin::Anchor { pages, .. } if pages.contains_key(&id.digest) => {
-                Some(pages[&id.digest].bytes().clone())
-            }
-            Origin::Anchor { .. } | Origin::Member { .. } => fetch(id),
-        };
-        read(Walk::of_tree(self.tree(), bytes_max).fetching(&fetch))
+        let walk = Walk::of_tree(self.tree(), bytes_max).fetching(fetch);
+        match &self.0 {
+            Origin::Member { .. } => read(walk),
+            Origin::Anchor(anchor) => read(walk.knowing(&anchor.pages)),
+        }
     }
 
     fn tree(&self) -> &Tree {
         match &self.0 {
             Origin::Member { state, .. } => &state.tree,
-            Origin::Anchor { tree, .. } => tree,
+            Origin::Anchor(anchor) => &anchor.tree,
         }
     }
 
-    fn way(&self) -> Bytes {
+    fn frame(&self) -> Frame {
         match &self.0 {
-            Origin::Member { state, .. } => proof::way(state).into(),
-            Origin::Anchor { way, .. } => way.clone(),
+            Origin::Member { state, .. } => Frame::of(state),
+            Origin::Anchor(anchor) => anchor.frame.clone(),
         }
     }
 
     fn index(&self) -> Option<&Closings> {
         match &self.0 {
             Origin::Member { closings, .. } => closings.as_ref(),
-            Origin::Anchor { .. } => None,
+            Origin::Anchor(_) => None,
         }
     }
-}
-
-fn read_anchor(anchor: &Bytes) -> Result<(u8, Bytes, Vec<Page>), FormError> {
-    let mut cursor = cursor_over(anchor);
-    let version = cursor.u8()?;
-    if version != ANCHOR_VERSION {
-        return Err(unknown("anchor version", version).into());
-    }
-
-    let level = cursor.u8()?;
-    let way = anchor.slice_ref(PART.read(&mut cursor)?);
-    Ok((level, way, proof::read_pages(anchor, &mut cursor)?))
-}
-
-/// Opens the pages that queries under the prefix of `closing` read outside its ranges, except for
-/// grants and rule sets. Returns the prefixes of those rows.
-fn open_around(walk: &Walk<'_>, closing: &Closing) -> Result<Vec<Bytes>, Missing> {
-    let prefix = &closing.prefix;
-    for pinned in &closing.ranges {
-        let range = closed_range(prefix, pinned.key_length);
-        walk.open_above(&range.start, pinned.level)?;
-    }
-
-    walk.get(&rows::row(ENTRY, prefix))?;
-    walk.first_from(&closed_range(prefix, 0).end)?;
-    walk.get(SUCCEEDED)?;
-
-    let mut grants = Vec::new();
-    let mut rule_sets = Vec::new();
-    for shorter in (1..=prefix.len()).map(|length| &prefix[..length]) {
-        walk.get(&rows::row(CLOSING, shorter))?;
-        if walk.get(&rows::row(SPACE, shorter))?.is_some() {
-            rule_sets.push(rows::rule_sets(shorter));
-        }
-        let row = rows::row(CONFIDENTIAL, shorter);
-        if let Some(body) = walk.get(&row)? {
-            let paid = Paid::read(&row, &body).or(Err(Missing))?;
-            let space = ConfidentialSpace::read(&row, &paid.content).or(Err(Missing))?;
-            grants.push(rows::row(GRANT, &space.id));
-        }
-    }
-
-    // Queries also look for these rows under each longer part of their key.
-    let under = [CLOSING, SPACE, CONFIDENTIAL].map(|kind| rows::row(kind, prefix));
-    Ok([&under[..], &grants, &rule_sets].concat())
 }

@@ -7,7 +7,7 @@ use consortium_application::queries::{Language, Outline, ProvedQuery, Registrati
 use consortium_application::{QueryError, VerifyError};
 use consortium_crypto::Digest;
 
-use super::proof::check_answer;
+use super::proof::check;
 use crate::encoding::operation::Operation;
 use crate::encoding::query::Query;
 use crate::encoding::space::Who;
@@ -62,12 +62,15 @@ impl Language for RecordsLanguage {
     }
 
     fn verify(&self, root: &Digest, proof: &Bytes) -> Result<ProvedQuery, VerifyError> {
-        let (query, mut answer) = check_answer(root, proof)?;
+        let mut checked = check(root, proof)?;
         let mut proved = ProvedQuery::default();
-        proved.height = query.height();
-        if let Query::Get(key, None) = query {
+        proved.height = checked.query.height();
+        proved.has_neighbours = checked.has_neighbours;
+        if let Query::Get(key, None) = checked.query {
+            let entry = checked.answer.entries.pop();
             proved.key = Some(key);
-            proved.value = answer.entries.pop().and_then(|entry| entry.version?.value);
+            proved.value = entry.and_then(|entry| entry.version?.value);
+            proved.shows_only_value = checked.has_one_key && proved.value.is_some();
         }
         Ok(proved)
     }

@@ -1,6 +1,7 @@
 //! Reads from an immutable state, and their proofs.
 
 pub(super) mod admission;
+mod anchor;
 mod answer;
 mod answer_terms;
 pub mod catalog;
@@ -14,4 +15,5 @@ pub(super) mod proof;
 mod scan;
 mod slips;
 mod values;
+mod versions;
 pub mod wanted;

@@ -1,19 +1,19 @@
-//! The reads of rows that all queries share.
+//! The scan of one page of rows, which all listings share.
 
 use bytes::Bytes;
 
 use crate::encoding::query::{Next, Range};
-use crate::encoding::rows::{self, ENTRY, Head};
-use crate::merkle::tree::{Missing, Walk};
+use crate::encoding::rows::{self, ENTRY};
+use crate::merkle::tree::{Missing, Reads, Row};
 
-/// Calls the closure `each` with the key and body of every row of the given kind in `range`. The
+/// Calls the closure `each` with the key and the row of every item of the given kind in `range`. The
 /// closure returns the number of results so far, and the scan stops when that number reaches the
 /// limit. Returns the position at which the next page starts.
 pub(crate) fn each_row(
-    walk: &Walk,
+    tree: &dyn Reads,
     kind: u8,
     range: &Range,
-    mut each: impl FnMut(Bytes, Bytes) -> Result<usize, Missing>,
+    mut each: impl FnMut(Bytes, &Row) -> Result<usize, Missing>,
 ) -> Result<Option<Next>, Missing> {
     let prefix = rows::row(kind, &range.prefix);
     let from = rows::row(kind, &range.from).max(prefix.clone());
@@ -22,21 +22,21 @@ pub(crate) fn each_row(
     let mut last = None;
     let mut next = None;
     let mut count = 0;
-    let scanned = walk.scan(&from, |row, body| {
-        if !row.starts_with(&prefix) {
+    let scanned = tree.scan(&from, &mut |row| {
+        if !row.key().starts_with(&prefix) {
             return Ok(false);
         }
 
-        let key = row.slice(1..);
+        let key = row.key().slice(1..);
         if count >= usize::from(range.limit) {
             next = Some(key);
             return Ok(false);
         }
 
-        if kind == ENTRY && last.is_none() && row[..] > from[..] {
+        if kind == ENTRY && last.is_none() && *row.key() > from {
             first = Some(key.clone());
         }
-        count = each(key.clone(), body)?;
+        count = each(key.clone(), row)?;
         last = Some(key);
         Ok(true)
     });
@@ -50,13 +50,4 @@ pub(crate) fn each_row(
         });
     }
     Ok(next.map(Next::Key))
-}
-
-pub(crate) fn head(walk: &Walk, key: &[u8]) -> Result<Option<Head>, Missing> {
-    let body = walk.get(&rows::row(ENTRY, key))?;
-    body.as_ref().map(read_head).transpose()
-}
-
-pub(crate) fn read_head(body: &Bytes) -> Result<Head, Missing> {
-    Head::from_body(body).or(Err(Missing))
 }

@@ -7,7 +7,7 @@ use super::forms::damaged;
 use super::*;
 
 /// Returns the JSON form and the bytes of each vector in the list `name`.
-fn vectors(name: &str) -> Vec<(Value, Vec<u8>)> {
+pub(super) fn vectors(name: &str) -> Vec<(Value, Vec<u8>)> {
     let file = include_str!("../../../../tests/golden/records-format-3.json");
     let file: Value = serde_json::from_str(file).expect("JSON");
     let decode = |it: &Value| hex::decode(it["bytes"].as_str().expect("text")).expect("hex");

@@ -11,6 +11,7 @@ mod forms_of_terms;
 mod governance;
 mod lookahead;
 mod past;
+mod proofs;
 mod quotas;
 mod reads;
 mod removals;

@@ -31,6 +31,8 @@ mod conversion;
 pub(crate) mod digests;
 mod edit;
 mod edit_leaves;
+mod excerpt;
+mod excerpt_bytes;
 mod leaf;
 mod load;
 mod lookup;
@@ -41,6 +43,7 @@ mod page;
 mod pieces;
 mod pins;
 mod route;
+mod row;
 mod saved;
 mod slots;
 mod stored_page;
@@ -58,15 +61,17 @@ use consortium_crypto::Digest;
 
 pub(crate) use self::cache::Cache;
 pub(crate) use self::edit::LEAF_BYTES_MAX;
+pub(crate) use self::excerpt_bytes::{read_excerpt, read_excerpt_pages, write_excerpt};
 pub(crate) use self::load::Loader;
 pub(crate) use self::lookup::{Located, Place};
 pub use self::node::PageId;
 use self::node::{Leaf, Node};
 pub(crate) use self::page::{BODY, Hashing, Page, read_row, write_row};
 pub(crate) use self::pins::Pin;
+pub(crate) use self::row::{Missing, Reads, Row};
 pub(crate) use self::saved::{Directory, NODE};
 pub use self::walk::Fetch;
-pub(crate) use self::walk::{Missing, Walk};
+pub(crate) use self::walk::{KnownPages, Walk};
 
 /// The first byte of a key that records a page boundary (a fence).
 const FENCE: u8 = b'!';

@@ -19,7 +19,7 @@ pub(super) use super::leaf::Leaf;
 use super::mark::{Mark, dropped_mark};
 use super::outline::{OUTLINE_LEVEL, Outline};
 use super::page::{Hashing, Page, write_row};
-use super::walk::Missing;
+use super::row::Missing;
 use crate::merkle::saving::unreadable;
 use crate::merkle::workers;
 
@@ -31,8 +31,8 @@ const SUMMARY_BYTES: usize = 46;
 /// children follow half as far ahead.
 const DROPS_AHEAD: usize = 4;
 
-/// The children of an inner node. Only a node from a forged proof or snapshot has too many to be
-/// stored inline.
+/// The children of an inner node. Only a node from a forged snapshot has too many to be stored
+/// inline.
 pub(super) type Below = SmallVec<Node, CHILDREN_MAX>;
 
 /// An immutable, reference-counted subtree.
@@ -42,7 +42,7 @@ pub(super) enum Node {
     Inner(Arc<Inner>),
     /// A subtree whose pages the member no longer has. See `pins`.
     Dropped(Arc<PageId>),
-    /// A subtree that a proof omits.
+    /// The placeholder for the root of a tree that is being freed.
     Missing,
 }
 
@@ -88,8 +88,6 @@ pub(super) struct Inner {
     contents: OnceLock<Contents>,
     /// The outline, if the node is on [`OUTLINE_LEVEL`] and has been saved.
     pub(super) outline: OnceLock<Box<Outline>>,
-    /// The page as a proof contains it. Such a node has no bounds, and is read through this page.
-    proved: Option<Box<Page>>,
 }
 
 /// The children of an inner node, and the lower bound of each.
@@ -127,7 +125,6 @@ impl Inner {
             has_whole_pages,
             contents: Contents { bounds, below }.into(),
             outline: OnceLock::new(),
-            proved: None,
         }
     }
 
@@ -170,7 +167,6 @@ impl Inner {
             has_whole_pages: summary.is_empty() || summary.u8()? != 0,
             contents: OnceLock::new(),
             outline: outline.into(),
-            proved: None,
         })
     }
 
@@ -264,10 +260,7 @@ impl Inner {
     }
 
     fn page(&self) -> Page {
-        match &self.proved {
-            Some(page) => Page::clone(page),
-            None => Page::written(|out| self.write_page(out)),
-        }
+        Page::written(|out| self.write_page(out))
     }
 }
 
@@ -277,14 +270,6 @@ impl Node {
         let bounds = Bounds::new(children.iter().map(|child| &child.low[..]), hashing);
         let below = children.iter().map(|child| child.node.clone());
         Self::Inner(Arc::new(Inner::hashed(bounds, below.collect())))
-    }
-
-    /// Creates an inner node from a page in a proof and its children.
-    pub(super) fn proved(page: Page, below: Below) -> Self {
-        let mut inner = Inner::unhashed(Bounds::new(std::iter::empty(), Hashing::Whole), below);
-        inner.hash = page.hash();
-        inner.proved = Some(Box::new(page));
-        Self::Inner(Arc::new(inner))
     }
 
     /// Drops the subtree one level at a time. A recursive drop would wait for memory at each node,

@@ -149,11 +149,6 @@ impl Page {
         rows_in(self.row_bytes())
     }
 
-    /// Returns the body of the row with this `key`.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        body_in(self.row_bytes(), key).map(|body| self.slice_ref(body))
-    }
-
     /// Converts a slice of this page to [`Bytes`] without copying.
     pub(super) fn slice_ref(&self, part: &[u8]) -> Bytes {
         self.0.slice_ref(part)

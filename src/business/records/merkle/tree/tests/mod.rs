@@ -2,6 +2,7 @@
 
 mod by_rows;
 mod evictions;
+mod excerpts;
 mod pins;
 mod previous;
 mod saved;
@@ -245,8 +246,8 @@ fn a_scan_of_a_proof_stops_at_any_page_that_is_left_out() {
     subject.apply((0..2000).map(|number| set(number, 100)));
     let read = |walk: &Walk| {
         let mut keys = Vec::new();
-        let scanned = walk.scan(&key(700), |key, _| {
-            keys.push(key);
+        let scanned = walk.scan(&key(700), &mut |row| {
+            keys.push(row.key().clone());
             Ok(keys.len() < 900)
         });
         (keys, scanned)
@@ -257,12 +258,17 @@ fn a_scan_of_a_proof_stops_at_any_page_that_is_left_out() {
     );
     let want: Vec<Bytes> = (700..1600).map(key).collect();
     assert_eq!(read(&walk), (want.clone(), Ok(())));
-    let pages = walk.into_pages();
-    assert_eq!(read(&Walk::of_pages(&root, pages.clone())).0, want);
-    for hash in pages.keys() {
-        let mut fewer = pages.clone();
-        fewer.remove(hash);
-        let (keys, scanned) = read(&Walk::of_pages(&root, fewer));
+    let pages = walk.pages();
+    let without = |left_out: &Digest| {
+        let mut known = KnownPages::default();
+        for (_, page) in pages.iter().filter(|(digest, _)| digest != left_out) {
+            known.insert(page.clone());
+        }
+        read(&Walk::of_pages(&root, &known))
+    };
+    assert_eq!(without(&Digest::ZERO).0, want);
+    for (digest, _) in &pages {
+        let (keys, scanned) = without(digest);
         assert_eq!(scanned, Err(Missing));
         assert!(want.starts_with(&keys));
     }

@@ -10,7 +10,9 @@ fn logical_rows(tree: &Tree, archive: &BTreeMap<Digest, Bytes>) -> BTreeMap<Byte
     let fetch = |id: &PageId| archive.get(&id.digest).cloned();
     let mut rows = BTreeMap::new();
     let walk = Walk::of_tree(tree, usize::MAX).fetching(&fetch);
-    let scanned = walk.scan(&[], |key, body| Ok(rows.insert(key, body).is_none()));
+    let scanned = walk.scan(&[], &mut |row| {
+        Ok(rows.insert(row.key().clone(), row.body()?).is_none())
+    });
     assert_eq!(scanned, Ok(()), "the archive has every dropped page");
     rows
 }
