@@ -95,6 +95,7 @@ pub use self::read::freshness;
 pub use self::read::freshness::Proved;
 pub use self::read::tail::Tail;
 pub use self::verify::event_check;
+pub use self::verify::neighbours::{NeighbourError, Neighbours};
 pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};
 pub use self::verify::trust_root::{Shown, TrustRoot, check_proof};
 use self::write::client::Shared;

@@ -186,6 +186,10 @@ impl From<Error> for Problem {
             | Error::Confidential(ConfidentialError::Invalid { reason }) => {
                 Code::Invalid.because(reason)
             }
+            Error::Neighbours(error) => Code::Rejected.because(format!(
+                "{error}. If the recipient may see them, request the proof from the desk's API \
+                 with the parameter with_neighbours=true"
+            )),
             other => Code::Rejected.because(other),
         }
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
-use consortium_client::closing_query;
 use consortium_client::entries::{Breach, Entry, Hidden, HiddenField, QueryOptions};
 use consortium_client::unstable::erasure_condition;
+use consortium_client::{Neighbours, closing_query};
 use consortium_records::{Condition, Query};
 use consortium_rulebook::Space;
 
@@ -151,35 +151,39 @@ impl Desk {
         Ok(versions)
     }
 
-    /// Returns the text of a file for `consortium verify`.
+    /// Returns the text of a file for `consortium verify`. Only a caller who may read all spaces
+    /// can accept `neighbours`.
     pub(crate) async fn proof(
         &self,
         caller: &Caller,
         space: &str,
         key: &str,
+        neighbours: Neighbours,
     ) -> Result<String, Problem> {
         let book = self.book_with(space).await?;
         let space = caller.view(Right::Prove, &book, space)?.space();
         let key = whole_key(space, key);
 
         if caller.may(Right::Prove, &book, ALL_SPACES) {
-            return Ok(self.entries.prove(&key).await?.file);
+            let entries = self.entries.with_neighbours(neighbours);
+            return Ok(entries.prove(&key).await?.file);
         }
 
-        // The full proof has the whole page of the record, which can have any other key. The
-        // proof of the stored value has no other record, but neither does it name the signers.
+        // The full proof can name other keys, and have the records that the rules have read. The
+        // proof of the stored value has no other record.
         let refusal = Code::Forbidden.because(
-            "this record's proof also shows the records that the ledger stores next to it, so ask \
-             a colleague who may read all spaces ('*')",
+            "this record's proof can also reveal other records, so ask a colleague who may read \
+             all spaces ('*')",
         );
         if !space.is_enforced() {
             return Err(refusal);
         }
 
-        // The proof of a missing or closed key has a page too.
+        // The proof of a missing or closed key names the keys next to it.
         let found = self.client.get(&key).await?;
         let is_of_value = matches!(&found.proof, Proof::State(state) if state.key == key);
-        if found.value.is_none() || !is_of_value {
+        let has_neighbours = Neighbours::Refused.check(&found.proof).is_err();
+        if found.value.is_none() || !is_of_value || has_neighbours {
             return Err(refusal);
         }
         let mut proof = found.proof;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use consortium_engine_client::Neighbours;
 
 use crate::shared::error_probability;
 use crate::shared::value::{self, Request};
@@ -35,6 +36,7 @@ pub(crate) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
         key: &key,
         needs_proof: args.certified || args.proof.is_some(),
         proof: args.proof.as_deref(),
+        neighbours: Neighbours::Refused,
     };
 
     let targets = Targets::find(common)?;

@@ -13,12 +13,14 @@ use clap::{Args, ValueEnum};
 use consortium_api::{Chosen, CloudEvent, Event, EventFilter, Whose};
 use consortium_blocks::Chance;
 use consortium_crypto::Digest;
+use consortium_engine_client::Neighbours;
 use consortium_engine_client::{AskError, Shown, Tail};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::shared::error_probability;
+use crate::shared::neighbours::NeighboursOption;
 use crate::shared::operation_words::Explainer;
 use crate::shared::outcome::{describe_ordered, is_upgrade_consent};
 use crate::shared::reads::archive::{Archive, ArchiveOption};
@@ -56,6 +58,8 @@ pub struct TailArgs {
         conflicts_with = "follow"
     )]
     proof: Option<PathBuf>,
+    #[command(flatten)]
+    neighbours: NeighboursOption,
     #[command(flatten)]
     source: ArchiveOption,
 }
@@ -98,6 +102,8 @@ pub struct Request<'a> {
     pub format: Option<Form>,
     /// The file for the proof of the first transaction.
     pub proof: Option<&'a Path>,
+    /// Whether that file may show other transactions.
+    pub neighbours: Neighbours,
     /// The archive to read instead of the members.
     pub archive: Option<&'a str>,
 }
@@ -215,6 +221,7 @@ pub(crate) async fn run(common: &Common, args: &TailArgs) -> Result<(), Failure>
         selection: &args.selection,
         format: args.format,
         proof: args.proof.as_deref(),
+        neighbours: args.neighbours.choice(),
         archive: args.source.archive.as_deref(),
     };
     tail(common, request, &filter, &mut Lines).await
@@ -277,7 +284,8 @@ pub async fn tail(
     };
 
     if let (Some(path), Some(from)) = (request.proof, request.from) {
-        return print(prove_first(&targets, filter, from..kept.end, path).await?).await;
+        let event = prove_first(&targets, filter, from..kept.end, path, request.neighbours);
+        return print(event.await?).await;
     }
 
     if let Some(from) = request.from.filter(|from| *from >= kept.end) {
@@ -367,7 +375,8 @@ async fn of_archive(
             }
             if let Some(path) = request.proof {
                 let proof = archive.prove(transaction)?;
-                error_probability::write_proof_of(path, &proof, Some(&archive.genesis))?;
+                let genesis = Some(&archive.genesis);
+                error_probability::write_proof_of(path, &proof, request.neighbours, genesis)?;
                 return printer.print(&style, &event).await;
             }
             printer.print(&style, &event).await?;
@@ -404,6 +413,7 @@ async fn prove_first(
     filter: &EventFilter,
     sequences: Range<u64>,
     path: &Path,
+    neighbours: Neighbours,
 ) -> Result<Event, Failure> {
     let trust = targets.trust()?;
     let mut events = open(targets, filter, sequences.start)?;
@@ -424,7 +434,7 @@ async fn prove_first(
         Failure::new(failure.exit, *failure.name, failure.what, next)
     })?;
 
-    error_probability::write_proof(path, &proof, targets).await?;
+    error_probability::write_proof(path, &proof, neighbours, targets).await?;
     Ok(event)
 }
 

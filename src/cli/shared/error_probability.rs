@@ -9,6 +9,7 @@ use std::path::Path;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, WithChance};
 use consortium_consensus::{ChoiceError, EngineChoice};
+use consortium_engine_client::Neighbours;
 use serde::Serialize;
 
 use crate::shell::failure::Failure;
@@ -45,26 +46,38 @@ pub async fn current(targets: &Targets) -> Option<Chance> {
 }
 
 /// Writes `proof` to `path`, including its error probability if the genesis file is available.
-pub async fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Result<(), Failure> {
+pub async fn write_proof(
+    path: &Path,
+    proof: &Proof,
+    neighbours: Neighbours,
+    targets: &Targets,
+) -> Result<(), Failure> {
     let mut proof = proof.clone();
     targets.complete(&mut proof).await?;
-    write_proof_of(path, &proof, targets.genesis.as_ref())
+    write_proof_of(path, &proof, neighbours, targets.genesis.as_ref())
 }
 
 /// Like [`write_proof`], for a complete proof and a command that contacts no member.
 pub fn write_proof_of(
     path: &Path,
     proof: &Proof,
+    neighbours: Neighbours,
     genesis: Option<&Genesis>,
 ) -> Result<(), Failure> {
-    packaged::write_file(path, proof_text(proof, genesis))
+    packaged::write_file(path, proof_text(proof, neighbours, genesis)?)
 }
 
-/// Returns the text of the file for a complete proof.
-pub fn proof_text(proof: &Proof, genesis: Option<&Genesis>) -> String {
+/// Returns the text of the file for a complete proof, unless it has neighbours that are refused.
+pub fn proof_text(
+    proof: &Proof,
+    neighbours: Neighbours,
+    genesis: Option<&Genesis>,
+) -> Result<String, Failure> {
+    neighbours.check(proof)?;
+
     let chance =
         genesis.and_then(|genesis| for_members(genesis, proof.members_count(genesis)).ok()?);
-    proof.to_json_with(chance)
+    Ok(proof.to_json_with(chance))
 }
 
 /// Prints `value` as JSON, or the output of the `text` callback, with any error probability.

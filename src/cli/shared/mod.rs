@@ -10,6 +10,7 @@ pub(crate) mod founding;
 pub mod job;
 pub mod keys;
 pub mod membership;
+pub mod neighbours;
 pub mod operation_words;
 pub mod operations;
 pub mod outcome;

@@ -7,7 +7,7 @@ use consortium_application::{QueryError, Registry};
 use consortium_blocks::{Chance, Genesis, WithChance};
 use consortium_committee::{Height, Sizes};
 use consortium_crypto::Digest;
-use consortium_engine_client::{Api, AskError, CertifiedValue, Members, TrustRoot};
+use consortium_engine_client::{Api, AskError, CertifiedValue, Members, Neighbours, TrustRoot};
 use consortium_procedures::ledger::Progress;
 use serde::Serialize;
 
@@ -47,6 +47,8 @@ pub struct Request<'a> {
     pub needs_proof: bool,
     /// The file to which the proof is written.
     pub proof: Option<&'a Path>,
+    /// Whether that file may show other values.
+    pub neighbours: Neighbours,
 }
 
 impl Request<'_> {
@@ -179,7 +181,7 @@ async fn certified(
     let found = found.map_err(|error| proved::failure(targets, &error))?;
 
     if let Some(path) = request.proof {
-        error_probability::write_proof(path, &found.proof, targets).await?;
+        error_probability::write_proof(path, &found.proof, request.neighbours, targets).await?;
     }
 
     let written = found.value.map(|bytes| Encoding::write(&bytes));

@@ -76,6 +76,7 @@ pub enum ErrorName {
     NoPredecessor,
     CannotVerify,
     NoProof,
+    ProofHasNeighbours,
 
     // Credentials and keys.
     AccessConfig,

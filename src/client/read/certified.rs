@@ -17,6 +17,7 @@ use super::prover::{Prover, Request};
 use crate::connect::challenge::Attested;
 use crate::connect::hedge::Hedge;
 use crate::error::malformed;
+use crate::verify::proof_file::is_of_map;
 use crate::verify::trust_root::{Shown, TrustRoot};
 use crate::{AskError, ClientError, Members};
 
@@ -32,7 +33,7 @@ pub struct CertifiedValue {
     pub value: Option<Bytes>,
     /// The height of the state that was read.
     pub height: Height,
-    /// The root of the application's Merkle map at that height.
+    /// The root of the application's state at that height.
     pub state_root: Digest,
     /// The proof, which anyone who has the genesis file can verify offline with
     /// [`check_proof`](crate::check_proof), unless [short proofs](TrustRoot::with_short_proofs)
@@ -55,7 +56,9 @@ impl CertifiedValue {
         let application = rules
             .genesis()
             .map(|genesis| genesis.parameters.application_name());
-        self.value.is_none() && application.is_some_and(|name| offers(name, Service::Queries))
+        self.value.is_none()
+            && is_of_map(&self.proof)
+            && application.is_some_and(|name| offers(name, Service::Queries))
     }
 
     /// Verifies `proof` with the closure `check`, and returns the proved value of `key`.
@@ -132,8 +135,8 @@ impl Members {
     ///
     /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if a proof is invalid and no
     /// member gives a valid one. If no quorum confirms the value, the error
-    /// [`is_not_current`](AskError::is_not_current). It also fails for an absent key of `records`,
-    /// which only `consortium-client` can tell from a closed one.
+    /// [`is_not_current`](AskError::is_not_current). Up to format 6, it also fails for an absent key
+    /// of `records`, which only `consortium-client` can tell from a closed one.
     pub async fn certified(
         &self,
         key: &[u8],
@@ -167,7 +170,7 @@ impl ProofReader {
         }
     }
 
-    /// Returns the current value of `key` in the Merkle map, which lacks closed keys.
+    /// Returns the current value of `key`, without confirming an absence from a Merkle map.
     pub async fn map_value(&self, key: &[u8]) -> Result<CertifiedValue, AskError> {
         let prove = |request| self.prover.certified(request, key);
         self.read(State::Newest(Height(0)), prove).await

@@ -8,6 +8,7 @@ pub(crate) mod attestations;
 pub(crate) mod checked;
 pub mod event_check;
 pub(crate) mod known_views;
+pub(crate) mod neighbours;
 pub(crate) mod proof_file;
 pub(crate) mod trust_root;
 pub(crate) mod view_file;

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
 
+use consortium_application::map::MapProof;
 use consortium_application::{Service, offers};
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof, ProofError};
 use consortium_blocks::{Chance, Feature, Genesis, Step, ViewChain};
@@ -208,9 +209,14 @@ fn check_text(
 /// Returns whether `proof` shows only that a key is not in the Merkle map. That is also true of a
 /// closed key.
 pub fn is_map_absence(proof: &Proof, shown: &Shown, genesis: &Genesis) -> bool {
-    matches!(proof, Proof::State(state) if !state.key.is_empty())
+    is_of_map(proof)
         && matches!(shown, Shown::State { value: None, .. })
         && offers(genesis.parameters.application_name(), Service::Queries)
+}
+
+/// Returns whether `proof` comes from a Merkle map, and not from a query.
+pub(crate) fn is_of_map(proof: &Proof) -> bool {
+    matches!(proof, Proof::State(state) if MapProof::from_bytes(&state.map).is_ok())
 }
 
 fn is_guaranteed(stated: Chance, genesis: &Genesis, members: usize) -> bool {

@@ -27,6 +27,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 impl Client {
     /// Returns the offline proof of a submitted transaction, verified if `genesis` is given.
     ///
+    /// It contains all transactions that were signed together with this one, so pass it to
+    /// [`Neighbours::check`](crate::Neighbours::check) before you hand it to an outsider.
+    ///
     /// # Errors
     ///
     /// Retries until `limit` has passed. It then fails with [`ClientError::Unproved`] if the last

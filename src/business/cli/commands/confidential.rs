@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::archive::ArchiveOption;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{for_partner, next, on_ledger};
@@ -35,6 +36,8 @@ pub(crate) enum ConfidentialCommand {
         /// Write the disclosure to FILE. Anyone who has the file can read the value.
         #[arg(long, value_name = "FILE")]
         proof: PathBuf,
+        #[command(flatten)]
+        neighbours: NeighboursOption,
         /// Disclose this version [default: the newest].
         #[arg(long, value_name = "N")]
         version: Option<u64>,
@@ -76,6 +79,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
         ConfidentialCommand::Disclose {
             key,
             proof,
+            neighbours,
             version,
             fields,
             with_inputs,
@@ -95,7 +99,9 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
                 } else {
                     Disclose::Fields(&fields)
                 };
-                if record_proof::write(&reader, &key, *version, what, proof).await? {
+                if record_proof::write(&reader, &key, *version, what, neighbours.choice(), proof)
+                    .await?
+                {
                     return Ok(());
                 }
                 return Err(nothing_to_disclose(&key));
@@ -118,13 +124,13 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
                 return Err(Failure::usage(ErrorName::NoPrivateFields, what, next));
             }
 
-            let file = reader.entries.disclose(&key, *version).await;
+            let entries = reader.entries.with_neighbours(neighbours.choice());
+            let file = entries.disclose(&key, *version).await;
             let file = file.map_err(|error| reader.failure(error))?;
             packaged::write_secret_file(proof, file.to_json())?;
 
             say(format!(
-                "note: anyone who has {} can read this version of {}, and the unencrypted records \
-                 that the ledger stores next to it",
+                "note: anyone who has {} can read this version of {}",
                 proof.display(),
                 terminal::bytes(&key),
             ));

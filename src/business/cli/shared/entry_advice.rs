@@ -35,6 +35,7 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
     let what = terminal::line(&error.to_string());
     match error {
         Error::Client(error) => error.into(),
+        Error::Neighbours(error) => error.into(),
         Error::Read(error) if let Some(targets) = targets => proved::failure(targets, &error),
         Error::Confidential(error) => explain(error, signer),
         Error::Archive(error) => match error.downcast::<ArchiveQueryError>() {

@@ -7,6 +7,7 @@ use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
 use consortium_cli::shell::output::say;
 use consortium_cli::shell::{packaged, terminal};
+use consortium_client::Neighbours;
 use consortium_client::confidential::ProvedRecord;
 use consortium_client::entries::Error;
 
@@ -28,9 +29,10 @@ pub(crate) async fn write(
     key: &[u8],
     version: Option<u64>,
     what: Disclose<'_>,
+    neighbours: Neighbours,
     path: &Path,
 ) -> Result<bool, Failure> {
-    let entries = &reader.entries;
+    let entries = reader.entries.with_neighbours(neighbours);
     let proof = match what {
         Disclose::Fields(fields) => Box::pin(entries.prove_record(key, version, fields)).await,
         Disclose::WithInputs(fields) => {
@@ -71,8 +73,7 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
     let mut notes = Vec::new();
     if !fields.is_empty() {
         notes.push(format!(
-            "note: anyone who has {} can read {} in version {} of {}, and the unencrypted records \
-             that the ledger stores next to it",
+            "note: anyone who has {} can read {} in version {} of {}",
             path.display(),
             fields.join(", "),
             record.version.number,

@@ -8,6 +8,7 @@ use consortium_api::{Encoding, Value};
 use consortium_blocks::Chance;
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::error_probability;
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::archive::ArchiveOption;
 use consortium_cli::shared::reads::partial::Partial;
 use consortium_cli::shared::value::{Request, Values, print};
@@ -69,6 +70,8 @@ pub(crate) struct GetArgs {
     /// Write a proof that can be verified offline to FILE (implies --certified).
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) neighbours: NeighboursOption,
     /// Print the totals that the rulebook declares for the record, instead of its value.
     #[arg(long, conflicts_with_all = ["at", "proof"])]
     pub(crate) totals: bool,
@@ -87,6 +90,7 @@ impl GetArgs {
             key,
             needs_proof: self.certified || self.proof.is_some(),
             proof: self.proof.as_deref(),
+            neighbours: self.neighbours.choice(),
         }
     }
 }
@@ -206,7 +210,9 @@ async fn of_archive(
     let height = proof.header().height;
     let state_root = proof.header().state;
     if let Some(path) = &args.proof {
-        source.write_proof(path, &proof).await?;
+        source
+            .write_proof(path, &proof, args.neighbours.choice())
+            .await?;
     }
     if let Some(stored) = value.take_if(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
         let reader = args.reader.of(common, &source, key).await?;
@@ -265,7 +271,16 @@ async fn complete_record(
     if let Some(path) = &args.proof
         && args.reader.name().is_some()
     {
-        record_proof::write(&reader, key, entry.version, Disclose::Fields(&[]), path).await?;
+        let all = Disclose::Fields(&[]);
+        record_proof::write(
+            &reader,
+            key,
+            entry.version,
+            all,
+            args.neighbours.choice(),
+            path,
+        )
+        .await?;
     }
     require_whole(common, &reader, &entry, args.partial)?;
 
@@ -333,7 +348,9 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     let page = pages.page();
     let opened = pages.page_entries().first();
     if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof).await?;
+        source
+            .write_proof(path, &page.proof, args.neighbours.choice())
+            .await?;
 
         if let Some(Entry {
             content: Content::Value(_) | Content::Unreadable(Unreadable::Breach),
@@ -344,7 +361,9 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
             && !is_private(&key)
             && source.may_have_private_fields(&key).await
         {
-            record_proof::write(&reader, &key, *version, Disclose::Fields(&[]), path).await?;
+            let all = Disclose::Fields(&[]);
+            record_proof::write(&reader, &key, *version, all, args.neighbours.choice(), path)
+                .await?;
         }
     }
 
@@ -402,7 +421,9 @@ async fn get_private(
     let pages = reader.listing_of(key, None, options).await?;
     let page = pages.page();
     if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof).await?;
+        source
+            .write_proof(path, &page.proof, args.neighbours.choice())
+            .await?;
     }
     if let Some(opened) = pages.page_entries().first() {
         require_whole(common, &reader, opened, args.partial)?;

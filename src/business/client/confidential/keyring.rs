@@ -25,7 +25,7 @@ use super::memory::Memory;
 use super::opener::{Fetched, Opener, Pages, SPACE_AGE, Seen};
 use super::pins::Pins;
 use super::{ConfidentialError, DisclosureFile, OpenedAnswer, Sealer, Unreadable, is_private};
-use crate::{Client, ClientError, Keystore, Page};
+use crate::{Client, ClientError, Keystore, Neighbours, Page};
 
 /// How long a read waits for the certificate of a block that the members have executed.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
@@ -256,12 +256,20 @@ impl Keyring {
     }
 
     /// Returns the file that proves one version of `key`, by default the newest, to an outsider.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ConfidentialError::Neighbours`] if the file would show other records. Only
+    /// [`Entries::with_neighbours`](crate::entries::Entries::with_neighbours) can accept those.
     pub async fn disclose(
         &self,
         key: &[u8],
         version: Option<u64>,
     ) -> Result<DisclosureFile, ConfidentialError> {
-        self.0.opener.disclose(key, version).await
+        let file = self.0.opener.disclose(key, version).await?;
+        let checked = Neighbours::Refused.check(&file.state);
+        checked.map_err(ConfidentialError::Neighbours)?;
+        Ok(file)
     }
 
     /// Returns the current state of the space that contains `key`.

@@ -10,7 +10,7 @@ use consortium_records::FieldError;
 
 use super::Content;
 use crate::confidential::ConfidentialError;
-use crate::{AskError, ClientError, printable};
+use crate::{AskError, ClientError, NeighbourError, printable};
 
 /// The reason why a call on [`Entries`](super::Entries) failed.
 ///
@@ -135,6 +135,10 @@ pub enum Error {
         /// Whether only the field's readers may see that value.
         is_private: bool,
     },
+    /// The proof file would disclose other values. To accept that, use
+    /// [`with_neighbours`](super::Entries::with_neighbours).
+    #[error(transparent)]
+    Neighbours(#[from] NeighbourError),
     /// The [`TrustRoot`](crate::TrustRoot) has no genesis file. Reads need one, and so do writes
     /// under `_private/`.
     #[error("this call needs the genesis file; create the client with TrustRoot::of")]

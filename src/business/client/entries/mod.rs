@@ -91,7 +91,7 @@ pub use self::source::{SaltedValue, Source};
 pub use self::write::{PendingWrite, Written};
 pub use self::writer::Checked;
 use self::writer::Writer;
-use crate::{Client, Keystore, Members, TrustRoot};
+use crate::{Client, Keystore, Members, Neighbours, TrustRoot};
 
 /// The entries of one ledger, at its members or in an archive.
 ///
@@ -105,6 +105,7 @@ pub struct Entries {
     at: Option<Moment>,
     fetching: Fetching,
     rewrites_erased: bool,
+    neighbours: Neighbours,
     /// The reader of the whole archive, if `reader` is that of one closed book.
     root: Option<Arc<Reader>>,
     #[cfg(feature = "confidential")]
@@ -147,8 +148,8 @@ impl Entries {
             writer: None,
             at: None,
             fetching: Fetching::All,
-
             rewrites_erased: false,
+            neighbours: Neighbours::Refused,
             root: None,
             #[cfg(feature = "confidential")]
             depth: Depth::Checked,
@@ -222,6 +223,18 @@ impl Entries {
     pub fn rewriting_erased(&self) -> Self {
         Self {
             rewrites_erased: true,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone that accepts or refuses proof files which also show other records.
+    ///
+    /// They are refused by default. A proof has such records up to format 6, while the state is
+    /// being converted to format 7, and under a prefix that was closed before that.
+    #[must_use]
+    pub fn with_neighbours(&self, neighbours: Neighbours) -> Self {
+        Self {
+            neighbours,
             ..self.clone()
         }
     }

@@ -10,7 +10,7 @@ use consortium_records::{LIMIT_MAX, Query, Range};
 use super::source::Origin;
 use super::{Entries, Error};
 use crate::verify::pages_file::{after_closing, dropped_at_start};
-use crate::{Page, PagesFile, closing_query};
+use crate::{Neighbours, Page, PagesFile, closing_query};
 
 /// How often a proof is begun. A member holds only a few states for its readers at a time.
 const ATTEMPTS_MAX: usize = 3;
@@ -26,8 +26,9 @@ impl Entries {
     ///
     /// # Errors
     ///
-    /// Fails like [`Entries::list`], and with [`Error::Unsupported`] if the file would exceed
-    /// 64 MiB or the members do not hold their state for long enough.
+    /// Fails like [`Entries::list`], with [`Error::Neighbours`] if the file would show other
+    /// records, and with [`Error::Unsupported`] if it would exceed 64 MiB or the members
+    /// do not hold their state for long enough.
     pub async fn prove_queries(&self, queries: &[Query]) -> Result<PagesFile, Error> {
         if queries.is_empty() || queries.iter().any(Query::has_start) {
             return Err(Error::invalid("a proof needs queries for first pages"));
@@ -41,7 +42,7 @@ impl Entries {
 
         let origin = self.reader.origin();
         for _ in 0..ATTEMPTS_MAX {
-            match collect(origin, queries).await {
+            match collect(origin, queries, self.neighbours).await {
                 Ok(mut file) => {
                     origin.complete(file.proof_mut()).await?;
                     return Ok(file);
@@ -55,7 +56,11 @@ impl Entries {
 }
 
 #[crate::compiled_once]
-async fn collect(origin: &Origin, queries: &[Query]) -> Result<PagesFile, Error> {
+async fn collect(
+    origin: &Origin,
+    queries: &[Query],
+    neighbours: Neighbours,
+) -> Result<PagesFile, Error> {
     let query = queries[0].clone().limited(LIMIT_MAX);
     let first = if queries.len() > 1 && matches!(origin, Origin::Members(_)) {
         // A member holds a state only while a listing of it is unfinished, so begin one.
@@ -66,12 +71,15 @@ async fn collect(origin: &Origin, queries: &[Query]) -> Result<PagesFile, Error>
         origin.page(query).await?
     };
 
+    neighbours.check(&first.proof)?;
+
     let height = first.height;
     let mut next = first.query.after(&first.answer);
     let mut file = PagesFile::new(first);
     let mut later = queries[1..].iter().cloned();
     while let Some(query) = next.or_else(|| later.next()) {
         let (page, after) = read_or_skip(origin, height, query.limited(LIMIT_MAX)).await?;
+        neighbours.check(&page.proof)?;
         if !file.push(page) {
             return Err(Error::unsupported(TOO_LARGE));
         }

@@ -136,7 +136,7 @@ impl Entries {
 
     /// Returns one file that proves all that [`Entries::histories`] lists, as the ledger stores it.
     /// The file has no plain text of a confidential or forgettable value. If the names are hidden,
-    /// it covers their whole space. It also shows the entries next to the first and the last key.
+    /// it covers their whole space.
     ///
     /// # Errors
     ///
@@ -156,9 +156,8 @@ impl Entries {
     /// forgotten.
     ///
     /// **The file contains the plain value**, also of a confidential or forgettable entry, and
-    /// [`Entries::forget`] cannot erase it there. It also shows the entries that the ledger stores
-    /// next to the key. If a hidden name has no value, the file proves that only for its stored
-    /// key, which an outsider cannot connect with the name.
+    /// [`Entries::forget`] cannot erase it there. If a hidden name has no value, the file proves
+    /// that only for its stored key, which an outsider cannot connect with the name.
     ///
     /// For a record with private fields, the file discloses all that the reader can read, and for a
     /// breach possibly those of other versions. `prove_record` says which, and can disclose fewer.
@@ -167,7 +166,8 @@ impl Entries {
     ///
     /// Fails like [`Entries::read`], and with [`Error::NoValue`] if there is no proof of the
     /// entry's content. A key under `_private/` that has neither a space nor an entry is not sent
-    /// to the members, so it fails with [`Error::Confidential`].
+    /// to the members, so it fails with [`Error::Confidential`]. If the file would show other
+    /// records, the error is [`Error::Neighbours`].
     pub async fn prove(&self, key: impl AsRef<[u8]>) -> Result<EntryProof, Error> {
         self.prove_entry(key.as_ref(), true).await
     }
@@ -223,8 +223,14 @@ impl Entries {
 
         let file = Box::pin(self.reader.opener.disclose(key, version)).await;
         let mut file = file.map_err(Error::of_confidential)?;
-        self.reader.origin().complete(file.proof_mut()).await?;
+        self.prepare_for_file(file.proof_mut()).await?;
         Ok(file)
+    }
+
+    /// Checks that `proof` may be saved, and adds the committee changes since genesis.
+    pub(super) async fn prepare_for_file(&self, proof: &mut Proof) -> Result<(), Error> {
+        self.neighbours.check(proof)?;
+        self.reader.origin().complete(proof).await
     }
 
     /// Returns the prefix of the confidential space of `key`, which may have been removed.
@@ -322,7 +328,7 @@ impl Entries {
             return self.look_up_in_map(key).await;
         }
 
-        // The proof of a query shows neighbouring keys, which a narrow token may not see.
+        // The proof of a query can show neighbouring keys, which a narrow token may not see.
         let first = request.first_page().await;
         let is_withheld = matches!(&first, Err(Error::Read(error)) if error.is_proof_withheld());
         if is_withheld && self.at.is_none() && request.is_plain() {
@@ -357,7 +363,7 @@ impl Entries {
         })
     }
 
-    /// Reads a key that is stored as it is from the Merkle map, which has only the value.
+    /// Reads only the value of a key that is stored as it is, which needs no right to query.
     async fn look_up_in_map(&self, key: &Bytes) -> Result<Found, Error> {
         let origin = self.reader.origin();
         let absent = Entry::new(key.clone(), Content::Absent);
@@ -434,7 +440,7 @@ impl Entries {
 
         let origin = self.reader.origin();
         let mut proof = proof.clone();
-        origin.complete(&mut proof).await?;
+        self.prepare_for_file(&mut proof).await?;
         let text = proof_text(&proof, origin.trust().genesis());
 
         let (Content::Value(value), Some(stored)) = (&entry.content, &found.stored_value) else {

@@ -107,9 +107,13 @@ impl Entries {
             Box::pin(self.supply_all(&mut collection, is_state)).await?;
         }
 
-        let shown = collection.trim(scope);
+        let mut shown = collection.trim(scope);
         if collection.files.is_empty() && shown.breaches().next().is_none() {
             return Ok(None);
+        }
+
+        if let Some(less) = Box::pin(self.drop_previous(&mut collection, &shown)).await? {
+            shown = less;
         }
 
         let file = Box::pin(self.finish(collection)).await?;
@@ -137,6 +141,40 @@ impl Entries {
         };
         self.supply_all(&mut collection, |_| true).await?;
         Ok(collection)
+    }
+
+    /// Removes the record's previous version from `collection` if no rule needs it, and then
+    /// returns what the rest shows.
+    async fn drop_previous(
+        &self,
+        collection: &mut Collection,
+        shown: &ProvedRecord,
+    ) -> Result<Option<ProvedRecord>, Error> {
+        let has_previous = collection.evidence.record.answer.entries.len() > 1;
+        if !has_previous
+            || shown
+                .further_parts()
+                .any(|(of, _)| of.key == shown.record.key)
+        {
+            return Ok(None);
+        }
+
+        let key = &shown.record.key;
+        let query = Query::History {
+            key: key.clone(),
+            from: Some(shown.record.version.number),
+            limit: 1,
+        };
+        let mut rest = collection.evidence.clone();
+        rest.record = self.page_about(key, query).await?;
+
+        match rest.weigh(&mut Vec::new()) {
+            Ok(less) if less.record == shown.record && less.rules == shown.rules => {
+                collection.evidence = rest;
+                Ok(Some(less))
+            }
+            Ok(_) | Err(_) => Ok(None),
+        }
     }
 
     /// Adds to `collection` what it lacks, as far as that `is_wanted` and can be had.
@@ -199,7 +237,7 @@ impl Entries {
             states: states.collect(),
         };
         for proof in file.states.iter_mut().chain([&mut file.state]) {
-            self.reader.origin().complete(proof).await?;
+            self.prepare_for_file(proof).await?;
         }
 
         let text = file.to_json();

@@ -188,6 +188,7 @@ pub(super) fn is_refusal(error: &Error) -> bool {
         Error::Rejected { .. }
         | Error::Client(_)
         | Error::Read(_)
+        | Error::Neighbours(_)
         | Error::Archive(_)
         | Error::Json { .. }
         | Error::NeedsGenesis

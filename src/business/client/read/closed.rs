@@ -1,11 +1,13 @@
 //! Reads the keys of closed prefixes (see `docs/use/closing.md`).
 //!
 //! Once members have dropped a key, the Merkle map can prove it absent, but the ordered tree
-//! cannot. An absence therefore counts only if the tree confirms it. Few members may have the
-//! archive, so a quorum of answers cannot be had. It is not needed either, because closed keys
-//! never change, so any proof from after the closing is current.
+//! cannot. An absence from the map therefore counts only if the tree confirms it, while a state
+//! without a map proves it with the tree at once.
 //!
-//! The proof from the tree shows neighbouring keys, so a credential for a prefix does not get it.
+//! Few members may have the archive, so a quorum of answers cannot be had. It is not needed either,
+//! because closed keys never change, so any proof from after the closing is current.
+//!
+//! The proof of a query can show neighbouring keys, so a credential for a prefix does not get it.
 //! Such a client accepts the value that f + 1 members serve. Unlike for an absence, fewer are never
 //! enough, even if the client lists no more. A member could otherwise make up the value of any key
 //! by calling it closed.

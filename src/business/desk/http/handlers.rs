@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use consortium_business_procedures::import::Existing;
+use consortium_client::Neighbours;
 use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
 use consortium_sheets::Layout;
@@ -126,11 +127,17 @@ pub(super) async fn proof(
     Path(space): Path<String>,
     uri: Uri,
 ) -> Result<Attachment, Problem> {
-    let key: String = Parameters::only(&uri, &["key"])?.required("key")?;
+    let parameters = Parameters::only(&uri, &["key", "with_neighbours"])?;
+    let key: String = parameters.required("key")?;
+    let neighbours = match parameters.optional("with_neighbours")? {
+        Some(true) => Neighbours::Accepted,
+        Some(false) | None => Neighbours::Refused,
+    };
+
     let name = format!("{space}-{key}.proof");
     let file = app
         .desk
-        .on_thread(async move |desk| desk.proof(&caller, &space, &key).await);
+        .on_thread(async move |desk| desk.proof(&caller, &space, &key, neighbours).await);
     Ok(attachment(&name, file.await.map_err(Problem::of_read)?))
 }
 

@@ -13,6 +13,11 @@ pub(super) const SPACE: Parameter = in_path("space", "The space's name.");
 pub(super) const ACTION: Parameter = in_path("action", "The action's name.");
 pub(super) const KEY: Parameter = required("key", "The key without the space's prefix.");
 pub(super) const FROM: Parameter = optional("from", "The newest version to list.").of::<u64>();
+pub(super) const WITH_NEIGHBOURS: Parameter = optional(
+    "with_neighbours",
+    "Accepts a proof that also shows other records, as it does before the ledger has format 7.",
+)
+.of::<bool>();
 pub(super) const SHA256: Parameter = required(
     "sha256",
     "The document's digest, which selects it among the record's fields and lines.",

@@ -13,7 +13,7 @@ use super::openapi::{Route, describe};
 use super::parameters::{
     ACTION, AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FROM, FUTURE_KEY,
     IDEMPOTENCY_KEY, INDEX, KEY, LAYOUT, LOCALE, NEXT, OFFSET_CHANGES, ONLY_SPACE, SESSION, SHA256,
-    SKIP_LIKE, SPACE, UTC_OFFSET, VERSION, WAIT_S,
+    SKIP_LIKE, SPACE, UTC_OFFSET, VERSION, WAIT_S, WITH_NEIGHBOURS,
 };
 use super::replies::Attachment;
 use super::{closings, email, handlers, lists, sign_in, sign_out};
@@ -120,12 +120,12 @@ fn records() -> Vec<Route> {
                 "Download a record's proof for `consortium verify`",
             )
             .explained(
-                "The file contains the plain value. A proof also shows the records that the \
-                 ledger stores next to the key, so a caller who may not read `*` gets a proof of \
-                 only the public value, or none if that is missing, confidential or forgettable. \
-                 A proof that could reveal a hidden field is refused.",
+                "The file contains the plain value. A proof can also name other keys, so a caller \
+                 who may not read `*` gets a proof of only the public value, or none if that is \
+                 missing, confidential or forgettable. A proof that could reveal a hidden field \
+                 is refused.",
             )
-            .parameters(&[SPACE, KEY]),
+            .parameters(&[SPACE, KEY, WITH_NEIGHBOURS]),
         Route::new(Method::GET, "/v1/genesis", handlers::genesis).named(
             "getGenesis",
             "Download the genesis file, against which proofs verify",

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use consortium_client::confidential::{Names, is_private, public_part};
-use consortium_client::{PagesFile, ProvedAnswer};
+use consortium_client::{Neighbours, PagesFile, ProvedAnswer};
 use consortium_records::{Moment, Query, RULEBOOK, RULEBOOK_PARTIES, Range, Version};
 use consortium_rulebook::Rulebook;
 use consortium_rules::RuleSet;
@@ -40,6 +40,7 @@ impl Governing {
         records: &Records<'_>,
         key: Bytes,
         version: Option<u64>,
+        neighbours: Neighbours,
     ) -> Result<(Self, PagesFile), Error> {
         if is_private(&key) && !is_stored_key(records, &key).await? {
             return Err(Error::HiddenName);
@@ -56,6 +57,7 @@ impl Governing {
         let trust = records.ledger.trust()?;
         let entries = records.ledger.records_asks().entries(trust);
         let file = entries
+            .with_neighbours(neighbours)
             .prove_queries(&Self::queries(&key, &version))
             .await?;
         let answers = file.verify(trust).map_err(RequestError::from)?;

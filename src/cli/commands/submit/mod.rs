@@ -22,6 +22,7 @@ use serde::Serialize;
 
 use self::lines::LineOptions;
 use crate::shared::error_probability;
+use crate::shared::neighbours::NeighboursOption;
 use crate::shared::operations::{check_takes_words, operation_of, operation_of_json};
 use crate::shared::outcome::{Kind, describe, persistence, rejection, table_with};
 use crate::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
@@ -45,6 +46,8 @@ pub struct SubmitOptions {
     /// Write a proof that can be verified offline to FILE.
     #[arg(long, value_name = "FILE")]
     pub proof: Option<PathBuf>,
+    #[command(flatten)]
+    neighbours: NeighboursOption,
     /// Discard the transaction if it has not executed within this many blocks.
     #[arg(long, value_name = "BLOCKS", default_value_t = consortium_engine_client::EXPIRY_BLOCKS)]
     pub(crate) expiry: u64,
@@ -274,7 +277,8 @@ impl SubmitOptions {
             if genesis.is_none() {
                 say("note: the proof was not verified, because --genesis was not given");
             }
-            let saved = error_probability::write_proof(path, &proof, targets).await;
+            let neighbours = self.neighbours.choice();
+            let saved = error_probability::write_proof(path, &proof, neighbours, targets).await;
             saved.map_err(|failure| proof_not_saved(failure, submitted))?;
         }
 

@@ -10,6 +10,7 @@ use consortium_cli::shared::reads::archive::Archive;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::output::Output;
+use consortium_client::Neighbours;
 use consortium_crypto::Digest;
 use consortium_records::{Agreement, AgreementState, Query};
 
@@ -22,6 +23,7 @@ pub(super) async fn run(
     url: &str,
     id: Digest,
     proof: Option<&Path>,
+    neighbours: Neighbours,
     signing: &Signing,
 ) -> Result<(), Failure> {
     let mut source = ReadSource::of_archive(common, url, Archive::at_end(common, url)?)?;
@@ -47,7 +49,7 @@ pub(super) async fn run(
                 "omit --proof, or prove its transactions with `consortium tail --proof`",
             ));
         }
-        source.write_proof(path, &page.proof).await?;
+        source.write_proof(path, &page.proof, neighbours).await?;
     }
 
     if let Some(name) = signing.name() {

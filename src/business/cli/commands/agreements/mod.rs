@@ -17,6 +17,7 @@ use consortium_business_procedures::ledger::{Clients, Scan};
 use consortium_business_procedures::prospects::Prospects;
 use consortium_business_procedures::{agreements, survey, terms};
 use consortium_cli::shared::error_probability;
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::archive::ArchiveOption;
 use consortium_cli::shared::signers::note_unknown_signers;
 use consortium_cli::shell::failure::{ErrorName, Failure};
@@ -134,6 +135,8 @@ pub(crate) enum AgreementCommand {
         #[arg(long, value_name = "FILE")]
         proof: Option<PathBuf>,
         #[command(flatten)]
+        neighbours: NeighboursOption,
+        #[command(flatten)]
         source: ArchiveOption,
         #[command(flatten)]
         signing: Signing,
@@ -158,18 +161,22 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
         AgreementCommand::Show {
             agreement,
             proof,
+            neighbours,
             source,
             signing,
         } => {
+            let neighbours = neighbours.choice();
             if let Some(url) = &source.archive {
-                return archived::run(common, url, *agreement, proof.as_deref(), signing).await;
+                let proof = proof.as_deref();
+                return archived::run(common, url, *agreement, proof, neighbours, signing).await;
             }
 
             let reader = Reader::find(common, proof.is_some()).await?;
             let (page, mut agreement) = if let Some(path) = proof {
                 let page = reader.first(Query::AgreementTerms(*agreement)).await?;
                 let found = take(page.clone().into(), *agreement)?;
-                error_probability::write_proof(path, &page.proof, &reader.targets).await?;
+                error_probability::write_proof(path, &page.proof, neighbours, &reader.targets)
+                    .await?;
                 found
             } else {
                 fetch(&reader, *agreement).await?

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use consortium_business_procedures::documents::get::{Get, Lookup, Transfer};
 use consortium_business_procedures::documents::{Error, acceptance};
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::archive::ArchiveOption;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
@@ -53,6 +54,8 @@ pub(crate) struct GetArgs {
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
     #[command(flatten)]
+    neighbours: NeighboursOption,
+    #[command(flatten)]
     source: ArchiveOption,
     #[command(flatten)]
     reader: ReadAs,
@@ -86,8 +89,9 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
     let key = Bytes::from(args.key.clone().unwrap_or_default());
     let source = ReadSource::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
     let reader = read_as.of(common, &source, &key).await?;
+    let entries = reader.entries.with_neighbours(args.neighbours.choice());
     let lookup = Lookup {
-        entries: &reader.entries,
+        entries: &entries,
         key: key.clone(),
         field: args.field.as_deref(),
         at: args.at,

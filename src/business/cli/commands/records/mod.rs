@@ -11,6 +11,7 @@ mod space_rules;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::archive::ArchiveOption;
 use consortium_cli::shared::reads::partial::Partial;
 use consortium_cli::shell::failure::Failure;
@@ -128,6 +129,8 @@ pub(crate) struct Reading {
     /// Print only the first page (up to 1,000 items) and write its proof to FILE.
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
+    #[command(flatten)]
+    neighbours: NeighboursOption,
     /// Read keys and prefixes as hexadecimal.
     #[arg(long)]
     hex: bool,

@@ -59,7 +59,9 @@ async fn print_all(
     };
     reader.report(&pages);
     if let Some(path) = &how.proof {
-        source.write_proof(path, &pages.page().proof).await?;
+        source
+            .write_proof(path, &pages.page().proof, how.neighbours.choice())
+            .await?;
     }
 
     let output = Output::new(common);
@@ -465,6 +467,7 @@ pub(crate) async fn histories(
             Some(moment) => reader.entries.at(moment),
             None => reader.entries.clone(),
         };
+        let entries = entries.with_neighbours(how.neighbours.choice());
         let file = entries.prove_histories(&range.prefix).await;
         let file = file.map_err(|error| reader.failure(error))?;
         packaged::write_file(path, file.to_json())?;

@@ -172,7 +172,9 @@ async fn start(
     how: &Reading,
 ) -> Result<Listing, Failure> {
     if let Some(path) = &how.proof {
-        source.write_proof(path, &page.proof).await?;
+        source
+            .write_proof(path, &page.proof, how.neighbours.choice())
+            .await?;
     }
 
     let is_certified = source.genesis().is_some();

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use consortium_business_procedures::rulebook::Records;
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::runtime::on_runtime;
@@ -84,6 +85,8 @@ pub(crate) enum RulebookCommand {
         /// Write a proof for `consortium verify` to this file.
         #[arg(long, value_name = "FILE")]
         proof: Option<PathBuf>,
+        #[command(flatten)]
+        neighbours: NeighboursOption,
     },
     /// Print a rulebook that describes the ledger's spaces as they are now.
     #[command(after_help = "Example:  consortium rulebook export >rulebook.toml")]
@@ -126,7 +129,11 @@ async fn with_ledger(common: &Common, command: &RulebookCommand) -> Result<(), F
             key,
             version,
             proof,
-        } => show::governing(common, &records, key, *version, proof.as_deref()).await,
+            neighbours,
+        } => {
+            let proof = proof.as_deref();
+            show::governing(common, &records, key, *version, proof, neighbours.choice()).await
+        }
         RulebookCommand::Export { prefixes } => show::export(common, &records, prefixes).await,
     }
 }

@@ -13,6 +13,7 @@ use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Output, say, table};
 use consortium_cli::shell::values::key_of;
 use consortium_cli::shell::{packaged, terminal};
+use consortium_client::Neighbours;
 use serde_json::{Value, json};
 
 use crate::commands::rulebook::plan::{Named, is_id};
@@ -176,8 +177,15 @@ pub(super) async fn governing(
     key: &str,
     version: Option<u64>,
     proof: Option<&Path>,
+    neighbours: Neighbours,
 ) -> Result<(), Failure> {
-    let (governing, file) = Governing::prove(records, key_of(key, false)?, version)
+    // A proof that is not saved shows nothing to anyone else.
+    let neighbours = match proof {
+        Some(_) => neighbours,
+        None => Neighbours::Accepted,
+    };
+
+    let (governing, file) = Governing::prove(records, key_of(key, false)?, version, neighbours)
         .await
         .explained()?;
     if let Some(path) = proof {

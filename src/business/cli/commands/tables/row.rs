@@ -16,6 +16,7 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::Args;
 use consortium_business_procedures::ledger::Clients;
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::proved;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
@@ -31,6 +32,7 @@ use serde_json::json;
 
 use crate::commands::tables::audience_row::{AudienceTable, ReaderArgs, audiences, spaces};
 use crate::commands::tables::large_row;
+use crate::shared::entry_advice::of_entries;
 use crate::shared::explain::Explained;
 use crate::shared::value::{self, GetArgs, Lookup};
 use crate::shared::verification::attachment;
@@ -49,6 +51,8 @@ pub(crate) struct RowArgs {
     /// Write a proof of the row, or of its absence, to FILE.
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
+    #[command(flatten)]
+    neighbours: NeighboursOption,
     #[command(flatten)]
     reader: ReaderArgs,
 }
@@ -137,6 +141,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         at: args.at,
         certified: true,
         proof: args.proof.clone(),
+        neighbours: args.neighbours,
         ..GetArgs::default()
     };
     let Lookup::Absent(absent) = value::look_up(common, &get).await? else {
@@ -280,10 +285,9 @@ impl Reader<'_> {
         };
 
         if let Some(path) = &self.args.proof {
-            packaged::write_file(
-                path,
-                with_pieces(attachment::proof_text(&page.proof, targets).await?, pieces),
-            )?;
+            let neighbours = self.args.neighbours.choice();
+            let text = attachment::proof_text(&page.proof, neighbours, targets).await?;
+            packaged::write_file(path, with_pieces(text, pieces))?;
         }
         print(common, key, &named, &page)?;
         Ok(true)
@@ -330,12 +334,10 @@ impl Reader<'_> {
         })?;
 
         if let Some(path) = &self.args.proof {
-            let mut file = found
-                .keyring
-                .disclose(key.as_bytes(), Some(number))
-                .await
-                .explained()?;
-            self.targets.complete(file.proof_mut()).await?;
+            let entries = found.keyring.client().entries();
+            let entries = entries.with_neighbours(self.args.neighbours.choice());
+            let file = entries.disclose(key.as_bytes(), Some(number)).await;
+            let file = file.map_err(|error| of_entries(error, Some(&self.targets), None))?;
             packaged::write_secret_file(path, with_pieces(file.to_json(), pieces))?;
             say(format!(
                 "note: anyone who has {} can read this version of the row",

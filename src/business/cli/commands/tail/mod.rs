@@ -10,6 +10,7 @@ use clap::Args;
 use consortium_api::EventFilter;
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::commands::tail::{self, Form, Request, Selection};
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::archive::ArchiveOption;
 use consortium_cli::shared::reads::reach::reach;
 use consortium_cli::shell::failure::{ErrorName, Failure};
@@ -59,6 +60,8 @@ pub(crate) struct TailArgs {
     )]
     proof: Option<PathBuf>,
     #[command(flatten)]
+    neighbours: NeighboursOption,
+    #[command(flatten)]
     source: ArchiveOption,
     #[command(flatten)]
     reader: ReadAs,
@@ -74,6 +77,7 @@ impl TailArgs {
             selection: &self.selection,
             format: self.format,
             proof: self.proof.as_deref(),
+            neighbours: self.neighbours.choice(),
             archive: self.source.archive.as_deref(),
         }
     }

@@ -15,6 +15,7 @@ use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
+use consortium_client::Neighbours;
 use consortium_client::Page;
 use consortium_client::confidential::is_possible;
 use consortium_client::entries::Entries;
@@ -209,12 +210,17 @@ impl ReadSource {
     }
 
     /// Writes `proof` to `path`.
-    pub(crate) async fn write_proof(&self, path: &Path, proof: &Proof) -> Result<(), Failure> {
+    pub(crate) async fn write_proof(
+        &self,
+        path: &Path,
+        proof: &Proof,
+        neighbours: Neighbours,
+    ) -> Result<(), Failure> {
         let mut proof = proof.clone();
         if let Some(targets) = self.targets() {
             targets.complete(&mut proof).await?;
         }
-        error_probability::write_proof_of(path, &proof, self.genesis())
+        error_probability::write_proof_of(path, &proof, neighbours, self.genesis())
     }
 }
 

@@ -14,6 +14,7 @@ use consortium_cli::shared::verification::proof::DISTRUST;
 use consortium_cli::shared::verification::{Found, Report};
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::target::Targets;
+use consortium_client::Neighbours;
 use consortium_client::entries::StoredForm;
 use consortium_records::{TABLES, stand_in};
 use consortium_tables::{LargeRow, ROW_BYTES_MAX};
@@ -23,13 +24,14 @@ const FIELD: &str = "  \"attachment\": \"";
 const END: &str = "\",\n";
 
 /// Returns the text of the file for `proof`.
-pub(crate) async fn proof_text(proof: &Proof, targets: &Targets) -> Result<String, Failure> {
+pub(crate) async fn proof_text(
+    proof: &Proof,
+    neighbours: Neighbours,
+    targets: &Targets,
+) -> Result<String, Failure> {
     let mut proof = proof.clone();
     targets.complete(&mut proof).await?;
-    Ok(error_probability::proof_text(
-        &proof,
-        targets.genesis.as_ref(),
-    ))
+    error_probability::proof_text(&proof, neighbours, targets.genesis.as_ref())
 }
 
 /// Adds `attachment` to the text of a proof file or a disclosure.

@@ -1,5 +1,7 @@
 //! The oracle of disclosure: an auditor finds that an honest write meets all its private rules.
 
+use consortium_client::Neighbours;
+
 use super::{Outcome, World};
 use crate::Result;
 use crate::findings::{Fact, Symptom};
@@ -29,7 +31,11 @@ impl World {
         key: &str,
         may_be_lost: bool,
     ) -> Result<Outcome> {
-        let line = format!("disclose {key} --with-inputs --proof audit.proof");
+        let mut line = format!("disclose {key} --with-inputs --proof audit.proof");
+        if self.neighbours == Neighbours::Accepted {
+            line += " --with-neighbours";
+        }
+
         let mut output = self.ledger.run_as(company, &line).await?;
         if output.code == 0 {
             let genesis = self.ledger.genesis_file();

@@ -30,8 +30,9 @@ mod writers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use consortium_client::Neighbours;
 use consortium_client::api::ProblemCode;
-use consortium_client::blocks::GENESIS_VERSION;
+use consortium_client::blocks::{Feature, GENESIS_VERSION};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -108,6 +109,8 @@ struct World {
     revised_at: Option<Instant>,
     /// When a company has last accepted a new key.
     key_accepted_at: Option<Instant>,
+    /// Proofs may show other records only on a ledger that has had pages from before format 7.
+    neighbours: Neighbours,
 }
 
 /// Executes `plan` in the working directory, which must be empty.
@@ -189,6 +192,11 @@ impl World {
             ballot: None,
             revised_at: None,
             key_accepted_at: None,
+            neighbours: if format < Feature::RowDigests.first_format() {
+                Neighbours::Accepted
+            } else {
+                Neighbours::Refused
+            },
         };
 
         let rulebook = Rulebook::first(&plan.given);

@@ -491,7 +491,8 @@ impl World {
             return Ok(Outcome::Skipped);
         };
 
-        let proof = self.observer.readers[&company].prove(&key).await?;
+        let reader = self.observer.readers[&company].with_neighbours(self.neighbours);
+        let proof = reader.prove(&key).await?;
         self.model
             .search(Place::Answer(company), "a proof", &proof.file);
         fs::write("read.proof", proof.file)?;
