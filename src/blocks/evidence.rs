@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use consortium_committee::{
-    Certificate, Height, Kind, Regency, Seat, StopData, View, ViewId, Vote,
+    Certificate, ClaimKind, Height, Kind, Regency, Seat, StopData, View, ViewId, Vote,
 };
 use consortium_crypto::{Check, Verifier};
 use serde::{Deserialize, Serialize};
@@ -205,6 +205,16 @@ impl Evidence {
         }
     }
 
+    /// Returns whether the evidence contains a report of a WRITE, which programs from before format
+    /// 7 cannot decode.
+    pub fn reports_writes(&self) -> bool {
+        match self {
+            Evidence::Claims(a, b) => a.writes_count() + b.writes_count() > 0,
+            Evidence::Amnesia(_, data) => data.writes_count() > 0,
+            Evidence::Votes(..) | Evidence::Proposal(..) | Evidence::Header(..) => false,
+        }
+    }
+
     /// Returns the canonical encoding.
     pub fn to_bytes(&self) -> Vec<u8> {
         codec::encode(self)
@@ -253,7 +263,11 @@ pub fn forgets(vote: &Vote, data: &StopData) -> bool {
         .claims
         .iter()
         .filter(|claim| claim.height == ballot.height);
-    let is_kept = claims.any(|claim| claim.is_decided || claim.lock.regency >= ballot.regency);
+    let is_kept = claims.any(|claim| match claim.kind {
+        ClaimKind::Decided => true,
+        ClaimKind::Locked => claim.lock.regency >= ballot.regency,
+        ClaimKind::Written => false,
+    });
     is_due && !is_kept
 }
 

@@ -1,7 +1,8 @@
 //! Quorum certificates: proof that a quorum of the committee signed the same vote.
 //!
 //! A WRITE certificate is a lock, an ACCEPT certificate is a decision, and a PERSIST certificate is
-//! a block certificate. The signers are stored as a bitmap, so no member can be counted twice.
+//! a block certificate. In some views, a WRITE certificate with the signatures of all members is a
+//! decision too. The signers are stored as a bitmap, so no member can be counted twice.
 
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{
@@ -160,6 +161,22 @@ impl Certificate {
         view: &View,
         votes: impl IntoIterator<Item = &'a Verified<Vote>>,
     ) -> Option<Verified<Certificate>> {
+        Self::assemble_from(view, view.sizes().q, votes)
+    }
+
+    /// Like [`Certificate::assemble`], but needs and keeps the votes of all members.
+    pub fn assemble_unanimous<'a>(
+        view: &View,
+        votes: impl IntoIterator<Item = &'a Verified<Vote>>,
+    ) -> Option<Verified<Certificate>> {
+        Self::assemble_from(view, view.sizes().n, votes)
+    }
+
+    fn assemble_from<'a>(
+        view: &View,
+        need: usize,
+        votes: impl IntoIterator<Item = &'a Verified<Vote>>,
+    ) -> Option<Verified<Certificate>> {
         let mut votes: Vec<&Vote> = votes.into_iter().map(|vote| &**vote).collect();
 
         // Sorting gives the signatures the order of the bitmap, and a member must count only once.
@@ -175,10 +192,10 @@ impl Certificate {
             "all votes of a certificate must be for the same ballot"
         );
 
-        // More than q signatures prove nothing more, and every receiver would have to verify them.
-        votes.truncate(view.sizes().q);
+        // Further signatures prove nothing more, and every receiver would have to verify them.
+        votes.truncate(need);
         let is_blind = mutants::is(Mutant::BlindAccept) && ballot.kind == Kind::Write;
-        if votes.len() < view.sizes().q && !is_blind {
+        if votes.len() < need && !is_blind {
             return None;
         }
 
@@ -236,6 +253,17 @@ impl Certificate {
             });
         }
         Ok(checks)
+    }
+
+    /// Returns whether this is a WRITE certificate that all members of `view` have signed.
+    pub fn is_unanimous(&self, view: &View) -> bool {
+        let has_all = self.signers.count() == view.sizes().n || mutants::is(Mutant::QuorumDecides);
+        self.ballot.kind == Kind::Write && has_all
+    }
+
+    /// Returns whether this certificate, if it is valid, decides its height in `view`.
+    pub fn is_decision(&self, view: &View) -> bool {
+        self.ballot.kind == Kind::Accept || (view.is_unanimous() && self.is_unanimous(view))
     }
 
     /// Returns the vote of the committee member at index `seat`, if that member signed.

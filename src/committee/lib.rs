@@ -35,7 +35,7 @@ pub use ring::{position, positions, ring_order};
 pub use risk::{Chance, EVERYONE_BELOW, Odds, Risk, RiskError, Sample};
 pub use sizes::Sizes;
 pub use view::{KeyProof, Opening, SEATS_MAX, SeatKey, View, ViewError};
-pub use voter::{CLAIMS_MAX, Claim, Lock, Refused, StopData, Voter, VoterRecord};
+pub use voter::{CLAIMS_MAX, Claim, ClaimKind, Lock, Refused, StopData, Voter, VoterRecord};
 
 #[cfg(test)]
 mod tests;

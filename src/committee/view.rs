@@ -14,6 +14,11 @@ use super::{Height, MemberId, Regency, Seat, Sizes, ViewId, ring_order};
 /// The maximum number of members on a committee.
 pub const SEATS_MAX: usize = 256;
 
+/// The largest committee that decides by the WRITEs of all its members. Up to this size, the
+/// longer certificates and reports of a leader change still fit in one frame. In a larger
+/// committee, some member would also be late most of the time.
+const UNANIMOUS_SEATS_MAX: usize = 16;
+
 /// A consensus key, with a proof of possession and an endorsement by the member's identity key.
 ///
 /// The founders' proofs are signed with a chain ID of zero, because the real chain ID is derived
@@ -143,6 +148,7 @@ pub struct View {
     seats: Vec<SeatKey>,
     /// The committee members that have a key, in the order in which they lead.
     leaders: Vec<Seat>,
+    is_unanimous: bool,
 }
 
 impl View {
@@ -198,12 +204,28 @@ impl View {
             opening: Opening::default(),
             seats,
             leaders,
+            is_unanimous: false,
         })
     }
 
     /// Records which block started the view, and returns the view.
     pub fn opened_by(self, opening: Opening) -> Self {
         Self { opening, ..self }
+    }
+
+    /// Returns the view with unanimous decisions, if `is_allowed` is true and the committee is
+    /// small enough. All members must agree on this, so it follows from the ledger's format when
+    /// the view began. Only the ordering protocol needs to know it.
+    pub fn unanimous(self, is_allowed: bool) -> Self {
+        Self {
+            is_unanimous: is_allowed && self.seats.len() <= UNANIMOUS_SEATS_MAX,
+            ..self
+        }
+    }
+
+    /// Returns whether the WRITEs of all members decide a height in this view.
+    pub fn is_unanimous(&self) -> bool {
+        self.is_unanimous
     }
 
     /// Returns the block that started the view.

@@ -3,7 +3,9 @@
 //! Like the safety rules of DiemBFT v4 (2021), this small module enforces the local safety rules
 //! separately from the protocol logic in `fsm`, so that a bug there cannot make a member
 //! equivocate. Each signing method returns the vote together with log records. The driver must make
-//! those records durable before it sends the vote, so the rules also hold across crashes.
+//! those records durable before it sends the vote, so the rules also hold across crashes. Only a
+//! PROPOSE may be sent earlier, by a leader that gives up its term if it restarts
+//! ([`Voter::may_have_proposed`]).
 //!
 //! Invariants:
 //! - At most one digest is signed for each of PROPOSE, WRITE and ACCEPT per view, regency (leader
@@ -42,21 +44,61 @@ pub struct Lock {
     pub digest: Digest,
 }
 
-/// The maximum number of claims (locks and decisions) in one report to a new leader. It exceeds
-/// `ahead_max + window` for all valid genesis parameters. The limit matters because each claim
-/// makes the receiver verify a certificate.
+/// The maximum number of locks and decisions in one report to a new leader, and also that of its
+/// WRITEs. It exceeds `ahead_max + window` for all valid genesis parameters. The limit matters
+/// because each lock or decision makes the receiver verify a certificate.
 pub const CLAIMS_MAX: usize = 512;
 
-/// What a member tells a new leader about one height: the proposal that it has decided or is locked
-/// on.
+/// What a member claims about a proposal. It is encoded as one byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "u8", try_from = "u8")]
+pub enum ClaimKind {
+    /// The member has a quorum of WRITEs as its lock.
+    Locked = 0,
+    /// The member has the certificate of a decision.
+    Decided = 1,
+    /// The member's latest WRITE is for the proposal. This claim has no certificate, and is made
+    /// only in a view with unanimous decisions.
+    Written = 2,
+}
+
+impl From<ClaimKind> for u8 {
+    fn from(kind: ClaimKind) -> u8 {
+        kind as u8
+    }
+}
+
+impl TryFrom<u8> for ClaimKind {
+    type Error = &'static str;
+
+    fn try_from(code: u8) -> Result<Self, Self::Error> {
+        match code {
+            0 => Ok(Self::Locked),
+            1 => Ok(Self::Decided),
+            2 => Ok(Self::Written),
+            _ => Err("unknown kind of claim"),
+        }
+    }
+}
+
+/// What a member tells a new leader about one height: the proposal that it has decided, is locked
+/// on, or has last voted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// The height to which the claim applies.
     pub height: Height,
-    /// `true` if the member has a quorum of ACCEPTs, and `false` if it only has a lock.
-    pub is_decided: bool,
-    /// The leader term and digest of the decision or lock.
+    /// Whether this is a decision, a lock or a WRITE.
+    pub kind: ClaimKind,
+    /// The leader term and digest of the decision, lock or WRITE.
     pub lock: Lock,
+}
+
+impl Claim {
+    /// Returns the key by which the claims of a report are sorted. At each height, a lock or
+    /// decision comes before a WRITE.
+    pub fn place(&self) -> (Height, bool) {
+        (self.height, self.kind == ClaimKind::Written)
+    }
 }
 
 /// A member's signed report of its locks and decisions to a new leader (PBFT's view-change
@@ -74,8 +116,7 @@ pub struct StopData {
     pub base_digest: Digest,
     /// The signer's current progress timeout in microseconds.
     pub timeout_us: u64,
-    /// One claim for each height above `base` that has a decision or a lock, in ascending order.
-    /// There are at most [`CLAIMS_MAX`].
+    /// The claims for the heights above `base`, in the order of [`Claim::place`].
     pub claims: Vec<Claim>,
     /// The signer's index in the committee.
     pub seat: Seat,
@@ -97,7 +138,7 @@ impl StopData {
         self.claims.iter().fold(head, |bytes, claim| {
             bytes
                 .u64(claim.height.0)
-                .u8(claim.is_decided.into())
+                .u8(claim.kind.into())
                 .u64(claim.lock.regency.0)
                 .digest(&claim.lock.digest)
         })
@@ -108,20 +149,23 @@ impl StopData {
         self.regency == regency || (mutants::is(Mutant::StopDataReused) && self.regency < regency)
     }
 
-    /// Returns whether the claims are well formed. There must be at most [`CLAIMS_MAX`], their
-    /// heights must be strictly ascending and above `base`, and they must come from earlier leader
-    /// terms.
-    pub fn is_canonical(&self) -> bool {
-        // Each height is compared with the one before it, and the first with `base`.
-        let heights = self.claims.iter().map(|claim| claim.height);
-        let previous = std::iter::once(self.base).chain(heights.clone());
-        let is_earlier = |claim: &Claim| claim.lock.regency < self.regency;
+    /// Returns the number of claims that report a WRITE.
+    pub fn writes_count(&self) -> usize {
+        let is_write = |claim: &&Claim| claim.kind == ClaimKind::Written;
+        self.claims.iter().filter(is_write).count()
+    }
 
-        self.claims.len() <= CLAIMS_MAX
-            && heights
-                .zip(previous)
-                .all(|(height, previous)| height > previous)
-            && self.claims.iter().all(is_earlier)
+    /// Returns whether the claims are well formed. They must be within [`CLAIMS_MAX`], in strictly
+    /// ascending order, above `base`, and from earlier leader terms.
+    pub fn is_canonical(&self) -> bool {
+        let writes = self.writes_count();
+        let is_ascending = |one: &Claim, next: &Claim| one.place() < next.place();
+        let is_open = |claim: &Claim| claim.height > self.base && claim.lock.regency < self.regency;
+
+        writes <= CLAIMS_MAX
+            && self.claims.len() - writes <= CLAIMS_MAX
+            && self.claims.is_sorted_by(is_ascending)
+            && self.claims.iter().all(is_open)
     }
 
     /// Returns the signature to verify, or `None` if the claims are malformed, the view differs or
@@ -301,6 +345,13 @@ impl Voter {
     /// Returns the lowest height for which votes and locks are retained.
     pub fn floor(&self) -> Height {
         self.kept.floor
+    }
+
+    /// Returns whether a PROPOSE may have been recorded in the current leader term. Once a height
+    /// has been forgotten, that cannot be ruled out.
+    pub fn may_have_proposed(&self) -> bool {
+        let mut proposed = self.promises().filter_map(|(_, promise)| promise.proposed);
+        self.floor() > Height(0) || proposed.any(|lock| lock.regency == self.installed())
     }
 
     /// Returns the evidence that the log was rolled back, if any was found.

@@ -50,7 +50,7 @@ pub use message::{
     Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, FrameChecker, HearError, Heard, Lane, Message,
     Opened, VOTES_BYTES_MAX,
 };
-pub use overview::{Overview, PoolOverview};
+pub use overview::{Overview, PoolOverview, RoundCounts};
 pub use pool::Pool;
 pub use pool::weight::transactions_within;
 pub use replica::{Consortium, Options, Restored};

@@ -180,6 +180,11 @@ impl Message {
         }
     }
 
+    /// Returns whether this is a PROPOSE.
+    pub fn is_proposal(&self) -> bool {
+        matches!(self, Message::Order(fsm::Message::Propose(..)))
+    }
+
     /// Encodes the message as a frame.
     pub fn to_bytes(&self) -> Bytes {
         if let Message::Batch(batch) = self {
@@ -543,7 +548,7 @@ impl FrameChecker {
             fsm::Message::Payload(height, payload) => Some((*height, payload)),
             fsm::Message::Vote(_) | fsm::Message::Stop(_) | fsm::Message::Sync(_) => None,
             fsm::Message::StopData(..) | fsm::Message::Fetch(..) => None,
-            fsm::Message::Status(_) | fsm::Message::Recall(_) => None,
+            fsm::Message::Status(_) | fsm::Message::Recall(_) | fsm::Message::Resign(_) => None,
         };
         if let Some((height, payload)) = brought {
             checks.extend(self.payload_checks(height, payload)?);

@@ -53,6 +53,19 @@ pub struct Overview {
     pub consents: Arc<Consents>,
     /// The next committee, if one has been selected. It must consent to an upgrade too.
     pub announced: Vec<MemberId>,
+    /// How many rounds of votes the decisions have taken.
+    pub rounds: RoundCounts,
+}
+
+/// Counts since this process started, which show how often a round of votes is saved.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RoundCounts {
+    /// The heights that consensus has decided. Fetched blocks are not included.
+    pub decisions: u64,
+    /// The heights that the WRITEs of all members have decided.
+    pub unanimous: u64,
+    /// The ACCEPT votes that this member has signed.
+    pub accepts: u64,
 }
 
 /// The contents of the pool, as shown to operators.

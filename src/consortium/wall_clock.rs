@@ -50,6 +50,8 @@ pub(crate) struct FreshProposal {
     pub(crate) newest_block: Time,
     /// Whether too few members are running to replace its leader.
     pub(crate) is_only_leader: bool,
+    /// Whether its leader had to repeat it from an earlier term, so that it may be old.
+    pub(crate) is_repeated: bool,
 }
 
 /// The wall clock as the driver last reported it.
@@ -109,6 +111,7 @@ impl WallClock {
             time,
             newest_block,
             is_only_leader,
+            is_repeated,
         } = proposal;
 
         let ahead = time - self.at(now);
@@ -124,7 +127,7 @@ impl WallClock {
         }
 
         let is_past = Time(self.timestamp(now)) - time.max(newest_block) > SKEW_MAX;
-        !is_past || is_only_leader || self.accepts_past(now, view, regency)
+        !is_past || is_only_leader || is_repeated || self.accepts_past(now, view, regency)
     }
 
     fn accepts_past(&mut self, now: Time, view: &View, regency: Regency) -> bool {

@@ -175,8 +175,13 @@ impl RegencyChange {
         context.arm_resend();
     }
 
-    /// Retracts our STOP by sending one that names the current leader term.
+    /// Retracts our STOP by sending one that names the current leader term. A leader that has
+    /// resigned keeps asking.
     pub(super) fn retract(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
+        if context.core.has_resigned() {
+            return Handled;
+        }
+
         context.core.asked = context.core.regency;
         self.send_stop(context);
         Transition(State::Steady {})
@@ -195,11 +200,16 @@ impl RegencyChange {
         }
 
         self.stops.record(seat, regency, context.now);
-        context.send(Message::Stop(Stop {
+        let stop = Stop {
             view: context.core.view.id(),
             regency,
             seat,
-        }));
+        };
+        if context.core.has_resigned() && regency > context.core.regency {
+            context.send(Message::Resign(stop));
+        } else {
+            context.send(Message::Stop(stop));
+        }
     }
 
     pub(super) fn retransmit(&mut self, context: &mut Scene<'_>) {
@@ -391,6 +401,7 @@ impl RegencyChange {
         // voted in this term before a restart, those votes must be counted again.
         context.core.enter(regency, true);
         context.core.bind(settled.bound);
+        context.core.witnessed = settled.witnessed;
         context.core.sync = Some(sync);
         context.resume_votes();
         self.pace.adopt(context.now, settled.timeout_us);

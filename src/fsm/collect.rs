@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use consortium_committee::{
-    Certificate, Claim, Height, Lock, Regency, Seat, StopData, View, Voter,
+    Certificate, Claim, ClaimKind, Height, Lock, Regency, Seat, StopData, View, Voter,
 };
 
 use super::core::Core;
@@ -83,10 +83,11 @@ impl Collected {
 impl Core {
     /// Returns the contents of our report to a new leader (STOP-DATA), with the certificates that
     /// prove them. For each height above our latest block certificate, we report the decision if we
-    /// have one, and otherwise our lock.
+    /// have one, and otherwise our lock. In a view with unanimous decisions, we also report our
+    /// latest WRITE at each undecided height.
     pub(super) fn claims(&self, regency: Regency) -> (Vec<Claim>, Vec<Certificate>) {
         let base = self.certified();
-        let mut held: BTreeMap<Height, (bool, Certificate)> = BTreeMap::new();
+        let mut held: BTreeMap<Height, (ClaimKind, Certificate)> = BTreeMap::new();
 
         for (height, promise) in self.voter.iter().flat_map(Voter::promises) {
             // Report locks even at heights after the view's last block. If we omitted a lock for
@@ -94,7 +95,7 @@ impl Core {
             if let Some(lock) = promise.lock.as_ref()
                 && height > base
             {
-                held.insert(height, (false, lock.clone()));
+                held.insert(height, (ClaimKind::Locked, lock.clone()));
             }
         }
 
@@ -105,19 +106,33 @@ impl Core {
             if let Some(decision) = instance.decision()
                 && decision.ballot.regency < regency
             {
-                held.insert(*height, (true, decision.clone()));
+                held.insert(*height, (ClaimKind::Decided, decision.clone()));
             }
         }
 
-        let claims = held.iter().map(|(height, (is_decided, proof))| Claim {
+        let claims = held.iter().map(|(height, (kind, proof))| Claim {
             height: *height,
-            is_decided: *is_decided,
+            kind: *kind,
             lock: Lock {
                 regency: proof.ballot.regency,
                 digest: proof.ballot.digest,
             },
         });
-        let claims = claims.collect();
+        let mut claims: Vec<Claim> = claims.collect();
+
+        // Another member may have decided on the WRITEs of all members, without anyone's lock.
+        for (height, promise) in self.voter.iter().flat_map(Voter::promises) {
+            let is_decided = matches!(held.get(&height), Some((ClaimKind::Decided, _)));
+            if let Some(lock) = promise.written
+                && self.view.is_unanimous()
+                && height > base
+                && !is_decided
+            {
+                let kind = ClaimKind::Written;
+                claims.push(Claim { height, kind, lock });
+            }
+        }
+        claims.sort_by_key(Claim::place);
 
         let claim_proofs = held.into_values().map(|(_, proof)| proof);
         let proofs = self.base.iter().cloned().chain(claim_proofs).collect();

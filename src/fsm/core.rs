@@ -11,11 +11,11 @@
 //!   prefix, where W is the window size. We therefore never vote further ahead. Enforced by
 //!   `is_open`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::evidence::Evidence;
 use consortium_committee::{
-    Certificate, Height, Promise, Regency, Seat, View, Vote, Voter, VoterRecord,
+    Certificate, Height, Kind, Promise, Regency, Seat, View, Vote, Voter, VoterRecord,
 };
 use consortium_crypto::Digest;
 use consortium_machine::mutants::{self, Mutant};
@@ -25,6 +25,7 @@ use super::instance::Instance;
 use super::message::{Message, Payload, Status, Sync};
 use super::presence::Presence;
 use super::rollback_check::Recall;
+use super::unanimity::Patience;
 use super::{Event, Options, Ordering, Record, Resumed};
 
 /// The shared consensus state of one member.
@@ -61,6 +62,15 @@ pub(super) struct Core {
     /// The payloads that the last leader change requires to be proposed again, as a digest for each
     /// height.
     pub(super) bound: BTreeMap<Height, Digest>,
+    /// The bound heights whose payload only has reported WRITEs, and no lock or decision. A single
+    /// correct member may be the only one that has validated and stored such a payload.
+    pub(super) witnessed: BTreeSet<Height>,
+    /// The last leader term in which we have proposed since our start.
+    pub(super) proposed_in: Option<Regency>,
+    /// The leader term that we must give up, because we may have lost a PROPOSE in our restart.
+    resigned_from: Option<Regency>,
+    /// Whether waiting for the WRITEs of all members has recently paid.
+    pub(super) patience: Patience,
     /// The latest status from each committee member.
     pub(super) heard: BTreeMap<Seat, Status>,
     /// The time of the last message from the leader.
@@ -117,6 +127,10 @@ impl Core {
             sync_given: BTreeMap::new(),
             last: None,
             bound: BTreeMap::new(),
+            witnessed: BTreeSet::new(),
+            proposed_in: None,
+            resigned_from: None,
+            patience: Patience::default(),
             heard: BTreeMap::new(),
             leader_heard: Time(0),
             may_vote: false,
@@ -124,6 +138,14 @@ impl Core {
             slowest: None,
             moves: 0,
         };
+
+        // The first PROPOSE of a term is durable before it is sent, so the log shows whether there
+        // can have been others.
+        let has_led = core.voter.as_ref().is_some_and(Voter::may_have_proposed);
+        let must_resign = has_led && core.proposes_early() && core.seat() == Some(core.leader());
+        if must_resign && !mutants::is(Mutant::NoResignation) {
+            core.resigned_from = Some(regency);
+        }
 
         core.resume(resumed.payloads, &resumed.decisions);
         core
@@ -152,8 +174,8 @@ impl Core {
         let closed = self.certified().min(self.decided);
 
         for (height, payload) in payloads.into_iter().filter(|(height, _)| *height > closed) {
-            // A height may have payloads from many leader terms. Never evict a locked or decided
-            // one.
+            // A height may have payloads from many leader terms. Never evict a written, locked or
+            // decided one.
             let mut kept = self.kept(height);
             let decided = decisions.iter().map(|decision| &decision.ballot);
             let decided = decided.filter(|ballot| ballot.height == height);
@@ -231,9 +253,23 @@ impl Core {
         self.view.leader(self.regency)
     }
 
-    /// Returns whether we are the leader and the leader change that started our term is complete.
+    /// Returns whether we are the leader, the leader change that started our term is complete, and
+    /// we have not resigned.
     pub(super) fn is_leading(&self) -> bool {
-        self.is_led && self.is_synchronised && self.seat() == Some(self.leader())
+        let is_leader = self.seat() == Some(self.leader()) && !self.has_resigned();
+        self.is_led && self.is_synchronised && is_leader
+    }
+
+    /// Returns whether the leaders of this view send a PROPOSE before it is durable. A leader must
+    /// then be replaced if it restarts, so every quorum must be able to change the leader.
+    pub(super) fn proposes_early(&self) -> bool {
+        let sizes = self.view.sizes();
+        self.view.is_unanimous() && sizes.n > 1 && sizes.q == sizes.n - sizes.f
+    }
+
+    /// Returns whether the current leader term is ours, but we may not propose in it any more.
+    pub(super) fn has_resigned(&self) -> bool {
+        self.resigned_from == Some(self.regency)
     }
 
     /// Returns the height of the latest block certificate, or of the block that started the view.
@@ -317,9 +353,17 @@ impl Core {
 
         let instance = self.instances.get(&ballot.height);
         if ballot.height <= self.decided {
+            if ballot.kind == Kind::Accept && self.unaccepted_decision(ballot.height).is_some() {
+                return false; // We must answer it with our own.
+            }
+
             // At a decided height, only a vote for another digest needs a closer look.
             let decision = instance.and_then(Instance::decision);
             return decision.is_none_or(|decision| decision.ballot.digest == ballot.digest);
+        }
+
+        if self.expects_unanimity() {
+            return false; // Even a WRITE beyond the quorum can decide the height.
         }
 
         // A WRITE that matches our lock adds nothing to the quorum that we have. But if its signer
@@ -369,16 +413,18 @@ impl Core {
     }
 
     /// Returns the digests whose payloads must not be evicted at `height`, because they are
-    /// proposed, locked, decided or required by the last leader change.
+    /// proposed, written, locked, decided or required by the last leader change. A later leader
+    /// change can require the payload of our latest WRITE, and we may be its only correct holder.
     pub(super) fn kept(&self, height: Height) -> Vec<Digest> {
         let promise = self.promise(height);
+        let written = promise.and_then(|promise| Some(promise.written?.digest));
         let locked = promise.and_then(|promise| Some(promise.lock.as_ref()?.ballot.digest));
         let instance = self.instances.get(&height);
         let decided = instance.and_then(|instance| Some(instance.decision()?.ballot.digest));
         let proposed = instance.and_then(|instance| Some(instance.proposed()?.digest));
         let bound = self.bound.get(&height).copied();
 
-        [locked, decided, proposed, bound]
+        [written, locked, decided, proposed, bound]
             .into_iter()
             .flatten()
             .collect()
@@ -448,6 +494,7 @@ impl Core {
         self.sync = None;
         self.slowest = None;
         self.bound.clear();
+        self.witnessed.clear();
         self.moves += 1;
 
         for instance in self.instances.values_mut() {

@@ -14,10 +14,11 @@ use consortium_machine::Time;
 use consortium_machine::mutants::{self, Mutant};
 
 use super::message::Payload;
+use super::unanimity::Wait;
 
 /// The maximum number of payloads held for one height. There can be several, because each leader
 /// may propose a different one. At the limit, the oldest payload is evicted unless it is currently
-/// proposed, locked, decided or required by a leader change.
+/// proposed, written, locked, decided or required by a leader change.
 pub const PAYLOADS_MAX: usize = 6;
 
 /// A payload that is held for a height.
@@ -62,6 +63,10 @@ pub(super) struct Instance {
     decision: Option<Certificate>,
     /// When we first saw a proposal or vote for this height in the current leader term.
     opened: Option<Time>,
+    /// When we signed our WRITE in the current leader term.
+    pub(super) written_at: Option<Time>,
+    /// Our wait for the remaining WRITEs, once a quorum has written in the current leader term.
+    pub(super) wait: Option<Wait>,
 }
 
 impl Instance {
@@ -183,6 +188,23 @@ impl Instance {
         certificate(view, need, of_regency)
     }
 
+    /// Returns the decision that the WRITEs make, if all members have sent the same one and `view`
+    /// allows that.
+    pub(super) fn unanimous(&self, view: &View) -> Option<Verified<Certificate>> {
+        let first = self.writes.values().next()?.ballot;
+        let agreeing = self.writes.values().filter(|vote| vote.ballot == first);
+        if !view.is_unanimous() || agreeing.clone().count() < view.sizes().n {
+            return None;
+        }
+
+        Certificate::assemble_unanimous(view, agreeing)
+    }
+
+    /// Returns whether any member has sent ACCEPT.
+    pub(super) fn has_accepts(&self) -> bool {
+        !self.accepts.is_empty()
+    }
+
     /// Returns an ACCEPT certificate if a quorum has voted for one digest in one leader term.
     pub(super) fn accepted(&self, view: &View) -> Option<Verified<Certificate>> {
         certificate(view, view.sizes().q, self.accepts.values())
@@ -200,7 +222,7 @@ impl Instance {
         }
     }
 
-    /// Returns the ACCEPT certificate that decided this height.
+    /// Returns the certificate that decided this height.
     pub(super) fn decision(&self) -> Option<&Certificate> {
         self.decision.as_ref()
     }
@@ -239,6 +261,8 @@ impl Instance {
     pub(super) fn enter_regency(&mut self) {
         self.writes.clear();
         self.opened = None;
+        self.written_at = None;
+        self.wait = None;
     }
 }
 

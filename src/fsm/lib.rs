@@ -17,6 +17,9 @@
 //!    vote.
 //! 4. The height is decided by q matching ACCEPT votes from one leader term.
 //!
+//! In a view with *unanimous decisions*, the same WRITE from all n members decides at once, and a
+//! member briefly holds back its ACCEPT in the hope of that (`unanimity`).
+//!
 //! Unlike in the paper, members vote on a window of W heights at once, starting at the first
 //! undecided height. The heights are independent instances that may be decided in any order, and
 //! the replica executes them in height order. After execution, members sign the block header (a
@@ -31,7 +34,8 @@
 //! payloads must be proposed again.
 //!
 //! A decided payload is locked by q members. Any n − f reports therefore include one from a correct
-//! member that locked it. This is why a decision survives every leader change.
+//! member that locked it. This is why a decision survives every leader change. A unanimous decision
+//! survives because the reports also contain each member's latest WRITE (`sync`).
 //!
 //! Invariants:
 //! - With at most f faulty members, no two different payloads are decided at one height. Tested by
@@ -62,6 +66,7 @@ mod rollback_check;
 mod slow_leader;
 mod stops;
 mod sync;
+mod unanimity;
 mod view;
 mod voting;
 
@@ -95,6 +100,8 @@ pub enum Timer {
     /// The retransmission timer. If nothing has happened, the member asks its peers for their
     /// status.
     Resend,
+    /// Ends the wait for the WRITEs of all members at this height, so that the member sends ACCEPT.
+    Unanimity(Height),
 }
 
 /// An input from the replica.
@@ -170,8 +177,8 @@ pub enum Record {
     Voter(VoterRecord),
     /// A payload that we proposed, voted for or saw decided.
     Payload(Height, Payload),
-    /// A quorum of ACCEPTs. Until a block certificate covers the height, this is the only way to
-    /// prove the decision to a committee member that missed it.
+    /// A quorum of ACCEPTs, or the WRITEs of all members. Until a block certificate covers the
+    /// height, this is the only way to prove the decision to a committee member that missed it.
     Decision(Certificate),
 }
 
@@ -181,8 +188,7 @@ pub enum Event {
     /// Validate this payload and respond with [`Command::Checked`], if necessary after fetching the
     /// batches to which it refers.
     Check(Height, Payload),
-    /// The height was decided, as the quorum of ACCEPTs proves. Lower heights may still be
-    /// undecided.
+    /// The height was decided, as the certificate proves. Lower heights may still be undecided.
     Decided(Height, Payload, Certificate),
     /// All heights up to this one are decided.
     Ordered(Height),
@@ -200,6 +206,18 @@ pub enum Event {
     Split(Height),
     /// A peer holds a vote of ours that our log lacks. The log was rolled back, so we stop voting.
     Lapsed(Lapse),
+}
+
+/// What the last leader change says about a payload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Binding {
+    /// The payload is not required.
+    Free,
+    /// The payload must be proposed again because some members wrote it. It cannot have been
+    /// decided, because it has no lock and we did not write it.
+    Witnessed,
+    /// The payload must be proposed again, and may have been decided.
+    MaybeDecided,
 }
 
 /// The settings of the ordering protocol, which are fixed for a view.
@@ -358,9 +376,23 @@ impl Ordering {
         self.core.bound.contains_key(&height)
     }
 
-    /// Returns whether the last leader change requires the payload with `digest` at `height`.
-    pub fn is_bound_to(&self, height: Height, digest: &Digest) -> bool {
-        self.core.bound.get(&height) == Some(digest)
+    /// Returns whether and why the last leader change requires the payload with `digest` at
+    /// `height`.
+    pub fn binding(&self, height: Height, digest: &Digest) -> Binding {
+        if self.core.bound.get(&height) != Some(digest) {
+            return Binding::Free;
+        }
+
+        let written = self
+            .core
+            .promise(height)
+            .and_then(|promise| promise.written);
+        let has_written = written.is_some_and(|written| written.digest == *digest);
+        if self.core.witnessed.contains(&height) && !has_written {
+            Binding::Witnessed
+        } else {
+            Binding::MaybeDecided
+        }
     }
 
     /// Returns whether this member has proposed at `height` in the current leader term, even before
@@ -509,6 +541,10 @@ impl Ordering {
             return;
         }
 
+        if heard.needs_unanimity() && !self.core.view.is_unanimous() {
+            return out.emit(Event::Fault(from, None));
+        }
+
         let may_change = self.normal_state().handles_leader_changes();
         self.remember(from, &heard, out);
         self.core.presence.on_message(from, &heard, now);
@@ -519,6 +555,13 @@ impl Ordering {
         match &*heard {
             Message::Stop(stop) if may_change => {
                 self.change(now, &regency::Event::Stop(from, stop.regency), out);
+            }
+            Message::Resign(stop) if may_change => {
+                let regency = self.core.regency;
+                self.change(now, &regency::Event::Stop(from, stop.regency), out);
+                if from == self.core.view.leader(regency) && stop.regency == regency.next() {
+                    self.change(now, &regency::Event::Complain(regency), out);
+                }
             }
             Message::StopData(data, proofs) if may_change => {
                 let event = regency::Event::StopData(data.clone(), proofs.clone());
@@ -536,7 +579,7 @@ impl Ordering {
                 }
             }
             // Our current state ignores leader changes.
-            Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => {}
+            Message::Stop(_) | Message::Resign(_) | Message::StopData(..) | Message::Sync(_) => {}
             Message::Propose(..)
             | Message::Vote(_)
             | Message::Decision(..)
@@ -576,7 +619,7 @@ impl Ordering {
                     out.emit(Event::Fault(from, None));
                 }
             }
-            Message::Stop(_) | Message::Decision(..) | Message::Fetch(..) => {}
+            Message::Stop(_) | Message::Resign(_) | Message::Decision(..) | Message::Fetch(..) => {}
             Message::Payload(..) | Message::Status(_) | Message::Recall(_) => {}
         }
     }
@@ -628,6 +671,7 @@ impl Ordering {
         self.core.presence.on_link(seat, is_up);
         if !is_up {
             self.generate(&view::Event::Disconnected(seat));
+            self.core.scene(now, out).end_waits();
             if seat == self.core.leader() {
                 self.change(now, &regency::Event::Lost, out);
             }
@@ -737,7 +781,15 @@ impl Machine for Ordering {
                 self.normal(now, &normal::Event::Resend, out);
                 self.change(now, &regency::Event::Resend, out);
             }
+            Input::Timer(Timer::Unanimity(height)) => {
+                self.core.scene(now, out).on_wait_over(height);
+            }
             Input::Command(command) => self.command(now, command, out),
+        }
+
+        let regency = self.core.regency;
+        if self.core.has_resigned() && self.core.may_vote && self.core.asked == regency {
+            self.change(now, &regency::Event::Complain(regency), out);
         }
 
         // Any input can change whether there is outstanding work, so re-evaluate the progress

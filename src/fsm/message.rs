@@ -107,8 +107,7 @@ pub enum Message {
     StopData(StopData, Vec<Certificate>),
     /// The start of a leader term.
     Sync(Sync),
-    /// A quorum of ACCEPTs and the decided payload, for a committee member that missed the
-    /// decision.
+    /// The certificate and the payload of a decision, for a committee member that missed it.
     Decision(Certificate, Payload),
     /// A request for the payload with this height and digest.
     Fetch(Height, Digest),
@@ -119,6 +118,9 @@ pub enum Message {
     Status(Status),
     /// A request or response of the rollback check.
     Recall(Recall),
+    /// The STOP of a leader that has restarted and may not propose any more. The other members join
+    /// it without waiting for a timeout.
+    Resign(Stop),
 }
 
 /// A message whose structure and signatures have been verified.
@@ -159,12 +161,26 @@ impl Message {
     pub fn view(&self) -> Option<ViewId> {
         match self {
             Message::Propose(vote, _) | Message::Vote(vote) => Some(vote.ballot.view),
-            Message::Stop(stop) => Some(stop.view),
+            Message::Stop(stop) | Message::Resign(stop) => Some(stop.view),
             Message::StopData(data, _) => Some(data.view),
             Message::Sync(sync) => Some(sync.view),
             Message::Decision(proof, _) => Some(proof.ballot.view),
             Message::Status(status) => Some(status.view),
             Message::Fetch(..) | Message::Payload(..) | Message::Recall(_) => None,
+        }
+    }
+
+    /// Returns whether only a view with unanimous decisions allows this message. Members of other
+    /// views may run programs that cannot decode it.
+    pub(super) fn needs_unanimity(&self) -> bool {
+        match self {
+            Message::Resign(_) => true,
+            Message::Decision(certificate, _) => certificate.ballot.kind == Kind::Write,
+            Message::StopData(data, _) => data.writes_count() > 0,
+            Message::Sync(sync) => sync.set.iter().any(|data| data.writes_count() > 0),
+            Message::Propose(..) | Message::Vote(_) | Message::Stop(_) => false,
+            Message::Fetch(..) | Message::Payload(..) => false,
+            Message::Status(_) | Message::Recall(_) => false,
         }
     }
 
@@ -181,7 +197,7 @@ impl Message {
                 is_from(vote.seat, from)?;
                 vote_checks(vote, view, &[Kind::Write, Kind::Accept], "vote")
             }
-            Message::Stop(stop) => {
+            Message::Stop(stop) | Message::Resign(stop) => {
                 is_of(stop.view, view)?;
                 is_from(stop.seat, from)?;
                 Ok(Vec::new())
@@ -195,7 +211,8 @@ impl Message {
             Message::Sync(sync) => sync.checks(view),
             Message::Decision(certificate, payload) => {
                 let ballot = certificate.ballot;
-                if ballot.kind != Kind::Accept || ballot.digest != payload.digest {
+                let can_decide = ballot.kind == Kind::Accept || certificate.is_unanimous(view);
+                if !can_decide || ballot.digest != payload.digest {
                     return Err(MessageError::Malformed { what: "decision" });
                 }
                 Ok(certificate.checks(view)?)

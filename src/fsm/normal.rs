@@ -356,7 +356,9 @@ impl Normal {
             Message::Fetch(height, digest) => context.on_fetch(from, *height, digest),
             Message::Payload(height, payload) => context.on_payload(*height, payload),
             Message::Status(status) => self.on_status(from, status, context),
-            Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => self.ignored += 1,
+            Message::Stop(_) | Message::Resign(_) | Message::StopData(..) | Message::Sync(_) => {
+                self.ignored += 1;
+            }
             Message::Recall(_) => self.ignored += 1, // `Ordering` handles these in any state.
         }
 

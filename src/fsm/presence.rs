@@ -51,7 +51,7 @@ impl Presence {
             Message::Status(status) if !status.is_question => self.count(seat, true, now),
             // The sender only forwarded this message, so it does not show that the sender can vote.
             Message::Propose(..) | Message::Vote(_) | Message::StopData(..) => {}
-            Message::Status(_) | Message::Stop(_) | Message::Sync(_) => {}
+            Message::Status(_) | Message::Stop(_) | Message::Resign(_) | Message::Sync(_) => {}
             Message::Decision(..) | Message::Fetch(..) | Message::Payload(..) => {}
             Message::Recall(Recall::Held(..)) => {}
         }

@@ -83,7 +83,8 @@ pub(super) enum Event {
     /// The progress timer of this leader term has fired. It fires twice: halfway through the
     /// timeout, and at its end.
     Timeout(Regency),
-    /// The transaction pool accuses the leader of the given term of censorship.
+    /// The transaction pool accuses the leader of the given term of censorship, or that leader has
+    /// resigned.
     Complain(Regency),
     /// A committee member asks to change to the given leader term.
     Stop(Seat, Regency),

@@ -12,10 +12,10 @@ use consortium_crypto::Digest;
 use consortium_crypto::internal::vouch;
 use consortium_machine::Span;
 
-use super::Timer;
 use super::core::Scene;
 use super::instance::Instance;
 use super::message::{Message, Payload, Status};
+use super::{Event, Timer};
 
 /// An idle member announces its status once in this many resend periods.
 const REST_FACTOR: u64 = 16;
@@ -186,8 +186,9 @@ impl Scene<'_> {
         self.take_payload(height, payload.clone());
         self.try_decide(height);
 
-        // As the new leader, we fetched this payload in order to propose it again.
-        if is_bound && self.core.is_leading() {
+        // As the new leader, we fetched this payload in order to propose it again. If it is only
+        // witnessed, `on_valid` does that.
+        if is_bound && self.core.is_leading() && !self.core.witnessed.contains(&height) {
             self.propose(height, payload.clone());
         }
     }
@@ -208,9 +209,15 @@ impl Scene<'_> {
                 continue;
             }
 
+            // No quorum has vouched for a payload that is only witnessed. Our own WRITE must then
+            // mean, as a follower's does, that we have validated it and stored its batches.
+            let is_valid = instance.is_some_and(|instance| instance.is_valid(&digest));
+            let needs_check = self.core.witnessed.contains(&height) && !is_valid;
+
             match instance.and_then(|instance| instance.payload(&digest)) {
-                Some(payload) if !self.core.has_proposed(height) => self.propose(height, payload),
-                Some(_) => {}
+                Some(_) if self.core.has_proposed(height) => {}
+                Some(payload) if needs_check => self.out.emit(Event::Check(height, payload)),
+                Some(payload) => self.propose(height, payload),
                 None => self.send(Message::Fetch(height, digest)),
             }
         }
@@ -230,10 +237,13 @@ impl Scene<'_> {
     }
 
     /// Takes every possible step at all undecided heights, for example after voting has been
-    /// enabled.
+    /// enabled. It also answers the ACCEPTs that have arrived for unanimous decisions.
     pub(super) fn advance_all(&mut self) {
-        let above = self.core.instances.range(self.core.decided.next()..);
-        let heights: Vec<Height> = above.map(|(height, _)| *height).collect();
+        let is_unfinished = |height: &Height| {
+            *height > self.core.decided || self.core.unaccepted_decision(*height).is_some()
+        };
+        let heights = self.core.instances.keys().copied();
+        let heights: Vec<Height> = heights.filter(is_unfinished).collect();
         for height in heights {
             self.advance(height);
         }

@@ -183,8 +183,12 @@ impl Core {
             self.recall.memory.as_ref()?
         };
 
-        // Only our own signature proves anything about our log.
-        let mut votes = held.votes.iter().filter(|vote| vote.seat == own);
+        // Only our own signature proves anything about our log, and only if the vote was durable
+        // before it was sent.
+        let was_durable =
+            |vote: &&Vote| vote.ballot.kind != Kind::Propose || !self.proposes_early();
+        let votes = held.votes.iter().filter(|vote| vote.seat == own);
+        let mut votes = votes.filter(was_durable);
         if let Some(vote) = votes.find(|vote| !memory.knows(vote)) {
             return Some(Promised::Vote(vote.ballot));
         }

@@ -11,10 +11,13 @@
 //!   `one_height_holds_in_two_regencies`.
 //! - We send ACCEPT only after the WRITE certificate is durable as our lock. Asserted in
 //!   `try_accept`.
-//! - We count a peer's vote only for a height within a bounded window ahead of the decided blocks.
-//!   Asserted in `instance`.
+//! - We count a peer's vote only for a height within a bounded window ahead of the decided blocks,
+//!   or to answer its ACCEPT for a unanimous decision. Asserted in `instance`.
+//! - The first PROPOSE of a leader term is durable before it is sent. Tested by
+//!   `only_the_first_proposal_of_a_term_waits_for_the_log`.
 
-use consortium_committee::{Certificate, Height, Kind, Vote, Voter, VoterRecord};
+use consortium_committee::{Certificate, Height, Vote, Voter, VoterRecord};
+use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::mutants::{self, Mutant};
 
@@ -63,6 +66,14 @@ impl Scene<'_> {
             "a height must have room for our own proposal"
         );
 
+        // A PROPOSE counts in no quorum, so the followers can sync while we do. If we crash and
+        // lose it, the record of our first PROPOSE makes us give up this term.
+        let is_early = self.core.proposes_early() && self.core.proposed_in == Some(regency);
+        self.core.proposed_in = Some(regency);
+        if is_early {
+            self.send(Message::Propose(*vote, payload.clone()));
+        }
+
         // Save the payload before the PROPOSE record, because `try_write` assumes that the payload
         // is saved whenever that record exists. A single disk sync makes both records durable.
         if !mutants::is(Mutant::LateBytes) {
@@ -70,7 +81,9 @@ impl Scene<'_> {
         }
         self.save(records);
 
-        self.send(Message::Propose(*vote, payload));
+        if !is_early {
+            self.send(Message::Propose(*vote, payload));
+        }
         self.try_write(height);
     }
 
@@ -118,9 +131,14 @@ impl Scene<'_> {
 
     /// Handles the replica's confirmation that a payload is valid.
     pub(super) fn on_valid(&mut self, height: Height, digest: &Digest) {
-        if height > self.core.decided {
-            self.core.instance(height).mark_valid(digest);
-            self.advance(height);
+        if height <= self.core.decided {
+            return;
+        }
+
+        self.core.instance(height).mark_valid(digest);
+        self.advance(height);
+        if self.core.witnessed.contains(&height) {
+            self.propose_bound();
         }
     }
 
@@ -180,6 +198,7 @@ impl Scene<'_> {
         }
         self.save_before(&vote, records);
         self.send(Message::Vote(*vote));
+        self.core.instance(height).written_at = Some(self.now);
 
         // A broadcast does not come back to its sender, so we count our own vote here.
         self.on_write(vote);
@@ -198,14 +217,16 @@ impl Scene<'_> {
             Counted::New => {
                 self.core.moves += 1;
                 self.try_accept(ballot.height);
+                self.try_decide_unanimously(ballot.height);
             }
             Counted::Known => {}
             Counted::Conflict(votes) => self.fault(vote.seat, Some(votes)),
         }
     }
 
-    /// Once a quorum has sent WRITE for a payload, records a lock on that payload and sends ACCEPT.
-    fn try_accept(&mut self, height: Height) {
+    /// Once a quorum has sent WRITE for a payload, records a lock on that payload and sends ACCEPT,
+    /// unless a unanimous decision may make that unnecessary.
+    pub(super) fn try_accept(&mut self, height: Height) {
         if !self.core.may_vote {
             return;
         }
@@ -214,18 +235,21 @@ impl Scene<'_> {
         let Some(instance) = self.core.instances.get(&height) else {
             return;
         };
-        let Some(writes) = instance.written(&self.core.view, regency) else {
-            return;
-        };
-        let Some(voter) = &mut self.core.voter else {
+        // After a restart, only the decision still contains the WRITEs.
+        let decision = || self.core.unaccepted_decision(height).cloned().map(vouch);
+        let Some(writes) = instance.written(&self.core.view, regency).or_else(decision) else {
             return;
         };
 
         // If we already hold this lock, we have signed the ACCEPT, and `repair` retransmits it.
         let locked = |voter: &Voter| Some(voter.promise(height)?.lock.as_ref()?.ballot);
-        if locked(voter) == Some(writes.ballot) {
+        let is_locked = self.core.voter.as_ref().and_then(locked) == Some(writes.ballot);
+        if is_locked || self.holds_accept(height) {
             return;
         }
+        let Some(voter) = &mut self.core.voter else {
+            return;
+        };
 
         // The lock is what carries a decision through a leader change. Our ACCEPT may help to
         // decide the height, so we must be able to report the lock from now on.
@@ -247,12 +271,20 @@ impl Scene<'_> {
     pub(super) fn on_accept(&mut self, vote: Verified<Vote>) {
         let height = vote.ballot.height;
         if !self.core.is_open(height) {
+            // The sender may lack a WRITE of our unanimous decision, and then needs our ACCEPT.
+            if self.core.unaccepted_decision(height).is_some() {
+                self.core.instance(height).accept(vote);
+                self.try_accept(height);
+            }
             return;
         }
 
         match self.instance(height).accept(vote.clone()) {
             Counted::New => {
                 self.core.moves += 1;
+                if self.core.view.is_unanimous() {
+                    self.try_accept(height); // We may have held ours back.
+                }
                 self.try_decide(height);
             }
             Counted::Known => {}
@@ -264,16 +296,28 @@ impl Scene<'_> {
         let Some(instance) = self.core.instances.get(&height) else {
             return;
         };
-        let Some(certificate) = instance.accepted(&self.core.view) else {
-            return;
-        };
-        self.decide(certificate.into_inner());
+        match instance.accepted(&self.core.view) {
+            Some(certificate) => self.decide(certificate.into_inner()),
+            None => self.try_decide_unanimously(height),
+        }
     }
 
-    /// Decides a height from a quorum of ACCEPTs, or fetches the payload if we lack it. We need not
-    /// validate the payload, because the correct committee members in the WRITE quorum did.
+    fn try_decide_unanimously(&mut self, height: Height) {
+        let Some(instance) = self.core.instances.get(&height) else {
+            return;
+        };
+        if let Some(certificate) = instance.unanimous(&self.core.view) {
+            self.decide(certificate.into_inner());
+        }
+    }
+
+    /// Decides a height, or fetches the payload if we lack it. We need not validate the payload,
+    /// because the correct committee members in the WRITE quorum did.
     pub(super) fn decide(&mut self, certificate: Certificate) {
-        assert_eq!(certificate.ballot.kind, Kind::Accept, "only ACCEPTs decide");
+        assert!(
+            certificate.is_decision(&self.core.view),
+            "only a quorum of ACCEPTs or the WRITEs of all members decide"
+        );
 
         let height = certificate.ballot.height;
         let digest = certificate.ballot.digest;
@@ -297,6 +341,7 @@ impl Scene<'_> {
         let took = opened.map(|opened| self.now - opened.max(short_until));
         self.core.slowest = self.core.slowest.max(took);
         self.core.moves += 1;
+        self.settle_wait(&certificate);
 
         // If we sent WRITE for this payload, it is already in the log.
         let written = self
@@ -315,7 +360,7 @@ impl Scene<'_> {
     /// Handles a decision that a peer sent because we were lagging.
     pub(super) fn on_decision(&mut self, certificate: Certificate, payload: &Payload) {
         let ballot = certificate.ballot;
-        if ballot.kind != Kind::Accept || !self.core.is_open(ballot.height) {
+        if !certificate.is_decision(&self.core.view) || !self.core.is_open(ballot.height) {
             return;
         }
 
@@ -324,6 +369,10 @@ impl Scene<'_> {
             .instance(ballot.height)
             .add_payload(payload, &kept);
         self.decide(certificate);
+
+        if self.core.unaccepted_decision(ballot.height).is_some() {
+            self.try_accept(ballot.height); // An ACCEPT may already be waiting for our answer.
+        }
     }
 
     /// Advances the height up to which all blocks are decided, stopping before the first undecided

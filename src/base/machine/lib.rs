@@ -10,7 +10,8 @@
 //! - It performs the outputs in order.
 //! - [`Output::Save`] is a barrier. No later send or event takes effect until the record is
 //!   durable, so a member never forgets a vote that another member has seen.
-//! - Only bulk messages may overtake a save, because they carry data and make no promise.
+//! - Bulk messages may overtake a save, because they carry data and make no promise. A PROPOSE may
+//!   overtake the saves of data, but not those of votes.
 //!
 //! A timer is identified by what it guards, such as progress in a given regency, so a machine can
 //! safely ignore one that fires late.

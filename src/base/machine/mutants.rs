@@ -64,6 +64,20 @@ plants! {
     DecisionProvesBelow = "decision-proves-below",
     /// A vote is sent before it is durable.
     EagerVote = "eager-vote",
+    /// A leader change follows only the locks, and ignores the reported WRITEs.
+    WitnessIgnored = "witness-ignored",
+    /// In a leader change, the reported WRITEs override even a lock from a later leader term.
+    WitnessAlwaysWins = "witness-always-wins",
+    /// In a leader change, a lock overrides even the reported WRITEs of a later leader term.
+    LockAlwaysWins = "lock-always-wins",
+    /// In a leader change, the reported WRITEs override a lock from the same leader term.
+    WitnessWinsTie = "witness-wins-tie",
+    /// In a leader change, a single WRITE determines the leader term of a witnessed value.
+    WitnessDatedLate = "witness-dated-late",
+    /// A quorum of WRITEs is accepted as the proof of a unanimous decision.
+    QuorumDecides = "quorum-decides",
+    /// A leader keeps its term after a restart, although it may have lost a PROPOSE that it sent.
+    NoResignation = "no-resignation",
     /// A leader change drops the old leader's undecided transactions from the pool.
     WorkDropped = "work-dropped",
     /// The progress timeout never increases.

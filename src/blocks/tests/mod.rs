@@ -8,13 +8,17 @@ mod replay;
 mod rules;
 mod view_chain;
 
-use consortium_committee::{Claim, Height, Lock, Regency};
+use consortium_committee::{Claim, ClaimKind, Height, Lock, Regency};
 
 fn claim(height: u64, is_decided: bool, regency: u64, digest: u8) -> Claim {
     let (regency, digest) = (Regency(regency), crate::testing::fill(digest));
     Claim {
         height: Height(height),
-        is_decided,
+        kind: if is_decided {
+            ClaimKind::Decided
+        } else {
+            ClaimKind::Locked
+        },
         lock: Lock { regency, digest },
     }
 }

@@ -161,7 +161,7 @@ fn promises_survive_a_restart() {
     assert!(restarted.persist(Height(1), digest(6)).is_err());
     let claim = Claim {
         height: Height(1),
-        is_decided: false,
+        kind: ClaimKind::Locked,
         lock: Lock {
             regency: Regency(0),
             digest: digest(1),
@@ -271,7 +271,7 @@ fn claims_stand_by_height_above_the_base_and_below_the_regency() {
     let (view, mut voters) = committee(4);
     let claim = |height, regency| Claim {
         height: Height(height),
-        is_decided: false,
+        kind: ClaimKind::Locked,
         lock: Lock {
             regency: Regency(regency),
             digest: digest(1),

@@ -232,14 +232,15 @@ impl Consortium {
         }
 
         // Skip the clock check if the proposal may already have been decided in an earlier term.
-        let is_bound = self.ordering.is_bound_to(height, &payload.digest);
+        let binding = self.ordering.binding(height, &payload.digest);
         let fresh = FreshProposal {
             regency: self.ordering.regency().0,
             time: Time(proposal.timestamp_us),
             newest_block: Time(self.ledger().tip().timestamp_us),
             is_only_leader: self.ordering.depends_on_leader(),
+            is_repeated: binding == fsm::Binding::Witnessed,
         };
-        if !is_bound && !self.wall.accepts(now, &self.view, fresh) {
+        if binding != fsm::Binding::MaybeDecided && !self.wall.accepts(now, &self.view, fresh) {
             let verdict = fsm::Command::Checked(height, payload.digest, false);
             return self.command_fsm(now, verdict, out);
         }

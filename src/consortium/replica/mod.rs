@@ -23,7 +23,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use consortium_committee::{Certificate, Height, MemberId, Regency, View};
+use consortium_committee::{Certificate, Height, Kind, MemberId, Regency, View, VoterRecord};
 use consortium_consensus::EngineInput;
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, PublicKey};
@@ -49,6 +49,7 @@ use crate::hosted_overlay::HostedOverlay;
 use crate::leaderless::Leaderless;
 use crate::log_replay::held_by;
 use crate::message::{Heard, Message};
+use crate::overview::RoundCounts;
 use crate::own_delays::OwnDelays;
 use crate::pool::Pool;
 use crate::pool::dissemination::Dissemination;
@@ -97,6 +98,7 @@ pub struct Consortium {
     /// Certificates of the heights that were decided while handling the current input. `settle`
     /// writes them to the log.
     decisions: Vec<Certificate>,
+    rounds: RoundCounts,
 }
 
 /// The outputs that result from one input.
@@ -217,12 +219,15 @@ impl Consortium {
                 // send those votes.
                 Output::Send { .. } | Output::Arm { .. } | Output::Emit(_) if is_paused => {}
                 Output::Save(fsm::Record::Voter(record)) => {
+                    self.rounds.accepts += u64::from(matches!(record, VoterRecord::Locked(_)));
                     out.save(Record::Voter(self.view.id(), record));
                 }
                 Output::Save(fsm::Record::Payload(height, payload)) => {
                     out.save(Record::Payload(height, payload));
                 }
                 Output::Save(fsm::Record::Decision(certificate)) => {
+                    self.rounds.decisions += 1;
+                    self.rounds.unanimous += u64::from(certificate.ballot.kind == Kind::Write);
                     self.decisions.push(certificate);
                 }
                 Output::Send { to, message } => {
@@ -424,7 +429,7 @@ impl Consortium {
         }
 
         // Save the decisions last, so that execution need not wait for the disk sync. This is safe
-        // because a quorum already has a durable lock on each decided proposal. Our record is
+        // because the votes for each decided proposal are durable at their signers. Our record is
         // needed only to help members that missed the decision.
         for certificate in self.decisions.drain(..) {
             out.save(Record::Decision(certificate));

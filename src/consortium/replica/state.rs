@@ -37,7 +37,7 @@ use crate::views::Handover;
 use crate::views::lost_seats::Vacancies;
 use crate::views::peers_ahead::PeersAhead;
 use crate::wall_clock::WallClock;
-use crate::{MemoryUse, Overview, Untimely, pool};
+use crate::{MemoryUse, Overview, RoundCounts, Untimely, pool};
 
 /// The configuration of a replica.
 #[derive(Clone, Debug)]
@@ -87,6 +87,12 @@ impl Options {
             pace: self.pace,
         }
     }
+}
+
+/// Returns `view` with the rules of ordering that `ledger` had when the view began.
+pub(super) fn with_ordering_rules(view: &View, ledger: &Ledger) -> View {
+    let is_allowed = ledger.register().allows_unanimity(view.id());
+    view.clone().unanimous(is_allowed)
 }
 
 /// The state that was recovered from disk, from which a replica starts.
@@ -158,6 +164,7 @@ impl Consortium {
         let parameters = &options.genesis.parameters;
         let ordering = options.ordering();
         let has_key = restored.voter.is_some();
+        let ordering_view = with_ordering_rules(&view, &restored.ledger);
         let resumed = Resumed {
             voter: restored.voter,
             certificate: restored.certificate,
@@ -197,7 +204,7 @@ impl Consortium {
         }
 
         Ok(Self {
-            ordering: Ordering::new(view.clone(), ordering, resumed).led(leaderless.is_none()),
+            ordering: Ordering::new(ordering_view, ordering, resumed).led(leaderless.is_none()),
             chain: Chain::new(ledger, restored.recent),
             seals: Seals::default(),
             pacing: Pacing::new(options.genesis.parameters.window),
@@ -226,6 +233,7 @@ impl Consortium {
             dissemination: Dissemination::default(),
             reported_work: fsm::Work::default(),
             decisions: Vec::new(),
+            rounds: RoundCounts::default(),
         })
     }
 
@@ -424,6 +432,7 @@ impl Consortium {
             snapshots: self.chain.ledger().snapshots(),
             consents: Arc::clone(self.ledger().consents()),
             announced,
+            rounds: self.rounds,
         }
     }
 

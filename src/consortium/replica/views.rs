@@ -10,6 +10,7 @@ use consortium_fsm::{self as fsm, NormalState, Ordering, Resumed};
 use consortium_machine::mutants::Mutant;
 use consortium_machine::{Time, To, mutants};
 
+use super::state::with_ordering_rules;
 use super::{Consortium, Out};
 use crate::blocks::seals::Seals;
 use crate::catchup::machine::CatchUp;
@@ -241,7 +242,8 @@ impl Consortium {
         };
 
         self.view = view;
-        self.ordering = Ordering::new(self.view.clone(), self.options.ordering(), resumed)
+        let ordering_view = with_ordering_rules(&self.view, self.ledger());
+        self.ordering = Ordering::new(ordering_view, self.options.ordering(), resumed)
             .led(self.leaderless.is_none());
         if let Some(leaderless) = &mut self.leaderless {
             leaderless.enter(&self.view, &listed);

@@ -6,6 +6,7 @@ mod links;
 mod load;
 mod model;
 mod paces;
+mod unanimity;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -87,6 +88,10 @@ struct World {
 
 impl World {
     fn new(n: usize, seed: u64) -> Self {
+        Self::with_rules(n, seed, false)
+    }
+
+    fn with_rules(n: usize, seed: u64, is_unanimous: bool) -> Self {
         let seats = (0..n).map(|i| SeatKey {
             member: MemberId(Digest::of(
                 Domain::Member,
@@ -110,7 +115,7 @@ impl World {
             rng: ChaCha12Rng::seed_from_u64(seed),
             loss_percent: 0,
             regencies: 0,
-            view,
+            view: view.unanimous(is_unanimous),
         };
         for i in 0..n {
             world.nodes.push(world.boot(i));

@@ -259,7 +259,8 @@ fn length(message: &Message) -> usize {
             | fsm::Message::Payload(_, payload) => payload.bytes.len(),
             fsm::Message::StopData(_, proofs) => proofs.len() * VOTE_BYTES,
             fsm::Message::Sync(sync) => (sync.set.len() + sync.proofs.len()) * VOTE_BYTES,
-            fsm::Message::Vote(_) | fsm::Message::Stop(_) | fsm::Message::Fetch(..) => 0,
+            fsm::Message::Vote(_) | fsm::Message::Fetch(..) => 0,
+            fsm::Message::Stop(_) | fsm::Message::Resign(_) => 0,
             fsm::Message::Recall(fsm::Recall::Held(_, held)) => held.votes.len() * VOTE_BYTES,
             fsm::Message::Status(_) | fsm::Message::Recall(fsm::Recall::Ask(_)) => 0,
         },
@@ -281,7 +282,7 @@ fn summary(message: &Message) -> [u64; 2] {
     match message {
         Message::Order(order) => match order {
             fsm::Message::Propose(vote, _) | fsm::Message::Vote(vote) => of_vote(vote),
-            fsm::Message::Stop(stop) => [1, stop.regency.0],
+            fsm::Message::Stop(stop) | fsm::Message::Resign(stop) => [1, stop.regency.0],
             fsm::Message::StopData(data, _) => [2, data.regency.0 << 32 | data.base.0],
             fsm::Message::Sync(sync) => [3, sync.regency.0],
             fsm::Message::Decision(proof, _) => [4, brief(&proof.ballot.digest)],

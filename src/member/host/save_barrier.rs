@@ -7,8 +7,10 @@
 //! Invariants:
 //! - Messages and events are released in their original order, after all earlier records are
 //!   durable. Tested by `nothing_after_a_save_leaves_before_it_is_durable`.
-//! - Only messages with bulk data may be sent ahead of waiting outputs. Tested by
+//! - Messages with bulk data may be sent ahead of waiting outputs. Tested by
 //!   `bulk_overtakes_and_votes_do_not`.
+//! - A PROPOSE waits only for the earlier records of votes and the earlier messages of the ordering
+//!   protocol. Tested by `a_proposal_waits_for_votes_but_not_for_data`.
 //! - Groups of records become durable in the order in which they were passed to the log. Asserted
 //!   in `durable`.
 
@@ -78,8 +80,23 @@ pub struct SaveBarrier<P> {
 
 #[derive(Debug)]
 enum Waiting<P> {
-    Save(u64, Name),
+    Save {
+        group: u64,
+        name: Name,
+        is_vote: bool,
+    },
     Output(Released<P>),
+}
+
+impl<P> Waiting<P> {
+    /// Returns whether a later PROPOSE must wait for this entry. It can carry one of our votes in a
+    /// certificate, and a follower drops it if it arrives before the start of its leader's term.
+    fn holds_proposal(&self) -> bool {
+        match self {
+            Waiting::Save { is_vote, .. } => *is_vote,
+            Waiting::Output(output) => matches!(output, Released::Send(_, Message::Order(_))),
+        }
+    }
 }
 
 impl<P> Default for SaveBarrier<P> {
@@ -104,15 +121,32 @@ impl<P> SaveBarrier<P> {
 
     /// Like [`Self::save`], for a record whose index key is already known.
     pub fn save_named(&mut self, name: Name, record: Record) {
+        self.held.push_back(Waiting::Save {
+            group: self.group,
+            name,
+            is_vote: matches!(record, Record::Voter(..)),
+        });
         self.buffered.push(record);
-        self.held.push_back(Waiting::Save(self.group, name));
     }
 
     /// Adds an outgoing message. It is released immediately if it is bulk data, or if nothing is
     /// waiting for a log sync.
     pub fn send(&mut self, to: To<MemberId>, message: Message, out: &mut Vec<Released<P>>) {
         let overtakes = message.lane() == Lane::Bulk || mutants::is(Mutant::SendOvertakesSave);
+        if message.is_proposal() && !overtakes {
+            return self.propose(Released::Send(to, message), out);
+        }
         self.pass(Released::Send(to, message), overtakes, out);
+    }
+
+    /// Adds a PROPOSE, which need not wait for data such as the previous block's certificate.
+    fn propose(&mut self, proposal: Released<P>, out: &mut Vec<Released<P>>) {
+        let Some(last) = self.held.iter().rposition(Waiting::holds_proposal) else {
+            return out.push(proposal);
+        };
+
+        self.is_awaited |= !self.buffered.is_empty();
+        self.held.insert(last + 1, Waiting::Output(proposal));
     }
 
     /// Adds an event. It is released immediately if nothing is waiting for a log sync.
@@ -209,11 +243,11 @@ impl<P> SaveBarrier<P> {
 
         while let Some(first) = self.held.pop_front() {
             match first {
-                Waiting::Save(group, _) if group > self.durable => {
+                Waiting::Save { group, .. } if group > self.durable => {
                     self.held.push_front(first);
                     return;
                 }
-                Waiting::Save(_, name) => {
+                Waiting::Save { name, .. } => {
                     let position = self.positions.pop_front();
                     let position = position.expect("the log must return one position per record");
                     out.push(Released::Saved(name, position));

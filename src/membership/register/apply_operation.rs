@@ -4,6 +4,7 @@
 //! A member can change only its own entry directly. Any other change needs a vote (see `vote`) or
 //! evidence of a fault. Each operation runs all of its checks before it changes anything.
 
+use consortium_blocks::Feature;
 use consortium_blocks::evidence::{Evidence, FaultKind, Law};
 use consortium_committee::{Height, KeyProof, MEMBERS_MAX, MemberId, POSITIONS_MAX, View};
 use consortium_crypto::{Digest, PublicKey};
@@ -310,6 +311,9 @@ impl Register {
     ) -> Result<Done, Refusal> {
         let by = self.voter(signer)?;
         let evidence = Evidence::from_bytes(evidence).map_err(|_| Refusal::BadEvidence)?;
+        if evidence.reports_writes() && !self.rules_in_effect.has(Feature::UnanimousDecisions) {
+            return Err(Refusal::BadEvidence);
+        }
 
         let view = View::new(self.view, self.chain, self.seats.clone(), &self.chain);
         let view = view.map_err(|_| Refusal::BadEvidence)?;

@@ -219,6 +219,8 @@ pub struct Register {
     rules_in_effect: LedgerRules,
     /// The first height under `rules_in_effect`, or 0 if the ledger was founded with them.
     since: Height,
+    /// The first view that began under a format with unanimous decisions.
+    unanimous_from: Option<ViewId>,
 }
 
 impl Register {
@@ -264,9 +266,11 @@ impl Register {
             founders: Founders::default(),
             rules_in_effect: genesis.rules(),
             since: Height(0),
+            unanimous_from: None,
         };
 
         register.recall(&genesis.founders);
+        register.adopt_ordering_rules();
         if genesis.knows_acts() {
             register.roster = Some(Arc::new(Roster {
                 names: Names::genesis(&register.members),

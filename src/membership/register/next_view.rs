@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::Feature;
 use consortium_blocks::body::{Listed, NextSeat, Reconfiguration};
-use consortium_committee::{Candidate, Height, MemberId, SeatKey};
+use consortium_committee::{Candidate, Height, MemberId, SeatKey, ViewId};
 use consortium_crypto::Digest;
 
 use super::member::{Certified, Member, Status};
@@ -86,7 +87,8 @@ impl Register {
     }
 
     /// Returns whether a new view is due. That is the case if a candidate was added or removed, a
-    /// candidate's key or weight changed, the rules changed, or a member requested a new key.
+    /// candidate's key or weight changed, the rules changed, a member requested a new key, or an
+    /// upgrade has brought rules of ordering that only a new view can adopt.
     ///
     /// A member that rejoins triggers a new view only once it has caught up.
     pub fn is_changed(&self) -> bool {
@@ -98,9 +100,27 @@ impl Register {
         };
 
         !self.renewals.is_empty()
+            || self.awaits_unanimity()
             || now.rules != self.base.rules
             || now.members.iter().any(is_new)
             || self.base.members.keys().any(goes)
+    }
+
+    /// Returns whether `view` began under a format with unanimous decisions. The answer for a view
+    /// never changes, so a committee does not mix two sets of rules.
+    pub fn allows_unanimity(&self, view: ViewId) -> bool {
+        self.unanimous_from.is_some_and(|first| first <= view)
+    }
+
+    fn awaits_unanimity(&self) -> bool {
+        self.unanimous_from.is_none() && self.rules_in_effect.has(Feature::UnanimousDecisions)
+    }
+
+    /// Gives the view that is just beginning the rules of ordering of the current format.
+    pub(super) fn adopt_ordering_rules(&mut self) {
+        if self.awaits_unanimity() {
+            self.unanimous_from = Some(self.view);
+        }
     }
 
     /// Applies a reconfiguration block: installs the new committee and its keys, and removes the
@@ -126,6 +146,7 @@ impl Register {
         };
 
         self.view = block.next;
+        self.adopt_ordering_rules();
         self.renewals.clear();
         let seats = block.seats.iter().map(|seat| SeatKey {
             member: seat.member,

@@ -64,6 +64,9 @@ const WITH_ROSTER: u8 = 2;
 /// The first byte of the clients row from format 3 on. The format (u8), the application's revision
 /// (u32) and their first height (u64) follow, and then the row as it is in format 2.
 const WITH_RULES: u8 = 3;
+/// The byte that follows the rules once a view has unanimous decisions. The first such view (u64)
+/// comes next. The switch to format 7 does not add it, because older programs execute that block.
+const WITH_UNANIMITY: u8 = 4;
 
 /// The first database row of the membership state. It contains everything except the large parts,
 /// which have their own rows.
@@ -166,6 +169,11 @@ impl Register {
             row.extend(self.since.0.to_le_bytes());
         }
 
+        if let Some(first) = self.unanimous_from {
+            row.push(WITH_UNANIMITY);
+            row.extend(first.0.to_le_bytes());
+        }
+
         row.push(WITH_ROSTER);
         let mut parts = vec![clients, names, ballots];
         let later = [
@@ -201,6 +209,7 @@ impl Register {
         let [core, clients, frozen, generation, threshold] = rows;
         let mut core: Core = codec::decode(core, ENCODED_BYTES_MAX)?;
         let (rules_in_effect, since, clients) = split_rules(clients)?;
+        let (unanimous_from, clients) = split_unanimity(clients)?;
         let (clients, roster) = split_roster(clients, &mut core.audit)?;
         let clients: Option<BTreeSet<PublicKey>> = codec::decode(clients, ENCODED_BYTES_MAX)?;
         let frozen: Option<Slate> = codec::decode(frozen, ENCODED_BYTES_MAX)?;
@@ -233,6 +242,7 @@ impl Register {
             founders: Founders::default(),
             rules_in_effect,
             since,
+            unanimous_from,
         })
     }
 
@@ -315,6 +325,9 @@ impl Register {
             out.number(rules.format().into());
             out.number(rules.revision().into()).number(self.since.0);
         }
+        if let Some(first) = self.unanimous_from {
+            out.number(first.0);
+        }
     }
 }
 
@@ -336,6 +349,16 @@ fn split_rules(row: &[u8]) -> Result<(LedgerRules, Height, &[u8]), DecodeError> 
         [WITH_ROSTER, ..] => Ok((LedgerRules::new(2, 0), Height(0), row)),
         _ => Ok((LedgerRules::new(1, 0), Height(0), row)),
     }
+}
+
+/// Splits what follows the rules into the first view with unanimous decisions and the rest.
+fn split_unanimity(row: &[u8]) -> Result<(Option<ViewId>, &[u8]), DecodeError> {
+    let Some(rest) = row.strip_prefix(&[WITH_UNANIMITY]) else {
+        return Ok((None, row));
+    };
+
+    let (first, rest) = rest.split_first_chunk().ok_or(DecodeError::NotCanonical)?;
+    Ok((Some(ViewId(u64::from_le_bytes(*first))), rest))
 }
 
 /// Splits the clients row into the encoded clients and, on version 2, the names and application

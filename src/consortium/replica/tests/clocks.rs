@@ -188,6 +188,7 @@ fn a_refusal_from_long_ago_does_not_count_as_a_round_of_leaders() {
             time: Time(0),
             newest_block: Time(0),
             is_only_leader: false,
+            is_repeated: false,
         };
         assert!(!wall.accepts(Time(YEAR_US), &view, past(0)));
         assert!(!wall.accepts(Time(YEAR_US), &view, past(3)));

@@ -22,6 +22,7 @@ mod repeats;
 mod saved_again;
 mod short_path;
 mod snapshots;
+mod unanimity;
 mod views;
 
 use std::cell::Cell;

@@ -340,7 +340,7 @@ impl<'a> Life<'a> {
             // promises nothing.
             Message::Sync(_) | Message::Stop(_) | Message::Decision(..) => {}
             Message::Fetch(..) | Message::Payload(..) | Message::Status(_) => {}
-            Message::Recall(_) => {}
+            Message::Recall(_) | Message::Resign(_) => {}
         }
         Ok(())
     }

@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use consortium_committee::{
-    Ballot, Certificate, Claim, Height, Kind, Lock, MemberId, Regency, Seat, SeatKey, StopData,
-    View, ViewId, Vote, Voter,
+    Ballot, Certificate, Claim, ClaimKind, Height, Kind, Lock, MemberId, Regency, Seat, SeatKey,
+    StopData, View, ViewId, Vote, Voter,
 };
 use consortium_crypto::internal::simulated_key;
 use consortium_crypto::internal::simulated_verifier;
@@ -168,16 +168,12 @@ impl World {
         let mut claims = vec![None];
         for below in (0..regency.0).map(Regency) {
             for (_, payload) in self.payloads.iter().filter(|(h, _)| *h == height) {
-                claims.extend([false, true].map(|is_decided| {
+                claims.extend([ClaimKind::Locked, ClaimKind::Decided].map(|kind| {
                     let lock = Lock {
                         regency: below,
                         digest: payload.digest,
                     };
-                    Some(Claim {
-                        height,
-                        is_decided,
-                        lock,
-                    })
+                    Some(Claim { height, kind, lock })
                 }));
             }
         }

@@ -151,6 +151,7 @@ impl World {
             Message::Order(fsm::Message::StopData(data, _)) => (data.view, data.seat),
             Message::Order(
                 fsm::Message::Stop(_)
+                | fsm::Message::Resign(_)
                 | fsm::Message::Sync(_)
                 | fsm::Message::Decision(..)
                 | fsm::Message::Fetch(..)

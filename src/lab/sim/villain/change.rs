@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use consortium_committee::{Certificate, Claim, Height, Lock, MemberId, Regency, Seat, StopData};
+use consortium_committee::{
+    Certificate, Claim, ClaimKind, Height, Lock, MemberId, Regency, Seat, StopData,
+};
 use consortium_fsm as fsm;
 use consortium_replica::Message;
 
@@ -34,7 +36,11 @@ impl StopLiar {
             }
             2 => vec![Claim {
                 height: data.base.plus(tools.rng.within(1, 20)),
-                is_decided: tools.rng.per_mille(500),
+                kind: if tools.rng.per_mille(500) {
+                    ClaimKind::Decided
+                } else {
+                    ClaimKind::Locked
+                },
                 lock: lock(tools),
             }],
             _ => data.claims.clone(),

@@ -74,7 +74,7 @@ impl Garbler {
             _ => {
                 let claims = (1..=100).map(|height| consortium_committee::Claim {
                     height: Height(height),
-                    is_decided: true,
+                    kind: consortium_committee::ClaimKind::Decided,
                     lock: consortium_committee::Lock { regency, digest },
                 });
                 let next = regency.next();

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use consortium_blocks::Proposal;
 use consortium_committee::{
-    Certificate, Claim, Height, Kind, Lock, MemberId, Regency, Seat, StopData, Vote,
+    Certificate, Claim, ClaimKind, Height, Kind, Lock, MemberId, Regency, Seat, StopData, Vote,
 };
 use consortium_fsm as fsm;
 use consortium_replica::Message;
@@ -94,7 +94,7 @@ impl Schemer {
         let above = self.seconds.range(data.base.next()..);
         let claims = above.map(|(height, second)| Claim {
             height: *height,
-            is_decided: false,
+            kind: ClaimKind::Locked,
             lock: Lock {
                 regency,
                 digest: second.digest,

@@ -1,8 +1,9 @@
 //! No output that follows a save leaves before that save is durable.
 
 use bytes::Bytes;
-use consortium_committee::Height;
-use consortium_crypto::{Digest, PublicKey};
+use consortium_committee::{Ballot, Height, Kind, Regency, Seat, ViewId, Vote, VoterRecord};
+use consortium_crypto::{Digest, PublicKey, Signature};
+use consortium_fsm as fsm;
 use consortium_machine::{Time, To};
 use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Event, Message, Record};
@@ -66,6 +67,45 @@ fn bulk_overtakes_and_votes_do_not() {
     barrier.send(To::Committee, vote(1), &mut out);
     barrier.send(To::Committee, bulk(), &mut out);
     assert_eq!(out, [sent(bulk())]);
+}
+
+fn proposal(height: u64) -> Message {
+    let vote = Vote {
+        ballot: Ballot {
+            kind: Kind::Propose,
+            view: ViewId(0),
+            regency: Regency(0),
+            height: Height(height),
+            digest: Digest::ZERO,
+        },
+        seat: Seat(0),
+        signature: Signature([0; 64]),
+    };
+    let payload = fsm::Payload {
+        digest: Digest::ZERO,
+        bytes: Bytes::new(),
+    };
+    Message::Order(fsm::Message::Propose(vote, payload))
+}
+
+#[test]
+fn a_proposal_waits_for_votes_but_not_for_data() {
+    let (mut barrier, mut out) = (SaveBarrier::<u32>::default(), Vec::new());
+    barrier.save(record("a"));
+    barrier.emit(event(1), &mut out);
+    barrier.send(To::Committee, proposal(1), &mut out);
+    assert_eq!(std::mem::take(&mut out), [sent(proposal(1))]);
+
+    let persisted = VoterRecord::Persisted(Height(1), Digest::ZERO);
+    barrier.save(Record::Voter(ViewId(0), persisted));
+    barrier.send(To::Committee, proposal(2), &mut out);
+    let group = barrier.take_group(NOW).expect("the proposal waits");
+    barrier.save(record("b"));
+    barrier.send(To::Committee, proposal(3), &mut out);
+    assert_eq!(out, []);
+
+    barrier.durable(group.number, vec![1, 2], &mut out);
+    assert_eq!(out[3..], [sent(proposal(2)), sent(proposal(3))]);
 }
 
 #[test]

@@ -229,7 +229,23 @@ fn kept(handle: &Handle, registry: &mut Registry) {
 
 fn counted(handle: &Handle, registry: &mut Registry) {
     let counts = &handle.parts.counts;
+    let rounds = handle.overview().rounds;
     let totals = [
+        (
+            "decisions",
+            "heights that consensus has decided",
+            rounds.decisions,
+        ),
+        (
+            "unanimous_decisions",
+            "heights that the WRITE votes of all members have decided",
+            rounds.unanimous,
+        ),
+        (
+            "accepts",
+            "ACCEPT votes that this member has sent",
+            rounds.accepts,
+        ),
         ("fsync", "syncs of the log", counts.log.syncs()),
         (
             "log_appended_bytes",

@@ -202,21 +202,22 @@ impl Votes {
         Ok((height, checks))
     }
 
-    /// Checks a decision, which is a quorum of ACCEPT votes.
+    /// Checks a decision, which is a quorum of ACCEPT votes or the WRITE votes of all members.
     pub(super) fn decision(&mut self, views: &Views, decision: &Certificate) -> Checked {
         let ballot = decision.ballot;
         let height = ballot.height;
-        if ballot.kind != Kind::Accept {
+        let view = views.promised(ballot.view, height);
+        let view = view.map_err(|what| (height, format!("a decision: {what}")))?;
+        if ballot.kind != Kind::Accept && !decision.is_unanimous(view) {
             return Err((
                 height,
-                "the decision record does not contain a certificate of ACCEPT votes".into(),
+                "the decision record does not contain a certificate of ACCEPT votes, or the WRITE \
+                 votes of all members"
+                    .into(),
             ));
         }
 
-        let checks = views.promised(ballot.view, height).and_then(|view| {
-            let checks = decision.checks(view);
-            checks.map_err(|error| error.to_string())
-        });
+        let checks = decision.checks(view);
         let checks = checks.map_err(|what| (height, format!("a decision: {what}")))?;
 
         self.decided.insert((height, ballot.view, ballot.digest));

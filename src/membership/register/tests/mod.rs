@@ -13,6 +13,7 @@ mod misuse;
 mod names;
 mod requests;
 mod sequences;
+mod unanimity;
 
 use consortium_blocks::evidence::{Evidence, FaultKind};
 use consortium_committee::{Ballot as VoteBallot, Kind, Regency, Seat, Vote};

@@ -73,6 +73,7 @@ impl SurplusVotes {
                     return std::mem::take(&mut self.0).into_values().collect();
                 }
                 fsm::Message::Stop(_)
+                | fsm::Message::Resign(_)
                 | fsm::Message::StopData(..)
                 | fsm::Message::Decision(..)
                 | fsm::Message::Fetch(..)

@@ -32,6 +32,7 @@ pub(crate) fn overview(lost: &[u8], reachable: usize) -> Overview {
         participants: 4,
         consents: Default::default(),
         announced: Vec::new(),
+        rounds: Default::default(),
         view: 0,
         regency: Regency(0),
         leader: None,
