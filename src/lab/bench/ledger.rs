@@ -40,7 +40,7 @@ pub struct LedgerTarget<'a> {
     /// The members to which the clients submit.
     pub submit_to: SubmitTo,
     pub flood: Option<Flood>,
-    /// Whether to kill a follower first. `local` must then have a running member for each of `apis`.
+    /// Whether to kill a follower first. `local` must then have a member for each of `apis`.
     pub has_one_down: bool,
     /// Whether to measure typed puts and then transfers. The ledger's application must have an
     /// [`Extension`](crate::Extension), and must be ready for its payments.

@@ -117,7 +117,8 @@ pub(crate) struct Proposed {
     pub(crate) height: Height,
     pub(crate) at: Time,
     /// The number of its batches or of their signers, whichever is larger. Signed groups would be
-    /// the wrong count, because one client can send many in a request, and must not wait for itself.
+    /// the wrong count, because one client can send many in a request, and must not wait for
+    /// itself.
     pub(crate) senders: usize,
     pub(crate) bytes: usize,
     pub(crate) light_bytes: usize,

@@ -2,6 +2,7 @@
 //!
 //! The tests play the verifier threads and the replica. Their clock is paused, and jumps.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use consortium_crypto::Digest;
 use consortium_replica::Denied;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::verifier::{CHAIN, frame_checker, secret};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
@@ -56,6 +57,11 @@ fn group(key: u8) -> SignedGroup {
         operation: put.to_bytes().unwrap().into(),
     };
     SignedGroup::sign(&CHAIN, &secret(key), &[transaction])
+}
+
+/// Lets the paused clock jump by `time`, and runs the tasks that become due before that.
+async fn pass(time: Duration) {
+    assert!(timeout(time, pending::<()>()).await.is_err());
 }
 
 /// Polls `request` once, which submits its group.
@@ -103,7 +109,7 @@ impl Member {
     async fn form_crowd(&self) {
         for _ in 0..2 {
             let requests = [0, 1, 2].map(|key| started(self.small(group(key))));
-            sleep(LATENCY).await;
+            pass(LATENCY).await;
             for Submission { group, reply, .. } in self.queued.try_iter() {
                 let settlement = Settlement {
                     transactions: Vec::new(),
@@ -155,7 +161,7 @@ async fn held_submissions_are_checked_although_their_requests_are_dropped() {
 
     drop([0, 1].map(|key| started(member.small(group(key)))));
     assert_eq!(member.queued.try_iter().count(), 0);
-    sleep(LATENCY).await;
+    pass(LATENCY).await;
     assert_eq!(member.queued.try_iter().count(), 2);
 }
 
