@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 
-use consortium_committee::{Ballot, Height, Kind, Lock, Regency, Seat, StopData, VoterRecord};
+use consortium_committee::{
+    Ballot, ClaimKind, Height, Kind, Lock, Regency, Seat, StopData, VoterRecord,
+};
 use consortium_crypto::Digest;
 use consortium_crypto::internal::vouch;
 use consortium_machine::{Input, Machine as _, Outbox, Output, Span, Time};
@@ -14,7 +16,7 @@ use super::world::{Ballots, World};
 use crate::sync::is_proved;
 use crate::{
     Command, Event, Held, Message, Options, Ordering, PaceOptions, Recall, Record, Resumed, Status,
-    Stop, Sync,
+    Stop, Sync, Timer,
 };
 
 /// What a member is told in one step.
@@ -22,14 +24,17 @@ use crate::{
 pub(super) enum Stimulus {
     /// Its replica has a payload, by its number.
     Lead(usize),
+    /// Its replica has two payloads in a row, so that the second PROPOSE may leave early.
+    LeadTwice(usize, usize),
     /// The leader's PROPOSE, by its number, with the bytes.
     Propose(usize),
-    /// The WRITEs of all other seats, by their number.
+    /// A quorum of WRITEs, by their number. No further one arrives in time.
     Writes(usize),
+    /// The WRITEs of all seats, by their number, and then an ACCEPT of the Byzantine seat.
+    AllWrites(usize),
     /// Bytes that it may have asked for.
     Payload(usize),
-    /// First the ACCEPTs of all other seats for these ballots, with their bytes; then STOPs of all
-    /// other seats.
+    /// First the decisions by these ballots, with their bytes; then STOPs of all other seats.
     Stops(Ballots, Regency),
     /// A SYNC, by its number, after a crash.
     Sync(usize),
@@ -86,6 +91,8 @@ struct Life<'a> {
     /// What it would be if its power had failed before one of its saves was durable. Where nothing
     /// but bytes was saved and nothing was said there is none: see the head of `model`.
     failures: Vec<Moment>,
+    /// The timers that end its waits for the last WRITE.
+    waits: Vec<Timer>,
 }
 
 impl Member {
@@ -126,10 +133,14 @@ impl Member {
         let promises = voter.promises().map(|(height, promise)| {
             let locked = promise.lock.as_ref().map(|lock| lock.ballot);
             let locked = locked.map(|ballot| (ballot.regency, ballot.digest));
-            // What it signed in a regency below the installed one matters no more.
+            // What it signed in a regency below the installed one matters no more, except for a
+            // WRITE that it must report.
             let live = |lock: &Lock| lock.regency >= voter.installed();
             let proposed = promise.proposed.filter(live).map(pair);
-            let written = promise.written.filter(live).map(pair);
+            let written = promise
+                .written
+                .filter(|lock| live(lock) || world.scope.is_unanimous)
+                .map(pair);
             (height, [proposed, written, locked])
         });
         // What a SYNC bound matters no more where WRITE was signed at every height.
@@ -199,6 +210,7 @@ impl<'a> Life<'a> {
             now,
             saved,
             failures,
+            waits: Vec::new(),
         };
         life.input(Input::Command(Command::Start))?;
         let status = Status {
@@ -230,25 +242,34 @@ impl<'a> Life<'a> {
                 let (height, payload) = world.payloads[number].clone();
                 self.input(Input::Command(Command::Propose(height, payload)))
             }
+            Stimulus::LeadTwice(first, second) => {
+                self.deliver(Stimulus::Lead(first))?;
+                self.deliver(Stimulus::Lead(second))
+            }
             Stimulus::Propose(number) => {
                 let ballot = world.ballots[number];
                 let leader = world.view.leader(ballot.regency);
                 let vote = world.vote(leader, ballot);
                 self.told(leader, Message::Propose(vote, bytes_of(ballot)))
             }
-            Stimulus::Writes(number) => {
+            Stimulus::Writes(number) => self.hear_quorum(world.ballots[number]),
+            Stimulus::AllWrites(number) => {
                 let ballot = world.ballots[number];
-                self.told_by_all(|seat| Message::Vote(world.vote(seat, ballot)))
+                self.told_by_all(|seat| Message::Vote(world.vote(seat, ballot)))?;
+                // The WRITEs count only in their own regency, and their certificate in any.
+                self.hear_decision(ballot)?;
+
+                let kind = Kind::Accept;
+                let accept = world.vote(world.byzantine, Ballot { kind, ..ballot });
+                self.told(world.byzantine, Message::Vote(accept))
             }
             Stimulus::Payload(number) => {
                 let (height, payload) = world.payloads[number].clone();
                 self.told(world.byzantine, Message::Payload(height, payload))
             }
-            Stimulus::Stops(accepts, regency) => {
-                for ballot in world.named(accepts) {
-                    self.told_by_all(|seat| Message::Vote(world.vote(seat, ballot)))?;
-                    let message = Message::Payload(ballot.height, bytes_of(ballot));
-                    self.told(world.byzantine, message)?;
+            Stimulus::Stops(decisions, regency) => {
+                for ballot in world.named(decisions) {
+                    self.hear_decision(ballot)?;
                 }
                 let view = world.view.id();
                 self.told_by_all(|seat| {
@@ -261,6 +282,40 @@ impl<'a> Life<'a> {
             }
             Stimulus::Sync(_) => Ok(()), // Heard at its start.
         }
+    }
+
+    /// Delivers just enough WRITEs for a quorum, and ends the wait for the last one.
+    fn hear_quorum(&mut self, ballot: Ballot) -> Result<(), String> {
+        let world = self.world;
+        let own = self.now.member.seat;
+        let lock = Lock {
+            regency: ballot.regency,
+            digest: ballot.digest,
+        };
+        let written = Record::Voter(VoterRecord::Written(ballot.height, lock));
+        let has_written = self.now.member.log.contains(&written);
+
+        let others = world.correct.into_iter().chain([world.byzantine]);
+        let others = others.filter(|seat| *seat != own);
+        for seat in others.take(world.view.sizes().q - usize::from(has_written)) {
+            self.told(seat, Message::Vote(world.vote(seat, ballot)))?;
+        }
+
+        let mut waits = std::mem::take(&mut self.waits).into_iter();
+        waits.try_for_each(|timer| self.input(Input::Timer(timer)))
+    }
+
+    /// Delivers a decision with its bytes. `ballot` is an ACCEPT, or a WRITE that all have signed.
+    fn hear_decision(&mut self, ballot: Ballot) -> Result<(), String> {
+        let world = self.world;
+        let payload = world.payload(ballot.height, &ballot.digest);
+        if ballot.kind == Kind::Write {
+            let certificate = world.unanimous_certificate(ballot);
+            return self.told(world.byzantine, Message::Decision(certificate, payload));
+        }
+
+        self.told_by_all(|seat| Message::Vote(world.vote(seat, ballot)))?;
+        self.told(world.byzantine, Message::Payload(ballot.height, payload))
     }
 
     fn told_by_all(&mut self, message: impl Fn(Seat) -> Message) -> Result<(), String> {
@@ -295,8 +350,12 @@ impl<'a> Life<'a> {
             self.machine.handle(Time(0), input, &mut out);
             for output in out.drain() {
                 match output {
-                    Output::Save(record) => self.save(record),
+                    Output::Save(record) => self.save(record)?,
                     Output::Send { message, .. } => self.say(&message)?,
+                    Output::Arm {
+                        timer: timer @ Timer::Unanimity(_),
+                        ..
+                    } => self.waits.push(timer),
                     Output::Arm { .. } | Output::Cancel(_) => {} // A timer may run out at any time.
                     Output::Emit(event) => {
                         inputs.extend(self.answer(event)?.map(Input::Command));
@@ -307,7 +366,7 @@ impl<'a> Life<'a> {
         Ok(())
     }
 
-    fn save(&mut self, record: Record) {
+    fn save(&mut self, record: Record) -> Result<(), String> {
         let is_bytes = |record: &Record| matches!(record, Record::Payload(..));
         let new = &self.now.member.log[self.saved..];
         let has_promised = !new.iter().all(is_bytes);
@@ -316,9 +375,17 @@ impl<'a> Life<'a> {
         }
         // A leader tells its claims to nobody but itself.
         if let Record::Voter(VoterRecord::Stopped(data, _)) = &record {
+            let mut writes = data
+                .claims
+                .iter()
+                .filter(|claim| claim.kind == ClaimKind::Written);
+            if writes.any(|claim| !self.has_bytes(&claim.lock.digest)) {
+                return Err(format!("{data:?} reports a WRITE without its bytes"));
+            }
             self.now.claims.push(data.clone());
         }
         self.now.member.log.push(record);
+        Ok(())
     }
 
     fn say(&mut self, message: &Message) -> Result<(), String> {
@@ -329,7 +396,7 @@ impl<'a> Life<'a> {
             Message::Propose(vote, _) | Message::Vote(vote) => {
                 let number = self.world.ballots.iter().position(|b| *b == vote.ballot);
                 let number = number.ok_or_else(|| format!("{:?} is out of scope", vote.ballot))?;
-                self.check_bytes(vote.ballot)?;
+                self.check_vote(vote.ballot)?;
                 self.now.ballots |= 1 << number;
             }
             Message::StopData(data, proofs) if !is_proved(data, proofs, &self.world.view) => {
@@ -345,16 +412,25 @@ impl<'a> Life<'a> {
         Ok(())
     }
 
-    /// A vote leaves only when the bytes that it names are durable.
-    fn check_bytes(&self, ballot: Ballot) -> Result<(), String> {
-        let is_of = |record: &Record| match record {
-            Record::Payload(_, payload) => payload.digest == ballot.digest,
+    /// A WRITE leaves only when the bytes that it names are durable, and no vote is cast in a
+    /// regency that the member has left.
+    fn check_vote(&self, ballot: Ballot) -> Result<(), String> {
+        if ballot.kind == Kind::Write && !self.has_bytes(&ballot.digest) {
+            return Err(format!("{ballot:?} leaves before its bytes are durable"));
+        }
+
+        let voter = self.now.member.resumed(self.world).voter;
+        if voter.is_some_and(|voter| voter.installed() > ballot.regency) {
+            return Err(format!("{ballot:?} leaves after its regency has ended"));
+        }
+        Ok(())
+    }
+
+    fn has_bytes(&self, digest: &Digest) -> bool {
+        self.now.member.log.iter().any(|record| match record {
+            Record::Payload(_, payload) => payload.digest == *digest,
             Record::Voter(_) | Record::Decision(_) => false,
-        };
-        let is_held = ballot.kind != Kind::Write || self.now.member.log.iter().any(is_of);
-        is_held
-            .then_some(())
-            .ok_or_else(|| format!("{ballot:?} leaves before its bytes are durable"))
+        })
     }
 
     fn answer(&self, event: Event) -> Result<Option<Command>, String> {
@@ -366,6 +442,12 @@ impl<'a> Life<'a> {
             Event::Fault(seat, votes) => Err(format!("correct {seat:?} is accused by {votes:?}")),
             Event::Split(height) => Err(format!("height {height} is decided twice")),
             Event::Lapsed(lapse) => Err(format!("a whole log is thought rolled back: {lapse:?}")),
+            Event::Decided(_, _, proof)
+                if proof.ballot.kind == Kind::Write
+                    && proof.signers.count() < self.world.view.seats().len() =>
+            {
+                Err(format!("{proof:?} decides without the WRITEs of all seats"))
+            }
             Event::Ordered(_) | Event::Decided(..) | Event::Behind(_) | Event::Regency(..) => {
                 Ok(None)
             }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
-use consortium_committee::{Ballot, Certificate, Height, Kind, Regency, StopData};
+use consortium_committee::{Ballot, Certificate, ClaimKind, Height, Kind, Regency, StopData};
 use consortium_crypto::Digest;
 
 use super::member::{Meaning, Member, Moment, Stimulus};
@@ -41,6 +41,26 @@ pub(super) struct Report {
     pub(super) steps: usize,
     /// Ballots for which a certificate could be formed somewhere.
     pub(super) certified: Ballots,
+    /// WRITEs that all seats could sign somewhere, if that decides.
+    pub(super) unanimous: Ballots,
+}
+
+/// The certificates that can be formed in a state, with the help of the Byzantine seat.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Proofs {
+    /// The WRITEs and ACCEPTs that have a quorum.
+    certified: Ballots,
+    /// The WRITEs that decide because all seats have signed them.
+    unanimous: Ballots,
+}
+
+impl Proofs {
+    fn within(self, ballots: Ballots) -> Self {
+        Self {
+            certified: self.certified & ballots,
+            unanimous: self.unanimous & ballots,
+        }
+    }
 }
 
 /// A rule that a reachable state breaks, and what led there.
@@ -77,29 +97,24 @@ pub(super) struct Search {
 #[derive(Default)]
 struct Syncs {
     held: Vec<Sync>,
-    /// What each asks of every state in which it can be made.
-    demands: Vec<Demand>,
-    numbers: HashMap<(Regency, Vec<(Height, Digest)>), usize>,
+    /// For each, the votes that must not have decided, because it allows another payload.
+    against: Vec<Ballots>,
+    numbers: HashMap<Outcome, usize>,
     /// Those that can be made of the claims of correct seats and of the votes that are certified.
-    settled: HashMap<(Regency, Claims, Ballots), Rc<[usize]>>,
+    settled: HashMap<(Regency, Claims, Proofs), Rc<[usize]>>,
 }
+
+/// What a SYNC settles: its regency, the bound payloads, and which of them are only witnessed.
+type Outcome = (Regency, BTreeMap<Height, Digest>, BTreeSet<Height>);
 
 /// One member is told something.
 type Move = ((usize, Stimulus), State);
-
-/// What a SYNC asks of every state in which it can be made.
-struct Demand {
-    /// None of these ACCEPTs is certified: it settles something else.
-    against: Ballots,
-    /// One of each of these WRITEs was signed by a correct seat: it binds what they are for.
-    written: Vec<Ballots>,
-}
 
 /// Sets of ballots that the rules speak of.
 struct Masks {
     /// A seat casts one of each, and of each one is certified.
     places: Vec<Ballots>,
-    /// One of each pair is not certified: the ACCEPTs for two payloads of one height.
+    /// One of each pair does not decide: the votes for two payloads of one height.
     rivals: Vec<(Ballots, Ballots)>,
     /// By payload: the ballots for it.
     of_payload: Vec<Ballots>,
@@ -107,8 +122,6 @@ struct Masks {
     heights: Vec<(Ballots, Ballots)>,
     /// By regency: the ballots below it.
     past: Vec<Ballots>,
-    /// By regency: the votes below it.
-    below: Vec<Ballots>,
     proposals: Ballots,
     accepts: Ballots,
     /// What the Byzantine seat may propose.
@@ -157,8 +170,9 @@ impl Search {
                 level_end = states.len();
             }
             match self.visit(states[next].0) {
-                Ok((certified, moves)) => {
-                    report.certified |= certified;
+                Ok((proofs, moves)) => {
+                    report.certified |= proofs.certified;
+                    report.unanimous |= proofs.unanimous;
                     for (_, state) in moves {
                         if seen.insert(state) {
                             states.push((state, next));
@@ -194,31 +208,46 @@ impl Search {
 
     fn describe(&self, turn: usize, stimulus: Stimulus) -> String {
         let what = match stimulus {
-            Stimulus::Propose(n) | Stimulus::Writes(n) => format!("{:?}", self.world.ballots[n]),
-            Stimulus::Stops(accepts, _) => format!("{:?}", self.world.named(accepts)),
+            Stimulus::Propose(n) | Stimulus::Writes(n) | Stimulus::AllWrites(n) => {
+                format!("{:?}", self.world.ballots[n])
+            }
+            Stimulus::Stops(decisions, _) => format!("{:?}", self.world.named(decisions)),
             Stimulus::Sync(n) => format!("{:?}", self.syncs.held[n].set),
-            Stimulus::Lead(n) | Stimulus::Payload(n) => format!("{:?}", self.world.payloads[n]),
+            Stimulus::Lead(n) | Stimulus::LeadTwice(_, n) | Stimulus::Payload(n) => {
+                format!("{:?}", self.world.payloads[n])
+            }
         };
         format!("{:?} <- {stimulus:?} {what}", self.world.correct[turn])
     }
 
-    /// Checks `state`; gives the ballots that are certified in it, and every state that one step of
-    /// one member leads to.
-    fn visit(&mut self, state: State) -> Result<(Ballots, Vec<Move>), String> {
-        let cast = state.map(|row| self.seats[row as usize].ballots);
-        let certified = self.world.certified(cast) & !self.masks.proposals;
-        self.check_certified(certified)?;
-        let mut told = self.told(cast, certified);
+    /// Checks `state`; gives the certificates that can be formed in it, and every state that one
+    /// step of one member leads to.
+    fn visit(&mut self, state: State) -> Result<(Proofs, Vec<Move>), String> {
+        let seats = state.map(|row| self.seats[row as usize]);
+        let cast = seats.map(|seat| seat.ballots);
+        let proofs = self.proofs(cast);
+        self.check_certified(proofs)?;
+
+        let mut told = self.told(cast, proofs);
+        let decisions = self.decisions(self.deciding(proofs));
+        let claims = seats.iter().fold(0, |all, seat| all | seat.claims);
+        let least = self.least_installed(&seats);
+        let is_in_order = self.world.scope.is_in_order;
         for regency in (1..=self.world.scope.regencies).map(Regency) {
-            let below = certified & self.masks.below[index(regency)];
-            let claims = state
-                .iter()
-                .fold(0, |all, row| all | self.seats[*row as usize].claims);
+            if !is_in_order || regency == least.next() {
+                told.extend(decisions.iter().map(|set| Stimulus::Stops(*set, regency)));
+            }
+            if is_in_order && regency != least {
+                continue;
+            }
+
+            let below = proofs.within(self.masks.past[index(regency)]);
             for sync in self.syncs_of(regency, claims, below)?.iter() {
-                self.check_sync(*sync, cast, below)?;
+                self.check_sync(*sync, below)?;
                 told.push(Stimulus::Sync(*sync));
             }
         }
+
         let mut moves = Vec::new();
         for (turn, row) in state.into_iter().enumerate() {
             for stimulus in &told {
@@ -229,51 +258,84 @@ impl Search {
                 }
             }
         }
-        Ok((certified, moves))
+        Ok((proofs, moves))
+    }
+
+    /// Returns the certificates that can be formed if the correct seats have cast these ballots.
+    fn proofs(&self, cast: [Ballots; 3]) -> Proofs {
+        let votes = !self.masks.proposals;
+        let mut unanimous = 0;
+        if self.world.scope.is_unanimous {
+            unanimous = cast[0] & cast[1] & cast[2] & votes & !self.masks.accepts;
+        }
+
+        Proofs {
+            certified: self.world.certified(cast) & votes,
+            unanimous,
+        }
+    }
+
+    /// Returns the ballots that have the certificate of a decision, of either kind.
+    fn deciding(&self, proofs: Proofs) -> Ballots {
+        (proofs.certified & self.masks.accepts) | proofs.unanimous
+    }
+
+    fn least_installed(&self, seats: &[SeatState; 3]) -> Regency {
+        let installed = seats.iter().map(|seat| self.members[seat.member].1);
+        installed.min().expect("three members")
     }
 
     /// One WRITE certificate for a height and a regency; one decision for a height.
-    fn check_certified(&self, certified: Ballots) -> Result<(), String> {
+    fn check_certified(&self, proofs: Proofs) -> Result<(), String> {
+        let certified = proofs.certified;
         let mut places = self.masks.places.iter();
         let is_double = |place: &&Ballots| (certified & *place).count_ones() > 1;
         if let Some(place) = places.find(is_double) {
             let both = self.world.named(certified & place);
             return Err(format!("two certificates at one place: {both:?}"));
         }
+
+        let deciding = self.deciding(proofs);
         let mut rivals = self.masks.rivals.iter();
         let is_fork =
-            |(one, other): &&(Ballots, Ballots)| certified & one != 0 && certified & other != 0;
+            |(one, other): &&(Ballots, Ballots)| deciding & one != 0 && deciding & other != 0;
         if let Some((one, other)) = rivals.find(is_fork) {
-            let both = self.world.named(certified & (one | other));
+            let both = self.world.named(deciding & (one | other));
             return Err(format!("two decisions at one height: {both:?}"));
         }
         Ok(())
     }
 
-    /// What a member may be told, SYNCs aside.
-    fn told(&self, cast: [Ballots; 3], certified: Ballots) -> Vec<Stimulus> {
+    /// What a member may be told, STOPs and SYNCs aside.
+    fn told(&self, cast: [Ballots; 3], proofs: Proofs) -> Vec<Stimulus> {
         let cast = cast[0] | cast[1] | cast[2];
         let fresh = self.masks.fresh(cast);
         let proposed = (cast | self.masks.by_byzantine) & self.masks.proposals & !fresh;
         let payloads = 0..self.world.payloads.len();
         let is_named = |number: &usize| fresh & self.masks.of_payload[*number] == 0;
         let named = payloads.clone().filter(is_named);
-        let mut told: Vec<_> = named.map(Stimulus::Lead).collect();
+        let mut told: Vec<_> = named.clone().map(Stimulus::Lead).collect();
+        if self.world.scope.is_unanimous {
+            let height = |number: usize| self.world.payloads[number].0;
+            for first in named.clone() {
+                let seconds = named
+                    .clone()
+                    .filter(|second| height(*second) > height(first));
+                told.extend(seconds.map(|second| Stimulus::LeadTwice(first, second)));
+            }
+        }
         told.extend(payloads.map(Stimulus::Payload));
         told.extend(numbers(proposed).map(Stimulus::Propose));
-        told.extend(numbers(certified & !self.masks.accepts).map(Stimulus::Writes));
-        let decisions = self.decisions(certified & self.masks.accepts);
-        for regency in (1..=self.world.scope.regencies).map(Regency) {
-            told.extend(decisions.iter().map(|set| Stimulus::Stops(*set, regency)));
-        }
+        told.extend(numbers(proofs.certified & !self.masks.accepts).map(Stimulus::Writes));
+        told.extend(numbers(proofs.unanimous).map(Stimulus::AllWrites));
         told
     }
 
-    /// Every set of `accepted` with at most one ballot for each height.
-    fn decisions(&self, accepted: Ballots) -> Vec<Ballots> {
+    /// Every set of `deciding` with at most one ballot for each height.
+    fn decisions(&self, deciding: Ballots) -> Vec<Ballots> {
         let mut sets = vec![0];
         for (height, _) in &self.masks.heights {
-            let ballots = numbers(accepted & height).map(|number| 1 << number);
+            let ballots = numbers(deciding & height).map(|number| 1 << number);
             let with = ballots.flat_map(|ballot| sets.iter().map(move |set| set | ballot));
             let with: Vec<Ballots> = with.collect();
             sets.extend(with);
@@ -382,41 +444,46 @@ impl Search {
     /// count only as certificates, and claims that no SYNC of it or a later one may hold are gone.
     fn without_past(&mut self, state: State) -> State {
         let seats = state.map(|row| self.seats[row as usize]);
-        let installed = seats.map(|seat| self.members[seat.member].1);
-        let least = installed.into_iter().min().expect("three members");
+        let least = self.least_installed(&seats);
         if least == Regency(0) {
             return state;
         }
         let past = self.masks.past[index(least)];
         let cast = seats.map(|seat| seat.ballots);
-        let certified = self.world.certified(cast) & past & !self.masks.proposals;
+        let proofs = self.proofs(cast).within(past);
         let later = self.claims_for[index(least)..].iter();
         let live = later.fold(0, |all, claims| all | claims);
-        seats.map(|seat| {
+
+        // A quorum is ascribed to the first two seats, so that it is not mistaken for all three.
+        let kept = [proofs.certified, proofs.certified, proofs.unanimous];
+        std::array::from_fn(|turn| {
+            let seat = seats[turn];
             self.insert(SeatState {
                 member: seat.member,
-                ballots: (seat.ballots & !past) | certified,
+                ballots: (seat.ballots & !past) | kept[turn],
                 claims: seat.claims & live,
             })
         })
     }
 
     /// One SYNC for each outcome that a set of STOP-DATA may have in `regency`, where correct seats
-    /// signed `claims` and `below` is certified.
+    /// signed `claims` and the certificates `below` can be formed.
     fn syncs_of(
         &mut self,
         regency: Regency,
         claims: Claims,
-        below: Ballots,
+        below: Proofs,
     ) -> Result<Rc<[usize]>, String> {
         let claims = claims & self.claims_for[index(regency)];
         let key = (regency, claims, below);
         if let Some(known) = self.syncs.settled.get(&key) {
             return Ok(known.clone());
         }
-        let proofs = self.world.named(below).into_iter();
-        let proofs: Vec<_> = proofs
+        let quorums = self.world.named(below.certified).into_iter();
+        let unanimous = self.world.named(below.unanimous).into_iter();
+        let proofs: Vec<_> = quorums
             .map(|ballot| self.world.certificate(ballot))
+            .chain(unanimous.map(|ballot| self.world.unanimous_certificate(ballot)))
             .collect();
         let lies = self.world.lies[..=index(regency)].iter().flatten();
         let signed: Vec<StopData> = self.claims_in(claims).chain(lies).cloned().collect();
@@ -470,44 +537,59 @@ impl Search {
         let Ok(settled) = settled else {
             return Ok(None);
         };
+        for (height, digest) in &settled.bound {
+            if !self.is_written(&sync.set, proofs, *height, digest) {
+                return Err(format!("nobody has the bytes that {:?} binds", sync.set));
+            }
+        }
+
         let next = self.syncs.held.len();
-        let demand = self.demand(&settled.bound);
-        let key = (sync.regency, settled.bound.into_iter().collect());
+        let against = self.against(&settled.bound);
+        let key = (sync.regency, settled.bound, settled.witnessed);
         let number = *self.syncs.numbers.entry(key).or_insert(next);
         if number == next {
             self.syncs.held.push(sync);
-            self.syncs.demands.push(demand);
+            self.syncs.against.push(against);
         }
         Ok(Some(number))
     }
 
-    /// A SYNC contradicts no decision below its regency, and for what it binds a correct seat has
-    /// signed WRITE: behind its bytes, as `member` sees to.
-    fn check_sync(&self, number: usize, cast: [Ballots; 3], below: Ballots) -> Result<(), String> {
-        let (sync, demand) = (&self.syncs.held[number], &self.syncs.demands[number]);
-        if below & demand.against != 0 {
-            let decided = self.world.named(below & demand.against);
-            return Err(format!("{:?} settles against {decided:?}", sync.set));
-        }
-        let cast = cast[0] | cast[1] | cast[2];
-        if demand.written.iter().any(|writes| cast & writes == 0) {
-            return Err(format!("nobody has the bytes that {:?} binds", sync.set));
+    /// Returns whether the reports in `set` or the `proofs` show that a correct seat has signed
+    /// WRITE for this payload. That seat has its bytes, which `member` checks.
+    fn is_written(
+        &self,
+        set: &[StopData],
+        proofs: &[Certificate],
+        height: Height,
+        digest: &Digest,
+    ) -> bool {
+        let is_certified = proofs.iter().map(|proof| proof.ballot).any(|ballot| {
+            ballot.kind == Kind::Write && ballot.height == height && ballot.digest == *digest
+        });
+        let correct = set.iter().filter(|data| data.seat != self.world.byzantine);
+        let is_reported = correct.flat_map(|data| &data.claims).any(|claim| {
+            claim.kind == ClaimKind::Written
+                && claim.height == height
+                && claim.lock.digest == *digest
+        });
+        is_certified || is_reported
+    }
+
+    /// A SYNC contradicts no decision below its regency.
+    fn check_sync(&self, number: usize, below: Proofs) -> Result<(), String> {
+        let contradicted = self.deciding(below) & self.syncs.against[number];
+        if contradicted != 0 {
+            let set = &self.syncs.held[number].set;
+            let decided = self.world.named(contradicted);
+            return Err(format!("{set:?} settles against {decided:?}"));
         }
         Ok(())
     }
 
-    fn demand(&self, bound: &BTreeMap<Height, Digest>) -> Demand {
-        let is_against =
-            |b: &Ballot| b.kind == Kind::Accept && bound.get(&b.height) != Some(&b.digest);
-        let written = bound.iter().map(|(height, digest)| {
-            let is_for = |b: &Ballot| b.height == *height && b.digest == *digest;
-            self.world
-                .ballots_where(|b| b.kind == Kind::Write && is_for(b))
-        });
-        Demand {
-            against: self.world.ballots_where(is_against),
-            written: written.collect(),
-        }
+    /// Returns the ballots for the payloads that are not `bound`.
+    fn against(&self, bound: &BTreeMap<Height, Digest>) -> Ballots {
+        let is_other = |ballot: &Ballot| bound.get(&ballot.height) != Some(&ballot.digest);
+        self.world.ballots_where(is_other)
     }
 
     fn claims_in(&self, set: Claims) -> impl Iterator<Item = &StopData> {
@@ -563,7 +645,7 @@ impl Masks {
             heights.push((all, all & !own[0]));
             for (i, one) in own.iter().enumerate() {
                 let others = own[i + 1..].iter();
-                rivals.extend(others.map(|other| (*one & accepts, *other & accepts)));
+                rivals.extend(others.map(|other| (**one, **other)));
             }
         }
         let regencies = (0..=world.scope.regencies).map(Regency);
@@ -575,7 +657,6 @@ impl Masks {
             rivals,
             of_payload,
             heights,
-            below: past.iter().map(|past| past & !proposals).collect(),
             past,
             proposals,
             accepts,

@@ -27,6 +27,10 @@ pub(super) struct Scope {
     pub(super) regencies: u64,
     /// The regency that the Byzantine seat leads; above `regencies` it leads none.
     pub(super) byzantine_leads: u64,
+    /// Whether the WRITEs of all seats decide, and a leader proposes early.
+    pub(super) is_unanimous: bool,
+    /// Whether a regency begins only after all correct seats have left the previous one.
+    pub(super) is_in_order: bool,
 }
 
 /// A set of ballots, by their number in [`World::ballots`].
@@ -62,6 +66,7 @@ impl World {
         });
         let chain = Digest::of(Domain::Chain, b"model");
         let view = View::new(ViewId(0), chain, seats.collect(), &chain).expect("a view");
+        let view = view.unanimous(scope.is_unanimous);
         let byzantine = view.leader(Regency(scope.byzantine_leads));
         let correct: Vec<Seat> = (0..SEATS).map(Seat).filter(|s| *s != byzantine).collect();
         let mut world = Self {
@@ -163,12 +168,21 @@ impl World {
         certificate.into_inner()
     }
 
-    /// Every claim for one height and the regencies below `regency`, and none.
-    fn claims(&self, height: Height, regency: Regency) -> Vec<Option<Claim>> {
+    /// Returns the certificate with the signatures of all seats for a WRITE.
+    pub(super) fn unanimous_certificate(&self, ballot: Ballot) -> Certificate {
+        let votes: Vec<Verified<Vote>> = (0..SEATS)
+            .map(|seat| vouch(self.vote(Seat(seat), ballot)))
+            .collect();
+        let certificate = Certificate::assemble_unanimous(&self.view, &votes).expect("all signed");
+        certificate.into_inner()
+    }
+
+    /// Every claim of these `kinds` for one height and the regencies below `regency`, and none.
+    fn claims(&self, height: Height, regency: Regency, kinds: &[ClaimKind]) -> Vec<Option<Claim>> {
         let mut claims = vec![None];
         for below in (0..regency.0).map(Regency) {
             for (_, payload) in self.payloads.iter().filter(|(h, _)| *h == height) {
-                claims.extend([ClaimKind::Locked, ClaimKind::Decided].map(|kind| {
+                claims.extend(kinds.iter().map(|&kind| {
                     let lock = Lock {
                         regency: below,
                         digest: payload.digest,
@@ -183,8 +197,16 @@ impl World {
     /// Every combination of claims, each signed by the Byzantine seat as the voter would sign it.
     fn lies_for(&self, regency: Regency) -> Vec<StopData> {
         let mut combinations: Vec<Vec<Claim>> = vec![Vec::new()];
-        for height in (1..).map(Height).take(self.scope.digests.len()) {
-            let claims = self.claims(height, regency);
+        let mut places: Vec<&[ClaimKind]> = vec![&[ClaimKind::Locked, ClaimKind::Decided]];
+        if self.scope.is_unanimous {
+            places.push(&[ClaimKind::Written]);
+        }
+
+        let heights = (1..).map(Height).take(self.scope.digests.len());
+        for (height, kinds) in
+            heights.flat_map(|height| places.iter().map(move |kinds| (height, kinds)))
+        {
+            let claims = self.claims(height, regency, kinds);
             let with = |held: &Vec<Claim>| -> Vec<Vec<Claim>> {
                 let each = claims.iter();
                 each.map(|claim| held.iter().copied().chain(*claim).collect())
