@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::sync::Mutex;
 
 use clap::Args;
+use consortium_blocks::GENESIS_VERSION;
 use consortium_machine::mutants::Mutant;
 use consortium_sim::user::Coverage;
 use consortium_sim::{
@@ -91,6 +92,10 @@ pub(crate) struct SimulateArgs {
     /// names and votes
     #[arg(long, default_value = default_application(), value_parser = applications())]
     application: String,
+    /// Found the ledger with this format; by default the seed decides for `kv`
+    #[arg(long, value_name = "N", conflicts_with = "twins",
+          value_parser = clap::value_parser!(u8).range(1..=i64::from(GENESIS_VERSION)))]
+    format: Option<u8>,
     /// The overlay, with any parameters; if it is repeated, the machines use the overlays in turn
     #[arg(long, value_name = "CHOICE", conflicts_with = "twins")]
     overlay: Vec<String>,
@@ -136,6 +141,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         group_engine: args.group_engine.clone(),
         committee_engine: args.committee_engine.clone(),
         application: subjects.find(|subject| subject.name() == args.application),
+        format: args.format,
         overlays: args.overlay.clone(),
         observers: args.observers,
         upgrade: args.upgrade,

@@ -91,8 +91,11 @@ pub struct Options {
     /// The protocol by which the committee orders blocks. It is named as in a genesis file, and
     /// `None` selects the default.
     pub committee_engine: Option<String>,
-    /// The application and its workload. With `None`, the ledger runs `kv` on format 1.
+    /// The application and its workload. With `None`, the ledger runs `kv`.
     pub application: Option<Subject>,
+    /// The format with which the ledger is founded. With `None`, the seed chooses one for `kv`, and
+    /// other applications get the newest.
+    pub format: Option<u8>,
     /// The gossip protocols (overlays), named as in a member's settings. They are assigned to the
     /// machines in turn, and an empty list selects the default.
     pub overlays: Vec<String>,
@@ -100,7 +103,7 @@ pub struct Options {
     /// chooses 0 or 1.
     pub observers: Option<u32>,
     /// Whether the operators upgrade the ledger to a made-up format and a new revision of its
-    /// application. The ledger is then founded with format 2, 3 or the newest one.
+    /// application. By default, the ledger is then founded with format 2, 3 or the previous one.
     pub upgrade: bool,
     /// A bug to inject into the members, to test the oracles. It needs the feature `plants`.
     pub plant: Option<Mutant>,
@@ -124,6 +127,7 @@ impl Options {
             group_engine,
             committee_engine,
             application,
+            format,
             overlays,
             observers,
             upgrade,
@@ -167,6 +171,9 @@ impl Options {
         if let Some(observers) = observers {
             replay += &format!(" --observers {observers}");
         }
+        if let Some(format) = format {
+            replay += &format!(" --format {format}");
+        }
         if *upgrade {
             replay += " --upgrade";
         }
@@ -198,6 +205,7 @@ impl Default for Options {
             group_engine: None,
             committee_engine: None,
             application: None,
+            format: None,
             overlays: Vec::new(),
             observers: None,
             upgrade: false,

@@ -65,6 +65,15 @@ pub(crate) struct Weather {
     pub(crate) duplicate: u64,
     /// Whether frames may overtake each other.
     pub(crate) reorder: bool,
+    /// The member whose frames are always late, if there is one.
+    pub(crate) latecomer: Option<Latecomer>,
+}
+
+/// A member whose frames all take longer by the same time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Latecomer {
+    pub(crate) member: usize,
+    pub(crate) delay_us: u64,
 }
 
 /// One direction of the link between two members.
@@ -146,11 +155,12 @@ impl Net {
         self.outcast == Some(member)
     }
 
-    /// Ends loss, duplication, reordering and slow links.
+    /// Ends loss, duplication, reordering and extra delays.
     pub(crate) fn calm(&mut self) {
         self.weather.loss = 0;
         self.weather.duplicate = 0;
         self.weather.reorder = false;
+        self.weather.latecomer = None;
         self.links.iter_mut().for_each(|link| link.slow = 0);
     }
 
@@ -183,9 +193,16 @@ impl Net {
             delay_us,
             spread,
             reorder,
+            latecomer,
             ..
         } = self.weather;
-        let delay = spread.draw(delay_us, &mut self.rng);
+        let mut delay = spread.draw(delay_us, &mut self.rng);
+        if let Some(latecomer) = latecomer
+            && latecomer.member == from
+        {
+            delay += latecomer.delay_us;
+        }
+
         let link = self.link(from, to);
         let carried = bytes as u64 / BYTES_PER_US;
         let at = now + carried + delay * link.slow.max(1);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use consortium_blocks::GENESIS_VERSION;
 use consortium_machine::mutants::Mutant;
 use serde::Serialize;
 
@@ -19,11 +20,27 @@ const VILLAINS: &[(Mutant, &str)] = &[
     (Mutant::UnprovedLock, "schemer"),
     (Mutant::ShortSync, "schemer"),
     (Mutant::StopDataReused, "schemer"),
+    (Mutant::WitnessAlwaysWins, "perjurer"),
+    (Mutant::LockAlwaysWins, "perjurer"),
+    (Mutant::WitnessWinsTie, "perjurer"),
+    (Mutant::WitnessDatedLate, "perjurer"),
+    (Mutant::QuorumDecides, "perjurer"),
     (Mutant::AnyCall, "late-keyed"),
     (Mutant::FewFreshKeys, "mute"),
     (Mutant::AnyList, "usurper"),
     (Mutant::AnyAssemble, "usurper"),
     (Mutant::AnyAnchor, "exhumer"),
+];
+
+/// Bugs in unanimous decisions and early proposals, which only the newest format has.
+pub(crate) const OF_UNANIMITY: &[Mutant] = &[
+    Mutant::WitnessIgnored,
+    Mutant::WitnessAlwaysWins,
+    Mutant::LockAlwaysWins,
+    Mutant::WitnessWinsTie,
+    Mutant::WitnessDatedLate,
+    Mutant::QuorumDecides,
+    Mutant::NoResignation,
 ];
 
 /// Bugs in view changes. They can be detected only in simulation runs that include a view change.
@@ -164,6 +181,9 @@ fn hunt_one(options: &Options, plant: Mutant, count: u64, clean_runs: &CleanRuns
             ..options.clone()
         };
 
+        if OF_UNANIMITY.contains(&plant) {
+            sound.format = sound.format.or(Some(GENESIS_VERSION));
+        }
         if OF_VIEWS.contains(&plant) && sound.rotation_blocks == 0 {
             sound.rotation_blocks = ROTATION_BLOCKS;
             sound.membership = sound.membership.or(Some(ACTS));

@@ -25,7 +25,7 @@ use super::disks::keyring::Keyring;
 use super::disks::log::Disk;
 use super::faults::Fault;
 use super::faults::clock_skew::Clock;
-use super::links::{Spread, Weather};
+use super::links::{Latecomer, Spread, Weather};
 use super::rng::Rng;
 use super::villain::{self, VillainKind};
 use super::world::BEGINNING_US;
@@ -33,6 +33,18 @@ use super::{Options, Subject};
 
 /// The maximum drift of a clock in parts per million (1%).
 const DRIFT_MAX: u64 = 10_000;
+/// The delays of a member that is always late. They lie on both sides of the times for which the
+/// others wait for its WRITE.
+const LATE_US: [u64; 5] = [300, 1_000, 3_000, 9_000, 12_000];
+/// The formats of the runs with `kv`. Most have the newest, and the others have the previous or the
+/// first one, which ledgers still use.
+const FORMATS: [u8; 5] = [
+    GENESIS_VERSION,
+    GENESIS_VERSION,
+    GENESIS_VERSION,
+    GENESIS_VERSION - 1,
+    1,
+];
 
 /// The parameters that were drawn for one simulation run.
 #[derive(Clone, Debug)]
@@ -82,6 +94,31 @@ fn large_values(rng: &mut Rng, options: &Options) -> u64 {
     }
 }
 
+/// Draws the member that is always late, which a third of the runs have.
+fn latecomer(options: &Options) -> Option<Latecomer> {
+    let mut rng = Rng::new(options.seed, 24);
+    let is_on = rng.index(3) == 0 && options.faults.has(Fault::Late);
+    is_on.then(|| Latecomer {
+        member: rng.index(options.members),
+        delay_us: rng.pick(&LATE_US) * options.strength / 100,
+    })
+}
+
+/// Returns the format with which the ledger is founded.
+fn format(options: &Options) -> u8 {
+    if let Some(format) = options.format {
+        return format;
+    }
+
+    if options.upgrade {
+        [2, 3, GENESIS_VERSION - 1][(options.seed % 3) as usize]
+    } else if options.application.is_some() {
+        GENESIS_VERSION
+    } else {
+        Rng::new(options.seed, 25).pick(&FORMATS)
+    }
+}
+
 impl Setting {
     /// Returns the extra work that the first signer of the block at `height` is said to have
     /// caused. In a quarter of the runs, this makes accounts rest again and again.
@@ -120,6 +157,7 @@ impl Setting {
             loss: strength(Fault::Loss, 100),
             duplicate: strength(Fault::Duplicate, 100),
             reorder: strength(Fault::Reorder, 100) > 0,
+            latecomer: latecomer(options),
         };
 
         let (_, newcomers) = membership_plan::draw(options);
@@ -267,12 +305,7 @@ impl Setting {
         });
 
         let genesis = Genesis {
-            version: match (options.upgrade, options.application.is_some()) {
-                (true, _) if self.seed.is_multiple_of(3) => 2,
-                (true, _) if self.seed % 3 == 1 => 3,
-                (false, false) => 1,
-                (true, _) | (false, true) => GENESIS_VERSION,
-            },
+            version: format(options),
             name: "simulated".into(),
             founded_us: 1_600_000_000_000_000,
             parameters: self.parameters.clone(),

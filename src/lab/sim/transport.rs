@@ -117,6 +117,7 @@ impl World {
         if !self.oracle.is_faulty(from) {
             self.judge_voice(from, &message);
             self.judge_promise(from, &message);
+            self.judge_ordering(from, &message);
         }
 
         if let Message::Persist(Vote { ballot, .. }) = &message
@@ -220,10 +221,16 @@ impl World {
         let checker = &self.ground.frame_checkers[&self.view_at(to).id()];
         match frame.check(checker, &from, &mut self.known) {
             Ok(message) if self.is_ambushed(sender, to, &message) => self.net.lost += 1,
+            Ok(message) if self.is_lost_in_stalemate(sender, to, &message) => self.net.lost += 1,
             Ok(message) => {
                 self.note(4, to, [sender as u64, frame.length as u64]);
                 self.witness(sender, to, &message);
                 self.count_pulls(sender, to, &message);
+                if let Heard::Order(order) = &message
+                    && let fsm::Message::Sync(sync) = &**order
+                {
+                    self.on_sync(sync);
+                }
                 if let Heard::Shorter(height) = message {
                     self.on_hint(sender, to, height);
                 }

@@ -30,9 +30,12 @@ use super::audit::Audit;
 use super::event_queue::{Happening, Queue};
 use super::faults::Fault;
 use super::faults::ambush::Ambushes;
+use super::faults::ill_timed::AwaitedCrash;
 use super::faults::newcomer_crashes::NewcomerCrashes;
 use super::faults::schedule::FaultSchedule;
+use super::faults::stalemate::Stalemate;
 use super::links::Net;
+use super::oracles::choices::Choices;
 use super::oracles::ledger::{Oracle, faulty_max};
 use super::oracles::promises::Promises;
 use super::rng::Rng;
@@ -126,12 +129,15 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) oracle: Oracle,
     pub(crate) promises: Promises,
+    pub(crate) choices: Choices,
     /// The signatures that were already verified. The set is never iterated, so its order cannot
     /// affect the history.
     pub(crate) known: HashSet<Digest>,
     pub(crate) rng: Rng,
     pub(crate) fault_schedules: Vec<FaultSchedule>,
     pub(crate) ambushes: Ambushes,
+    pub(crate) stalemate: Option<Stalemate>,
+    pub(crate) awaited_crash: Option<AwaitedCrash>,
     pub(crate) newcomer_crashes: NewcomerCrashes,
     pub(crate) liars: Liars,
     pub(crate) newcomer_group: NewcomerGroup,
@@ -196,10 +202,13 @@ impl World {
             clients,
             oracle: Oracle::new(ground.view.clone(), ground.verifier, parameters, faulty),
             promises: Promises::default(),
+            choices: Choices::default(),
             known: HashSet::new(),
             rng: rng(4),
             fault_schedules: FaultSchedule::draw(options.seed, options.strength),
             ambushes: Ambushes::new(rng(8)),
+            stalemate: None,
+            awaited_crash: None,
             newcomer_crashes: NewcomerCrashes::new(rng(17)),
             liars: Liars::new(rng(18)),
             newcomer_group: NewcomerGroup::new(options, members.len()),

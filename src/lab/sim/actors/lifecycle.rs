@@ -337,6 +337,11 @@ impl World {
             },
         };
 
+        self.judge_records(index, &group.records);
+
+        let member = &mut self.members[index];
+        let running = member.running.as_mut();
+        let running = running.expect("an oracle must not stop a member");
         running.write(group, &mut member.disk);
         let synced = Happening::Synced(index, member.life, member.disk.written());
         let after = lingers + self.rng.delay(self.ground.setting.sync_us) * member.slow_disk;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consortium_application::Application;
 use consortium_bootstrap::Leases;
-use consortium_committee::{Height, MemberId, ViewId};
+use consortium_committee::{Ballot, Height, MemberId, ViewId};
 use consortium_crypto::SecretKey;
 use consortium_host::anchor::Anchor;
 use consortium_host::save_barrier::{Group, Released, SaveBarrier};
@@ -70,6 +70,8 @@ pub(crate) struct Running {
     /// The member's ledger height at the moment when its replica decided to fetch a checkpoint
     /// instead of the missing blocks.
     pub(crate) hinted_at: Option<Height>,
+    /// The WRITE with which all members made this member's latest unanimous decision.
+    pub(crate) unanimous: Option<Ballot>,
 }
 
 /// A group of records that the log is writing.
@@ -184,6 +186,7 @@ impl Running {
             settles_at: Some(Height(0)),
             leases: Leases::new(),
             hinted_at: None,
+            unanimous: None,
         }
     }
 

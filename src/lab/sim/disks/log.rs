@@ -11,12 +11,12 @@
 //! - After a restart, the durable records are read back in order, or the damage is detected.
 //!   Enforced by `open`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_blocks::{Body, Header, Step};
 use consortium_checkpoint::Leaf;
-use consortium_committee::{Certificate, Height, ViewId};
+use consortium_committee::{Ballot, Certificate, Height, Kind, Lock, Regency, ViewId, VoterRecord};
 use consortium_crypto::{Digest, Domain};
 use consortium_host::StoredChain;
 use consortium_host::snapshots::{Retained, Retention, Stock};
@@ -51,6 +51,8 @@ pub(crate) struct Disk {
     blocks: BTreeMap<Height, usize>,
     certificates: BTreeMap<Height, usize>,
     batches: BTreeMap<Digest, usize>,
+    /// The votes whose records are durable.
+    votes: BTreeSet<Ballot>,
     /// Blocks up to this height have been pruned, or were skipped by fetching a snapshot.
     floor: Height,
     pub(crate) snapshot_store: SnapshotStore,
@@ -162,6 +164,11 @@ impl Disk {
                 .is_some_and(|stored| stored.proof.is_some() && stored.taken.header == *header)
     }
 
+    /// Returns whether the record of this vote is durable.
+    pub(crate) fn has_vote(&self, ballot: &Ballot) -> bool {
+        self.votes.contains(ballot)
+    }
+
     /// Makes the next sync fail.
     pub(crate) fn fail_sync(&mut self) {
         self.fails = true;
@@ -206,8 +213,9 @@ impl Disk {
                 Record::Batch(bytes) => {
                     self.batches.insert(Digest::of(Domain::Batch, bytes), index);
                 }
-                Record::Voter(..) | Record::Payload(..) => {}
-                Record::Decision(_) | Record::Engine(..) | Record::Fault(_) => {}
+                Record::Voter(view, record) => self.votes.extend(vote_in(*view, record)),
+                Record::Payload(..) | Record::Decision(_) => {}
+                Record::Engine(..) | Record::Fault(_) => {}
             }
         }
 
@@ -335,6 +343,35 @@ impl Disk {
     fn file_of(&self, height: Height, file_bytes: u64) -> Option<u64> {
         let offset = self.offsets.get(*self.blocks.get(&height)?)?;
         Some(offset / file_bytes)
+    }
+}
+
+/// Returns the vote that `record` allows a member to send, if there is one.
+fn vote_in(view: ViewId, record: &VoterRecord) -> Option<Ballot> {
+    let ballot = |kind, height: &Height, Lock { regency, digest }| Ballot {
+        kind,
+        view,
+        regency,
+        height: *height,
+        digest,
+    };
+
+    match record {
+        VoterRecord::Proposed(height, lock) => Some(ballot(Kind::Propose, height, *lock)),
+        VoterRecord::Written(height, lock) => Some(ballot(Kind::Write, height, *lock)),
+        VoterRecord::Locked(writes) => Some(Ballot {
+            kind: Kind::Accept,
+            ..writes.ballot
+        }),
+        VoterRecord::Persisted(height, digest) => {
+            let lock = Lock {
+                regency: Regency(0),
+                digest: *digest,
+            };
+            Some(ballot(Kind::Persist, height, lock))
+        }
+        VoterRecord::Installed(_) | VoterRecord::Stopped(..) => None,
+        VoterRecord::Forgotten(_) | VoterRecord::Lapsed(_) => None,
     }
 }
 

@@ -5,9 +5,11 @@
 
 pub(super) mod ambush;
 pub(super) mod clock_skew;
+pub(super) mod ill_timed;
 pub(super) mod newcomer_crashes;
 pub(super) mod rollback;
 pub(super) mod schedule;
+pub(super) mod stalemate;
 
 use std::fmt;
 use std::str::FromStr;
@@ -87,6 +89,12 @@ faults! {
     Ambush = "ambush",
     /// A member crashes or shuts down at random points while it bootstraps from a snapshot.
     Doom = "doom",
+    /// In several leader terms in a row, each round of votes reaches only some members.
+    Stalemate = "stalemate",
+    /// A member loses power just after it has sent a PROPOSE early, or has decided unanimously.
+    IllTimed = "ill-timed",
+    /// All frames of one member are a few milliseconds late.
+    Late = "late",
 }
 
 /// A set of fault kinds. The seed decides how often each one occurs, which may be never.

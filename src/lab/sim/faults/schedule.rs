@@ -38,6 +38,8 @@ const STRIKES: &[Fault] = &[
     Fault::Jump,
     Fault::Rollback,
     Fault::Ambush,
+    Fault::Stalemate,
+    Fault::IllTimed,
 ];
 /// The maximum number of times that a link flaps, or that a member crashes in a loop.
 const REPEATS_MAX: u64 = 12;
@@ -147,6 +149,8 @@ impl World {
             Fault::BitFlip => self.flip(one, lasts, rng),
             Fault::Rollback => drop(self.roll_back(one, rng)),
             Fault::Ambush => self.begin_ambushes(),
+            Fault::Stalemate => self.begin_stalemate(rng),
+            Fault::IllTimed => self.await_crash(rng),
             Fault::SlowDisk => {
                 self.members[one].slow_disk = rng.within(2, 100);
                 self.later(lasts, Happening::FastDisk(one));
@@ -159,7 +163,7 @@ impl World {
                     .jump(if rng.per_mille(500) { by } else { -by });
             }
             Fault::Loss | Fault::Duplicate | Fault::Reorder | Fault::Torn | Fault::Drift => {}
-            Fault::Villains | Fault::Doom => {}
+            Fault::Villains | Fault::Doom | Fault::Late => {}
         }
     }
 

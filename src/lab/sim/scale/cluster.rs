@@ -35,6 +35,7 @@ impl Cluster {
             members: experiment.members,
             faults: Faults::none(),
             membership: Some(0),
+            format: Some(1),
             ..Options::default()
         };
         let setting = Setting::standard(&options, experiment.pace, experiment.resend);

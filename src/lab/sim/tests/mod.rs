@@ -12,6 +12,7 @@ mod load;
 mod overlays;
 mod rollbacks;
 mod sampling;
+mod unanimity;
 mod upgrades;
 
 use consortium_committee::Height;
@@ -57,6 +58,15 @@ pub(crate) fn assert_clean(options: &Options) -> Report {
     assert!(report.violations.is_empty(), "{:#?}", report.violations);
     assert!(report.blocks > 0, "no chain: {report:?}");
     report
+}
+
+/// Runs all the simulations, and asserts that each of the events `names` occurred in one of them.
+fn assert_occur(runs: impl IntoIterator<Item = Options>, names: &[&str]) {
+    let reports: Vec<Report> = runs.into_iter().map(|it| assert_clean(&it)).collect();
+    for name in names {
+        let count: u64 = reports.iter().map(|report| times(report, name)).sum();
+        assert!(count > 0, "no run had {name}: {reports:#?}");
+    }
 }
 
 /// Asserts that each of the planted bugs breaks a rule within `seeds` runs.

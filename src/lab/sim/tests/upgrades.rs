@@ -12,15 +12,6 @@ fn upgrading(seed: u64, faults: &str) -> Options {
     }
 }
 
-/// Runs all the simulations, and asserts that each of the events `names` occurred in one of them.
-fn assert_occur(runs: impl IntoIterator<Item = Options>, names: &[&str]) {
-    let reports: Vec<Report> = runs.into_iter().map(|it| assert_clean(&it)).collect();
-    for name in names {
-        let count: u64 = reports.iter().map(|report| times(report, name)).sum();
-        assert!(count > 0, "no run had {name}: {reports:#?}");
-    }
-}
-
 #[test]
 fn an_outdated_member_certifies_the_switch_pauses_and_continues_from_its_disk() {
     // With this seed, the ledger is founded with format 2.

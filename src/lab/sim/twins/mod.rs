@@ -8,13 +8,16 @@
 //! A round is one timeout. The ACCEPTs of the previous round are delivered, the progress timers
 //! expire, and the resulting messages are delivered within each side of the partition. New ACCEPTs
 //! are held back for the next round's partition. A round therefore ends with locks but without
-//! decisions, which is the hard case for a leader change.
+//! decisions, which is the hard case for a leader change. Each scenario also runs in a view with
+//! unanimous decisions, once in this way, and once with the WRITEs held back instead. Its rounds
+//! then end with votes that could decide, but without locks.
 
 mod stage;
 
 use std::fmt;
 use std::time::Instant;
 
+use consortium_committee::Kind;
 use consortium_machine::mutants::{self, Mutant};
 use serde::Serialize;
 
@@ -96,9 +99,36 @@ impl Partition {
     }
 }
 
+/// How the committee decides, and where a round ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Rules {
+    /// Whether the WRITEs of all members decide.
+    is_unanimous: bool,
+    /// The votes that are held back for the next round.
+    held: Kind,
+}
+
+impl Rules {
+    const ALL: [Self; 3] = [
+        Self {
+            is_unanimous: false,
+            held: Kind::Accept,
+        },
+        Self {
+            is_unanimous: true,
+            held: Kind::Accept,
+        },
+        Self {
+            is_unanimous: true,
+            held: Kind::Write,
+        },
+    ];
+}
+
 /// The choice of the member to duplicate, and of one network partition for each round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Scenario {
+    rules: Rules,
     /// Selects the member to duplicate: it is the leader of term number `doubled`.
     doubled: usize,
     rounds: Vec<Partition>,
@@ -114,7 +144,7 @@ impl Scenario {
 
     /// Runs the scenario, and returns the first violation as an error.
     fn run(&self) -> Result<(), String> {
-        let mut stage = Stage::new(self.doubled);
+        let mut stage = Stage::new(self.doubled, self.rules);
         let mut rounds = self.rounds.iter().enumerate();
         let outcome = rounds.try_for_each(|(round, groups)| stage.round(round, groups));
         let outcome = outcome.and_then(|()| stage.heal());
@@ -125,6 +155,9 @@ impl Scenario {
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seat {} doubled", self.doubled)?;
+        if self.rules.is_unanimous {
+            write!(f, ", unanimous, {:?} held back", self.rules.held)?;
+        }
         for Partition(groups) in &self.rounds {
             f.write_str(", ")?;
             groups.iter().try_for_each(|group| write!(f, "{group}"))?;
@@ -147,7 +180,8 @@ impl Space {
 
     /// Returns the number of scenarios, including those that only swap the twins.
     fn len(&self) -> u64 {
-        stage::SEATS as u64 * (self.partitions.len() as u64).pow(self.rounds)
+        let setups = (Rules::ALL.len() * stage::SEATS) as u64;
+        setups * (self.partitions.len() as u64).pow(self.rounds)
     }
 
     fn scenario(&self, number: u64) -> Scenario {
@@ -159,11 +193,16 @@ impl Space {
         };
 
         let mut rest = number;
+        let rules = Rules::ALL[digit(&mut rest, Rules::ALL.len() as u64)];
         let doubled = digit(&mut rest, stage::SEATS as u64);
         let count = self.partitions.len() as u64;
         let rounds = (0..self.rounds).map(|_| self.partitions[digit(&mut rest, count)]);
         let rounds = rounds.collect();
-        Scenario { doubled, rounds }
+        Scenario {
+            rules,
+            doubled,
+            rounds,
+        }
     }
 }
 

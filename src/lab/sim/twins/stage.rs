@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use consortium_committee::{Height, Kind, MemberId, Regency, Seat, SeatKey, View, ViewId, Voter};
+use consortium_committee::{Height, MemberId, Regency, Seat, SeatKey, View, ViewId, Voter};
 use consortium_crypto::internal::simulated_key;
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, Domain, SecretKey};
@@ -16,7 +16,8 @@ use consortium_fsm::{
 use consortium_machine::simulation::{Due, Timeline};
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
 
-use super::{NODES, Partition};
+use super::{NODES, Partition, Rules};
+use crate::oracles::choices::{Choices, Committee};
 
 /// The number of committee members, one of which is run by two machines.
 pub(super) const SEATS: usize = 4;
@@ -48,8 +49,10 @@ pub(super) struct Stage {
     /// The faulty committee member, which two machines run.
     doubled: Seat,
     wires: VecDeque<Wire>,
-    /// The ACCEPTs that are held back for the next round.
-    accepts: VecDeque<Wire>,
+    rules: Rules,
+    /// The votes that are held back for the next round.
+    held: VecDeque<Wire>,
+    choices: Choices,
     /// The clock and the timers. Messages take no virtual time, and wait in `wires` instead.
     timeline: Timeline<Timer, !>,
     may_lead: bool,
@@ -59,8 +62,8 @@ pub(super) struct Stage {
 impl Stage {
     /// Starts the machines without letting them propose. The leader of term number `doubled` is the
     /// member that runs twice.
-    pub(super) fn new(doubled: usize) -> Self {
-        let view = view();
+    pub(super) fn new(doubled: usize, rules: Rules) -> Self {
+        let view = view().unanimous(rules.is_unanimous);
         let leader = |regency: usize| view.leader(Regency(regency as u64));
         // The machines are numbered in the order in which they become leader.
         let seats = (0..SEATS).chain([doubled]).map(leader);
@@ -73,7 +76,9 @@ impl Stage {
             doubled: leader(doubled),
             nodes: seats.map(node).collect(),
             wires: VecDeque::new(),
-            accepts: VecDeque::new(),
+            rules,
+            held: VecDeque::new(),
+            choices: Choices::default(),
             timeline: Timeline::new(NODES),
             may_lead: false,
             broken: None,
@@ -92,7 +97,7 @@ impl Stage {
 
     /// Runs one round with the network partitioned into `groups`.
     pub(super) fn round(&mut self, round: usize, groups: &Partition) -> Result<(), String> {
-        self.wires.append(&mut self.accepts);
+        self.wires.append(&mut self.held);
         self.deliver(groups, false);
 
         for node in 0..NODES {
@@ -117,7 +122,7 @@ impl Stage {
 
     /// Heals the network, and checks that both heights are decided soon.
     pub(super) fn heal(&mut self) -> Result<(), String> {
-        self.wires.append(&mut self.accepts);
+        self.wires.append(&mut self.held);
 
         let regency = |node: &Node| node.machine.regency().0;
         let most = self.nodes.iter().map(regency).max().unwrap_or_default();
@@ -154,16 +159,31 @@ impl Stage {
         correct.all(|node| node.machine.decided() >= HEIGHTS)
     }
 
-    /// Delivers the messages in transit within each side of the partition. If `keeps_accepts` is
-    /// set, ACCEPTs are held back.
-    fn deliver(&mut self, groups: &Partition, keeps_accepts: bool) {
-        while let Some(wire) = self.wires.pop_front() {
-            let is_accept = matches!(&wire.message, Message::Vote(vote)
-                if vote.ballot.kind == Kind::Accept);
-            if is_accept && keeps_accepts {
-                self.accepts.push_back(wire);
-            } else if groups.is_together(wire.from, wire.to) {
-                self.arrive(wire);
+    /// Delivers the messages in transit within each side of the partition, until no machine waits
+    /// for a last WRITE any more. If `holds_votes` is set, the votes that end a round are held back.
+    fn deliver(&mut self, groups: &Partition, holds_votes: bool) {
+        while !self.wires.is_empty() {
+            while let Some(wire) = self.wires.pop_front() {
+                let ends_round = matches!(&wire.message, Message::Vote(vote)
+                    if vote.ballot.kind == self.rules.held);
+                if ends_round && holds_votes {
+                    self.held.push_back(wire);
+                } else if groups.is_together(wire.from, wire.to) {
+                    self.arrive(wire);
+                }
+            }
+
+            for node in 0..NODES {
+                let is_wait = |timer: &Timer| matches!(timer, Timer::Unanimity(_));
+                let waits: Vec<_> = self
+                    .timeline
+                    .timers(node)
+                    .copied()
+                    .filter(is_wait)
+                    .collect();
+                for timer in waits {
+                    self.fire(node, timer);
+                }
             }
         }
     }
@@ -228,6 +248,20 @@ impl Stage {
 
     fn send(&mut self, from: usize, to: To<Seat>, message: &Message) {
         let own = self.nodes[from].seat;
+        if let Message::Vote(vote) = message {
+            let committee = Committee {
+                seats: SEATS,
+                is_unanimous: self.rules.is_unanimous,
+            };
+            let is_correct = |seat| seat != self.doubled.index();
+            if let Err(what) = self
+                .choices
+                .on_vote(own.index(), vote.ballot, committee, is_correct)
+            {
+                self.breaks(what);
+            }
+        }
+
         for (index, node) in self.nodes.iter().enumerate() {
             let is_meant = match to {
                 To::One(seat) => node.seat == seat,

@@ -21,6 +21,7 @@ fn of_two_scenarios_that_differ_in_which_twin_is_which_one_is_canonical() {
         let scenario = space.scenario(number);
         let swap = |round: &Partition| round.swapped(scenario.doubled);
         let swapped = Scenario {
+            rules: scenario.rules,
             doubled: scenario.doubled,
             rounds: scenario.rounds.iter().map(swap).collect(),
         };
@@ -35,7 +36,7 @@ fn of_two_scenarios_that_differ_in_which_twin_is_which_one_is_canonical() {
 fn no_scenario_of_one_round_breaks_anything() {
     let report = run_twins(1, 2, None);
     assert_eq!(report.violations, Vec::<String>::new());
-    assert!(report.scenarios > 80, "{report:?}");
+    assert!(report.scenarios > 3 * 80, "{report:?}");
 }
 
 /// Zyzzyva and FaB fell to four replicas, two regency changes and the first slot.
@@ -66,6 +67,7 @@ fn twins_in_every_partition_of_three_rounds_neither_split_nor_stop_the_first_hei
 fn a_seat_that_is_only_asked_learns_that_it_lags() {
     let cut = Partition([0, 0, 1, 1, 0]);
     let scenario = Scenario {
+        rules: Rules::ALL[0],
         doubled: 2,
         rounds: vec![Partition([0, 0, 1, 1, 2]), cut, cut],
     };
@@ -79,6 +81,7 @@ fn planted_bugs_of_the_ordering_rules_are_found_in_two_rounds() {
         Mutant::SmallQuorum,
         Mutant::BoundIgnored,
         Mutant::DecisionProvesBelow,
+        Mutant::WitnessIgnored,
     ] {
         let report = run_twins(2, 2, Some(plant));
         assert!(!report.violations.is_empty(), "{}", plant.name());

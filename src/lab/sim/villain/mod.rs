@@ -21,6 +21,7 @@ pub(super) mod forged_views;
 mod keys;
 mod mail;
 mod noise;
+mod perjurer;
 mod schemer;
 pub(super) mod sync_liars;
 mod toolbox;
@@ -124,6 +125,7 @@ const KINDS: &[Kind] = &[
     ("mutator", |rng| cloak(rng, |_| noise::Mutator)),
     ("twin", |rng| Box::new(twin::Twin::new(rng))),
     ("schemer", |rng| cloak(rng, |_| schemer::Schemer::default())),
+    ("perjurer", |rng| cloak(rng, perjurer::Perjurer::new)),
 ];
 
 /// The Byzantine strategies that are chosen only in runs with view changes.

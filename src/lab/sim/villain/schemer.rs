@@ -8,14 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use consortium_blocks::Proposal;
 use consortium_committee::{
     Certificate, Claim, ClaimKind, Height, Kind, Lock, MemberId, Regency, Seat, StopData, Vote,
 };
 use consortium_fsm as fsm;
 use consortium_replica::Message;
 
-use super::toolbox::{Misbehaviour, Toolbox, say};
+use super::toolbox::{Misbehaviour, Toolbox, rival_of, say};
 use crate::actors::member::Leaving;
 
 /// The number of alternative proposals that the Byzantine member remembers.
@@ -73,13 +72,7 @@ impl Schemer {
             return Some(known.clone());
         }
 
-        let mut proposal = Proposal::from_bytes(&payload.bytes).ok()?;
-        proposal.timestamp_us += 1;
-        let second = fsm::Payload {
-            digest: proposal.digest(),
-            bytes: proposal.to_bytes(),
-        };
-
+        let second = rival_of(payload)?;
         self.seconds.insert(height, second.clone());
         if self.seconds.len() > SECONDS_MAX {
             self.seconds.pop_first();

@@ -4,6 +4,7 @@
 //! earlier votes. To get around that refusal, this module creates a new voter, with no history, for
 //! every signature.
 
+use consortium_blocks::Proposal;
 use consortium_committee::{
     Ballot, Certificate, Claim, Height, Kind, MemberId, Regency, Seat, SeatSet, StopData, View,
     Vote, Voter,
@@ -188,6 +189,16 @@ impl<'a> Toolbox<'a> {
             other => other,
         }
     }
+}
+
+/// Returns another valid proposal for the same height, which is the same on every call.
+pub(super) fn rival_of(payload: &fsm::Payload) -> Option<fsm::Payload> {
+    let mut proposal = Proposal::from_bytes(&payload.bytes).ok()?;
+    proposal.timestamp_us += 1;
+    Some(fsm::Payload {
+        digest: proposal.digest(),
+        bytes: proposal.to_bytes(),
+    })
 }
 
 /// Returns the vote in `message`, if it contains one.

@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use consortium_blocks::Proposal;
 use consortium_committee::{Ballot, Height, Kind, MemberId, Regency, Seat, Vote};
 use consortium_crypto::Digest;
 use consortium_fsm as fsm;
 use consortium_replica::Message;
 
-use super::toolbox::{Half, Misbehaviour, Toolbox, as_message, say, vote_of};
+use super::toolbox::{Half, Misbehaviour, Toolbox, as_message, rival_of, say, vote_of};
 use crate::actors::member::Leaving;
 use crate::rng::Rng;
 
@@ -49,13 +48,7 @@ impl Equivocator {
         vote: &Vote,
         payload: &fsm::Payload,
     ) -> Option<Message> {
-        let mut proposal = Proposal::from_bytes(&payload.bytes).ok()?;
-        proposal.timestamp_us += 1;
-        let payload = fsm::Payload {
-            digest: proposal.digest(),
-            bytes: proposal.to_bytes(),
-        };
-
+        let payload = rival_of(payload)?;
         if self.seconds.len() == SECONDS_MAX {
             self.seconds.pop_first();
         }
