@@ -299,7 +299,10 @@ fn an_application_that_errs_at_one_member_is_found() {
 
 #[test]
 fn copies_of_what_executed_are_found_where_members_take_it_in_again() {
-    let plain = world(8, "none");
+    let plain = Options {
+        format: Some(1),
+        ..world(8, "none")
+    };
     assert_clean(&plain);
     let report = run(&Options {
         plant: Some(Mutant::TakenAgain),

@@ -160,7 +160,7 @@ impl Stage {
     }
 
     /// Delivers the messages in transit within each side of the partition, until no machine waits
-    /// for a last WRITE any more. If `holds_votes` is set, the votes that end a round are held back.
+    /// for a last WRITE any more. If `holds_votes` is set, the votes that end a round wait.
     fn deliver(&mut self, groups: &Partition, holds_votes: bool) {
         while !self.wires.is_empty() {
             while let Some(wire) = self.wires.pop_front() {

@@ -23,7 +23,11 @@ fn options(seed: u64, kind: &str) -> Options {
 
 /// A world with one villain, which does as `misbehaviour` says; and which member it is.
 fn world_with(seed: u64, misbehaviour: Box<dyn Misbehaviour>) -> (World, usize) {
-    let mut world = World::new(&options(seed, "silent"));
+    // Without unanimous decisions, every block takes each kind of vote.
+    let mut world = World::new(&Options {
+        format: Some(1),
+        ..options(seed, "silent")
+    });
     let is_villain = |member: &crate::actors::member::Member| member.villain.is_some();
     let villain = world.members.iter().position(is_villain);
     let villain = villain.expect("one is forced");
