@@ -7,9 +7,9 @@
 //! A retransmitted vote is identical to the original, so it makes no new promise. Responses to a
 //! status are limited in count and size.
 
-use consortium_committee::{Height, Lock, Regency, Seat, Vote};
-use consortium_crypto::Digest;
+use consortium_committee::{Certificate, Height, Lock, Regency, Seat, Vote};
 use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, Verified};
 use consortium_machine::Span;
 
 use super::core::Scene;
@@ -67,6 +67,13 @@ impl Scene<'_> {
                 instance.accept(vote);
             }
         }
+    }
+
+    /// Returns the WRITEs of a unanimous decision for which we have not sent ACCEPT. We have not
+    /// counted them if the decision came from our log or from a peer.
+    pub(super) fn decided_writes(&self, height: Height) -> Option<Verified<Certificate>> {
+        let decision = self.core.unaccepted_decision(height)?;
+        Some(vouch(decision.clone()))
     }
 
     /// Sends the member `seat` the decisions, proposals and votes that it may be missing. That

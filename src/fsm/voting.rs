@@ -17,7 +17,6 @@
 //!   `only_the_first_proposal_of_a_term_waits_for_the_log`.
 
 use consortium_committee::{Certificate, Height, Vote, Voter, VoterRecord};
-use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::mutants::{self, Mutant};
 
@@ -235,9 +234,8 @@ impl Scene<'_> {
         let Some(instance) = self.core.instances.get(&height) else {
             return;
         };
-        // After a restart, only the decision still contains the WRITEs.
-        let decision = || self.core.unaccepted_decision(height).cloned().map(vouch);
-        let Some(writes) = instance.written(&self.core.view, regency).or_else(decision) else {
+        let counted = instance.written(&self.core.view, regency);
+        let Some(writes) = counted.or_else(|| self.decided_writes(height)) else {
             return;
         };
 

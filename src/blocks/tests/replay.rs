@@ -74,7 +74,7 @@ fn stop_data(secret: &SecretKey, here: Digest, there: Digest) -> Vec<(String, Ch
         signature: Signature([0; 64]),
     };
     type Change = fn(&mut StopData);
-    let cases: [(&str, Digest, Change); 12] = [
+    let cases: [(&str, Digest, Change); 13] = [
         ("base", here, |_| ()),
         ("chain", there, |_| ()),
         ("view", here, |d| d.view = ViewId(2)),
@@ -84,7 +84,8 @@ fn stop_data(secret: &SecretKey, here: Digest, there: Digest) -> Vec<(String, Ch
         ("timeout", here, |d| d.timeout_us = 8),
         ("no claim", here, |d| d.claims.clear()),
         ("height", here, |d| d.claims[0].height = Height(6)),
-        ("decided", here, |d| d.claims[0].is_decided = true),
+        ("decided", here, |d| d.claims[0].kind = ClaimKind::Decided),
+        ("written", here, |d| d.claims[0].kind = ClaimKind::Written),
         ("lock", here, |d| d.claims[0].lock.regency = Regency(0)),
         ("digest", here, |d| d.claims[0].lock.digest = fill(2)),
     ];
