@@ -28,7 +28,7 @@ mod store;
 mod tables;
 mod verify;
 
-pub use commit::{GroupCommit, GroupOptions};
+pub use commit::{CommitHelper, GroupCommit, GroupOptions};
 pub use error::LogError;
 pub use follow::Follower;
 pub use frame::FrameDamage;

@@ -136,6 +136,12 @@ impl<P> SaveBarrier<P> {
         if message.is_proposal() && !overtakes {
             return self.propose(Released::Send(to, message), out);
         }
+
+        // Gossip is not worth a sync of its own, so it waits for the next one.
+        if matches!(message, Message::Overlay(_)) && !overtakes && !self.held.is_empty() {
+            let waiting = Waiting::Output(Released::Send(to, message));
+            return self.held.push_back(waiting);
+        }
         self.pass(Released::Send(to, message), overtakes, out);
     }
 

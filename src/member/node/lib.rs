@@ -27,8 +27,8 @@
 //! | `start` | Checking the member's files, starting its threads, and shutting down |
 //!
 //! Invariants:
-//! - Only one thread runs the replica at a time. Under load that is the `replica` thread, but while
-//!   the ledger is quiet, the threads that bring inputs take turns. Enforced by `Turns`.
+//! - Only one thread runs the replica at a time. The threads that bring inputs take turns with the
+//!   `replica` thread. Enforced by `Turns`.
 //! - An output that follows a save is not executed until that save is durable (see `machine`).
 //!   Only bulk messages are exempt. Enforced by `SaveBarrier`.
 

@@ -554,6 +554,43 @@ fn group_commit_answers_every_batch_once_in_order_and_only_when_durable() {
 }
 
 #[test]
+fn a_helper_syncs_its_batch_itself_unless_the_log_is_busy() {
+    let (disk, log, _) = new_log(0);
+    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    let helper = group.helper();
+    let me = std::thread::current().id();
+    let submit = || {
+        let (answer, answered) = mpsc::sync_channel(1);
+        let disk = disk.clone();
+        let done = move |positions: Result<Vec<Position>, LogError>| {
+            let found = open(&disk.durable_copy()).expect("opens").1;
+            assert!(found.contains_key(&positions.expect("healthy")[0]));
+            answer
+                .send(std::thread::current().id())
+                .expect("the test listens");
+        };
+        helper.commit_after(|| group.submit(vec![(1, Bytes::from_static(b"one"))], done));
+        answered
+    };
+
+    // The commit thread can take a batch until it has gone to sleep.
+    consortium_testing::until("the helper to sync", || {
+        (submit().recv() == Ok(me)).then_some(())
+    });
+
+    let (stalled, is_stalled) = mpsc::sync_channel(0);
+    let (resume, resumed) = mpsc::sync_channel(0);
+    group.submit(Vec::new(), move |_| {
+        stalled.send(()).expect("the test listens");
+        resumed.recv().expect("the test resumes")
+    });
+    is_stalled.recv().expect("the log is busy");
+    let answered = submit();
+    resume.send(()).expect("the log waits");
+    assert_ne!(answered.recv().expect("it is answered"), me);
+}
+
+#[test]
 fn syncs_and_appended_bytes_are_counted() {
     let (_, log, _) = new_log(0);
     let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");

@@ -166,6 +166,20 @@ fn a_record_that_nothing_waits_for_goes_with_the_next_one_or_late() {
 }
 
 #[test]
+fn gossip_waits_for_a_save_but_does_not_hurry_it() {
+    let (mut barrier, mut out) = (SaveBarrier::<u32>::default(), Vec::new());
+    let gossip = Message::Overlay(Bytes::from_static(b"gossip"));
+    barrier.save(record("a"));
+    barrier.send(To::Committee, gossip.clone(), &mut out);
+    assert_eq!(barrier.take_group(NOW), None);
+    assert_eq!(out, []);
+
+    let group = barrier.take_group(NOW + LINGER).expect("it is late");
+    barrier.durable(group.number, vec![1], &mut out);
+    assert_eq!(out, [saved("a", 1), sent(gossip)]);
+}
+
+#[test]
 fn a_log_that_stalls_fills_the_barrier_up_to_its_bound_and_one_sync_empties_it() {
     let (mut barrier, mut out) = (SaveBarrier::<u32>::default(), Vec::new());
     barrier.save(record("a"));

@@ -132,8 +132,7 @@ impl api::Host for Handle {
     }
 
     fn chance(&self) -> Option<Chance> {
-        let (overview, _) = self.parts.shared_status.overview();
-        overview.finality.chance(overview.participants)
+        self.parts.shared_status.chance()
     }
 
     fn suggested_group_size(&self, bytes_each: usize) -> Option<usize> {

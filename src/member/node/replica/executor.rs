@@ -3,6 +3,9 @@
 //! It executes every block exactly once and in order. It sends the results to the replica, and
 //! publishes the newest state for readers. At each block whose header the committee signs, it also
 //! sends the accumulated state changes to the `write-behind` thread, which stores them.
+//!
+//! The next block arrives only when the previous one is durable. This thread therefore finishes
+//! the block in the replica's place and syncs the log, instead of waking two threads and sleeping.
 
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
@@ -16,6 +19,7 @@ use consortium_datadir::store::saved_state::StateChanges;
 use consortium_host::{execute, extra_work};
 use consortium_replica::Execute;
 use consortium_replica::ledger::Base;
+use consortium_storage::CommitHelper;
 
 use crate::forgettable::Watch;
 use crate::status::latest::Latest;
@@ -48,6 +52,7 @@ pub(crate) struct Executor {
     /// The name of the application in the genesis file.
     pub(crate) name: String,
     pub(crate) to_replica: WakingSender<ToReplica>,
+    pub(crate) log: CommitHelper,
     pub(crate) write_behind: SyncSender<Vec<TableNote>>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
     /// The target size of a snapshot segment.
@@ -138,7 +143,7 @@ impl Executor {
         let work = extra_work(&*self.application, block);
         let answer = ToReplica::Executed(execution, work);
         let is_sent = self.to_replica.enqueue(answer).is_ok();
-        self.to_replica.help();
+        self.log.commit_after(|| self.to_replica.help());
         is_sent
     }
 }
@@ -149,6 +154,7 @@ mod tests {
 
     use bytes::Bytes;
     use consortium_application::kv::{Kv, Operation};
+    use consortium_storage::{GroupCommit, GroupOptions, Log, Options, Reading, StoreId};
 
     use super::*;
     use crate::threads::wakeup::{self, Wakeup};
@@ -187,10 +193,16 @@ mod tests {
             .into_iter()
             .for_each(|one| sender.send(one).expect("it has room"));
         drop(sender);
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let store = StoreId([1; 16]);
+        let opened = Log::open(dir.path(), store, Options::default(), Reading::ALL, |_| {});
+        let (log, _) = opened.expect("a new log");
+        let log = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
         let executor = Executor {
             application,
             name: "kv".into(),
             to_replica,
+            log: log.helper(),
             write_behind: to_write_behind,
             checkpointer: to_checkpointer,
             segment_bytes: 1 << 16,

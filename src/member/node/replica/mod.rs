@@ -12,6 +12,7 @@ pub(super) mod log_port;
 pub(super) mod membership;
 pub(super) mod next_identity;
 pub(super) mod notifier;
+pub(super) mod notifier_port;
 pub(super) mod outputs;
 pub(super) mod own_transaction;
 pub(super) mod recent_blocks;

@@ -1,13 +1,13 @@
-//! The `notifier` thread, which distributes the replica's events to the rest of the member.
+//! The notifier, which distributes the replica's events to the rest of the member.
 //!
 //! It updates the index and the shared status, responds to waiting clients, and passes notes to the
-//! `write-behind` thread. This keeps that work off the replica's thread. The replica blocks if the
-//! notifier's queue is full, and the notifier blocks only on the `write-behind` queue.
+//! `write-behind` thread. `notifier_port` decides whether it runs on its own thread. The replica
+//! blocks if that thread's queue is full, and that thread blocks only on the `write-behind` queue.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender};
+use std::sync::mpsc::{SyncSender, TrySendError};
 
 use consortium_committee::Height;
 use consortium_crypto::threshold;
@@ -23,12 +23,16 @@ use crate::status::SharedStatus;
 use crate::sync::state_sync;
 use crate::threads::messages::{CheckpointWork, KeyWork, News, TableNote};
 
-/// The state of the `notifier` thread.
+/// The state of the notifier.
 pub(crate) struct Notifier {
     pub(crate) index: Arc<Index>,
     pub(crate) pending_replies: Arc<PendingReplies>,
     pub(crate) shared_status: Arc<SharedStatus>,
-    pub(crate) notes: SyncSender<Vec<TableNote>>,
+    pub(crate) write_behind: SyncSender<Vec<TableNote>>,
+    /// The notes that have yet to be sent to the `write-behind` thread.
+    pub(crate) notes: Vec<TableNote>,
+    /// The height at the last check for the generation of a threshold key.
+    pub(crate) checked: Height,
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
     pub(crate) is_woken: Arc<AtomicBool>,
@@ -41,39 +45,42 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
-    /// Processes the replica's events until it has stopped.
-    pub(crate) fn run(mut self, news: &Receiver<Vec<News>>) {
-        let mut checked = self.shared_status.tip().header.height;
-
-        // At startup, give the newest certificate to the code that responds to waiting clients. It
-        // covers the transactions from before the restart. Without it, a client that resubmits such
-        // a transaction to an idle ledger would wait forever for a certificate.
-        if let Some(newest) = self.shared_status.newest_certified() {
-            self.pending_replies.certified(&newest.certificate);
-        }
-
-        while let Ok(first) = news.recv() {
-            let mut notes = Vec::new();
-            for one in first {
-                match one {
-                    News::Saved(name, position) => {
-                        self.index.saved(name, position);
-                        notes.push(TableNote::Saved(name, position));
-                    }
-                    News::Event(event) => self.announce(event, &mut notes),
-                    News::Recalled(group, answers) => {
-                        self.pending_replies.recalled(&group, &answers)
-                    }
+    /// Processes a batch of updates. Call [`Notifier::send_notes`] afterwards.
+    pub(super) fn announce_all(&mut self, news: Vec<News>) {
+        self.notes.reserve(news.len());
+        for one in news {
+            match one {
+                News::Saved(name, position) => {
+                    self.index.saved(name, position);
+                    self.notes.push(TableNote::Saved(name, position));
                 }
-            }
-
-            self.check_key_generation(&mut checked);
-            if !notes.is_empty() && self.notes.send(notes).is_err() {
-                break;
+                News::Event(event) => self.announce(event),
+                News::Recalled(group, answers) => self.pending_replies.recalled(&group, &answers),
             }
         }
 
-        self.pending_replies.end();
+        self.check_key_generation();
+    }
+
+    /// Waits until the `write-behind` queue takes the notes. Returns false if its thread has
+    /// stopped.
+    pub(super) fn send_notes(&mut self) -> bool {
+        let notes = std::mem::take(&mut self.notes);
+        notes.is_empty() || self.write_behind.send(notes).is_ok()
+    }
+
+    /// Like [`Notifier::send_notes`], but keeps the notes and returns false instead of waiting.
+    pub(super) fn try_send_notes(&mut self) -> bool {
+        if self.notes.is_empty() {
+            return true;
+        }
+
+        let sent = self.write_behind.try_send(std::mem::take(&mut self.notes));
+        let Err(TrySendError::Full(notes) | TrySendError::Disconnected(notes)) = sent else {
+            return true;
+        };
+        self.notes = notes;
+        false
     }
 
     /// Restarts the member, and arranges for the next start to fetch a checkpoint.
@@ -99,14 +106,14 @@ impl Notifier {
         }
     }
 
-    /// Checks whether we must contribute to generating a threshold key. `checked` is the height at
-    /// the last check, and nothing is done unless a newer block has been applied.
-    fn check_key_generation(&mut self, checked: &mut Height) {
+    /// Checks whether we must contribute to generating a threshold key, if a block has been applied
+    /// since the last check.
+    fn check_key_generation(&mut self) {
         let (height, register) = self.shared_status.register();
-        if height <= *checked {
+        if height <= self.checked {
             return;
         }
-        *checked = height;
+        self.checked = height;
 
         if !threshold::IS_BUILT && register.needs_threshold() {
             self.shared_status.fail(error::UNFIT);
@@ -123,7 +130,7 @@ impl Notifier {
         }
     }
 
-    fn announce(&mut self, event: Event, notes: &mut Vec<TableNote>) {
+    fn announce(&mut self, event: Event) {
         match event {
             Event::Submitted(digest, client, Err(why)) => {
                 self.pending_replies.denied(&digest, &client, why)
@@ -141,7 +148,8 @@ impl Notifier {
                 self.shared_status
                     .applied(&applied.block.header, applied.digest, register);
                 self.pending_replies.applied(&applied);
-                notes.push(TableNote::Applied(Arc::from(applied), kept));
+                self.notes
+                    .push(TableNote::Applied(Arc::from(applied), kept));
             }
             Event::Certified(certificate) => {
                 self.index.certified(&certificate);
@@ -176,10 +184,10 @@ impl Notifier {
                 self.restart_for_state_sync();
             }
             Event::Resaved(before, held) => {
-                notes.push(TableNote::Resaved(before, held));
+                self.notes.push(TableNote::Resaved(before, held));
                 offer(&self.checkpointer, CheckpointWork::Resaved);
             }
-            Event::Settled(before) => notes.push(TableNote::Settled(before)),
+            Event::Settled(before) => self.notes.push(TableNote::Settled(before)),
             Event::MakeKey(_) | Event::View(_) => {}
         }
     }

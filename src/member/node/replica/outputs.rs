@@ -3,7 +3,7 @@
 //! An output that must wait for a log sync arrives here only after that sync.
 
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, TrySendError};
+use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
 use consortium_committee::MemberId;
@@ -13,6 +13,7 @@ use consortium_replica::hosted::Job;
 
 use super::log_port::LogPort;
 use super::membership::Membership;
+use super::notifier_port::NotifierPort;
 use crate::clock::trusted_time::TrustedTime;
 use crate::intake::pending_replies::PendingReplies;
 use crate::intake::verifier::Checks;
@@ -20,11 +21,14 @@ use crate::peers::outbound::{lane, send};
 use crate::sync::prefetched_blocks;
 use crate::sync::request_queue::RequestSender;
 use crate::sync::sync_server::SyncQueue;
-use crate::threads::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest};
+use crate::threads::messages::{ApplicationWork, BlockRequest, KeyWork, SyncRequest};
 
-/// On a quiet ledger, a message for at most this many members is written to their sockets during
-/// the turn. More writes would hold up the next input, so they are left to the network's threads.
+/// A message for at most this many members is written to their sockets during the turn. More writes
+/// would hold up the next input, so they are left to the network's threads.
 const DIRECT_RECIPIENTS_MAX: usize = 16;
+/// Under load, only frames up to this size, such as votes, are written during the turn. Longer ones
+/// are encrypted by the network's threads, in parallel with the replica.
+const DIRECT_BYTES_MAX: usize = 2048;
 
 /// The destinations of the driver's outputs.
 pub(crate) struct OutputPorts {
@@ -35,7 +39,7 @@ pub(crate) struct OutputPorts {
     pub(crate) jobs: SyncSender<Job>,
     pub(crate) members: RequestSender,
     pub(crate) newcomers: RequestSender,
-    pub(crate) news: SyncSender<Vec<News>>,
+    pub(crate) notifier: NotifierPort,
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) membership: Membership,
     pub(crate) trusted_time: TrustedTime,
@@ -58,7 +62,8 @@ impl OutputPorts {
         if prefetched_blocks::takes(&mut self.prefetched, to, message) {
             return;
         }
-        if !self.is_quiet || to.len() > DIRECT_RECIPIENTS_MAX {
+        let is_cheap = self.is_quiet || frame.len() <= DIRECT_BYTES_MAX;
+        if !is_cheap || to.len() > DIRECT_RECIPIENTS_MAX {
             return send(&self.net, to, message, frame);
         }
 
@@ -101,16 +106,5 @@ impl OutputPorts {
     /// Passes work to the `keys` thread.
     pub(super) fn keys(&mut self, work: KeyWork) {
         self.keys.send(work).ok(); // see `execute`
-    }
-
-    /// Passes events and the positions of saved records to the `notifier` thread. Returns them if
-    /// its queue is full and `may_wait` is false.
-    pub(super) fn notify(&mut self, news: Vec<News>, may_wait: bool) -> Result<(), Vec<News>> {
-        if may_wait {
-            self.news.send(news).ok(); // see `execute`
-        } else if let Err(TrySendError::Full(news)) = self.news.try_send(news) {
-            return Err(news);
-        }
-        Ok(())
     }
 }

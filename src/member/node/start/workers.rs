@@ -20,6 +20,7 @@ use consortium_host::anchor::Anchor;
 use consortium_host::snapshots::CheckpointWatch;
 use consortium_replica::PrefetchedBlocks;
 use consortium_replica::hosted::Job;
+use consortium_storage::CommitHelper;
 
 use super::shared::{Senders, Shared};
 use super::spawner::Spawner;
@@ -32,6 +33,7 @@ use crate::replica::idle_blocks::IdleBlocks;
 use crate::replica::key_worker::KeyWorker;
 use crate::replica::next_identity::NextIdentity;
 use crate::replica::notifier::Notifier;
+use crate::replica::notifier_port::NotifierPort;
 use crate::replica::own_transaction::OwnTransaction;
 use crate::replica::recent_blocks::RecentBlocks;
 use crate::replica::rotation::Rotator;
@@ -42,7 +44,7 @@ use crate::sync::request_queue::{RequestSender, sync_queue};
 use crate::sync::sync_server::{SyncServer, quota};
 use crate::threads::messages::{
     APPLICATION_WORK_MAX, ApplicationWork, BLOCK_REQUESTS_MAX, BlockRequest, CHECKPOINT_WORK_MAX,
-    CheckpointWork, InboxItem, JOBS_MAX, KEY_WORK_MAX, KeyWork, NEWS_MAX, News, OVERLAY_STATES_MAX,
+    CheckpointWork, InboxItem, JOBS_MAX, KEY_WORK_MAX, KeyWork, OVERLAY_STATES_MAX,
     TABLE_NOTES_MAX, TableNote, ToReplica,
 };
 use crate::threads::wakeup::WakingSender;
@@ -209,6 +211,7 @@ impl Workers<'_> {
     pub(super) fn executor(
         &mut self,
         application: Box<dyn Application>,
+        log: CommitHelper,
         writers: &Writers,
     ) -> Started<ApplicationWork> {
         let rules = self.shared.who.genesis.parameters.checkpoints;
@@ -222,6 +225,7 @@ impl Workers<'_> {
                 .application_name()
                 .to_owned(),
             to_replica: self.senders.to_replica.clone(),
+            log,
             write_behind: writers.notes.clone(),
             checkpointer: writers.checkpointer.clone(),
             segment_bytes: rules.segment_bytes as usize,
@@ -295,7 +299,7 @@ impl Workers<'_> {
         writers: Writers,
         keys: SyncSender<KeyWork>,
         is_woken: Arc<AtomicBool>,
-    ) -> Started<Vec<News>> {
+    ) -> Result<NotifierPort, NodeError> {
         let shared = self.shared;
         // Skipping blocks to catch up faster would leave a gap in the member's archive.
         let has_archive = crate::jobs::archives(&shared.dir).next().is_some();
@@ -304,24 +308,32 @@ impl Workers<'_> {
             retention.blocks = None;
         }
 
+        // The newest certificate covers the transactions from before the restart. Without it, a
+        // client that resubmits one of them to an idle ledger would wait forever for a certificate.
+        if let Some(newest) = shared.status.newest_certified() {
+            shared.pending_replies.certified(&newest.certificate);
+        }
+
+        let height = shared.status.tip().header.height;
         let notifier = Notifier {
             anchor,
             index: Arc::clone(&shared.index),
             pending_replies: Arc::clone(&shared.pending_replies),
             shared_status: Arc::clone(&shared.status),
-            notes: writers.notes,
+            write_behind: writers.notes,
+            notes: Vec::new(),
+            checked: height,
             keys,
             checkpointer: writers.checkpointer,
             is_woken,
-            checkpoint_watch: CheckpointWatch::new(shared.status.tip().header.height),
+            checkpoint_watch: CheckpointWatch::new(height),
             data: shared.data.clone(),
             retention,
         };
 
-        let (sender, queue) = sync_channel(NEWS_MAX);
-        let work = move || notifier.run(&queue);
+        let (port, work) = NotifierPort::new(notifier);
         self.threads.start("notifier", work)?;
-        Ok(sender)
+        Ok(port)
     }
 
     /// Serves the `blocks` that were fetched with a checkpoint to the replica's `inbox`.

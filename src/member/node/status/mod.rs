@@ -23,8 +23,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use consortium_api::Condition;
-use consortium_blocks::Header;
 use consortium_blocks::evidence::FaultKind;
+use consortium_blocks::{Chance, Header};
 use consortium_bootstrap::Pin;
 use consortium_committee::{Certificate, Height, MemberId, Taken, View};
 use consortium_crypto::Digest;
@@ -608,6 +608,12 @@ impl SharedStatus {
     pub(crate) fn overview(&self) -> (Overview, usize) {
         let state = self.state();
         (state.overview.clone(), state.held)
+    }
+
+    /// Returns the probability that a final block is wrong, if the group engine has one.
+    pub(crate) fn chance(&self) -> Option<Chance> {
+        let overview = &self.state().overview;
+        overview.finality.chance(overview.participants)
     }
 
     /// Returns the newest applied block.

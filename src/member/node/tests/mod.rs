@@ -10,6 +10,7 @@ mod halts;
 mod ids;
 #[cfg(feature = "threshold")]
 mod links;
+mod lone_write;
 mod long_results;
 mod pruned;
 mod recent_blocks;

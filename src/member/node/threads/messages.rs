@@ -1,8 +1,9 @@
 //! The messages between a member's threads, and the capacity of each queue.
 //!
 //! Each thread owns its data, and other threads reach it only through its bounded queue. `start`
-//! creates the queues and starts the threads. The replica is the exception: while the ledger is
-//! quiet, a thread that queues an input for it also handles that input (`replica::driver::turns`).
+//! creates the queues and starts the threads. There are three exceptions, which save wake-ups. A
+//! thread that queues an input for the idle replica also handles it (`replica::driver::turns`), and
+//! announces a small block (`replica::notifier_port`). The executor syncs the log after a block.
 //!
 //! | Thread | Owns | Receives | From | If the queue is full |
 //! |---|---|---|---|---|

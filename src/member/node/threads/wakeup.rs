@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The work of a thread that reads queues, which a sender can do in that thread's place.
 pub(crate) trait SharedWork: Send + Sync {
-    /// Returns whether there is so little work that senders should do it.
+    /// Returns whether there is so little work that it need not be spread over several threads.
     fn is_light(&self) -> bool;
 
     /// Processes the queued values on the calling thread, or wakes the owning thread to do so.
@@ -52,8 +52,8 @@ impl Wakeup {
         }
     }
 
-    fn light_work(&self) -> Option<Arc<dyn SharedWork>> {
-        self.work.get()?.upgrade().filter(|work| work.is_light())
+    fn shared_work(&self) -> Option<Arc<dyn SharedWork>> {
+        self.work.get()?.upgrade()
     }
 }
 
@@ -98,18 +98,19 @@ impl<T> WakingSender<T> {
         self.queue.try_send(value)
     }
 
-    /// Does the reader's work on this thread if it is light, and otherwise wakes the reader. The
-    /// caller must not hold a lock that this work needs.
+    /// Does the reader's work on this thread if the reader shares it, and otherwise wakes the
+    /// reader. The caller must not hold a lock that this work needs.
     pub(crate) fn help(&self) {
-        match self.wakeup.light_work() {
+        match self.wakeup.shared_work() {
             Some(work) => work.help(),
             None => self.wakeup.wake(),
         }
     }
 
-    /// Returns whether the reader has so little work that senders do it.
+    /// See [`SharedWork::is_light`].
     pub(crate) fn is_quiet(&self) -> bool {
-        self.wakeup.light_work().is_some()
+        let work = self.wakeup.shared_work();
+        work.is_some_and(|work| work.is_light())
     }
 }
 

@@ -4,9 +4,12 @@
 //! nodes that are not in the local database yet, and the nodes on the paths of the newest leaves.
 //! Older nodes are read from `receipt_tiles`. The tree is built only when the first proof is
 //! requested, and is extended with each block after that.
+//!
+//! A reader can wait for the disk while it holds the tree. Adding a block must not wait for it,
+//! because that could delay votes, so the block's nodes are then left to the next user of the tree.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use consortium_blocks::receipts::{Frontier, GROUP_HEADERS_MAX, Nodes, ReceiptTree};
 use consortium_blocks::{Header, codec};
@@ -30,12 +33,17 @@ const BEHIND_MAX: u64 = 256;
 
 /// The cache, which any thread can query.
 #[derive(Default)]
-pub struct ReceiptLog(Mutex<State>);
+pub struct ReceiptLog {
+    recent: Mutex<Recent>,
+    grown: Mutex<Option<Grown>>,
+}
 
+/// The data of the newest blocks. Its lock is never held for long.
 #[derive(Default)]
-struct State {
+struct Recent {
     headers: VecDeque<Header>,
-    grown: Option<Grown>,
+    /// The Merkle tree nodes of the blocks that were added while a reader held the tree.
+    nodes: Vec<(Height, Arc<Vec<Digest>>)>,
 }
 
 /// The tree after the block at `height`.
@@ -50,26 +58,44 @@ impl ReceiptLog {
     /// Adds a block. Blocks must be added in order.
     pub fn applied(&self, applied: &Applied) {
         let header = &applied.block.header;
-        let mut state = self.state();
-        if state.headers.len() == HEADERS_KEPT {
-            state.headers.pop_front();
+        let mut recent = lock(&self.recent);
+        if recent.headers.len() == HEADERS_KEPT {
+            recent.headers.pop_front();
         }
-        state.headers.push_back(header.clone());
+        recent.headers.push_back(header.clone());
+        recent
+            .nodes
+            .push((header.height, Arc::clone(&applied.nodes)));
+        drop(recent);
 
-        if let Some(grown) = &mut state.grown
-            && grown.height.next() == header.height
-        {
-            grown.height = header.height;
-            grown.tree.adopt(&applied.nodes);
+        match self.grown.try_lock() {
+            Ok(mut grown) => self.adopt_nodes(&mut grown),
+            Err(TryLockError::Poisoned(poisoned)) => self.adopt_nodes(&mut poisoned.into_inner()),
+            Err(TryLockError::WouldBlock) => {}
+        }
+    }
+
+    /// Extends the tree, if there is one, with the nodes of the blocks that directly follow it.
+    fn adopt_nodes(&self, grown: &mut Option<Grown>) {
+        let blocks = std::mem::take(&mut lock(&self.recent).nodes);
+        let Some(grown) = grown else {
+            return;
+        };
+
+        for (height, nodes) in blocks {
+            if grown.height.next() == height {
+                grown.height = height;
+                grown.tree.adopt(&nodes);
+            }
         }
     }
 
     /// Returns the header at `height` if it is cached.
     pub fn header(&self, height: Height) -> Option<Header> {
-        let state = self.state();
-        let first = state.headers.front()?.height;
+        let recent = lock(&self.recent);
+        let first = recent.headers.front()?.height;
         let at = usize::try_from(height.0.checked_sub(first.0)?).ok()?;
-        state.headers.get(at).cloned()
+        recent.headers.get(at).cloned()
     }
 
     /// Calls the closure `read` with a Merkle tree that has at least all receipts up to `height`.
@@ -79,12 +105,13 @@ impl ReceiptLog {
         height: Height,
         read: impl FnOnce(&ReceiptTree<RecentNodes>) -> T,
     ) -> Result<T, LookupError> {
-        let mut state = self.state();
+        let mut cached = lock(&self.grown);
+        self.adopt_nodes(&mut cached);
 
         // Move the tree out of the cache while we use it. After a failure it is then gone, and the
         // next call reloads it from the database.
         let near = |grown: &Grown| height.0 <= grown.height.0.saturating_add(BEHIND_MAX);
-        let mut grown = match state.grown.take().filter(near) {
+        let mut grown = match cached.take().filter(near) {
             Some(grown) => grown,
             None => Grown::resume(index)?,
         };
@@ -93,13 +120,13 @@ impl ReceiptLog {
         grown.thin(index)?;
         let found = read(&grown.tree);
 
-        state.grown = Some(grown);
+        *cached = Some(grown);
         Ok(found)
     }
+}
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Grown {

@@ -1,8 +1,8 @@
 //! Defers the updates for the notifier and the executor that no client is waiting for.
 //!
-//! A block causes about five updates for the notifier. On a quiet ledger, waking that thread for
-//! each of them costs more than handling them. They therefore wait for the block's certificate,
-//! unless a client of this member may need them sooner.
+//! A block causes about five updates for the notifier. Waking that thread for each of them costs
+//! more than handling them. They therefore wait for the block's certificate, unless a client of
+//! this member may need them sooner.
 
 use consortium_committee::Height;
 use consortium_machine::{Span, Time};

@@ -1,7 +1,7 @@
 //! The driver, which feeds the replica its inputs and executes its outputs.
 //!
 //! The driver works in turns. A turn handles the queued inputs and the expired timers. It then
-//! passes all new records to the log, and all new events to the notifier thread. Many inputs
+//! passes all new records to the log, and all new events to the notifier. Many inputs
 //! therefore share one disk sync and one wake-up. `turns` decides which thread runs a turn.
 //!
 //! Invariants (see `machine` and `host::save_barrier`):
@@ -14,6 +14,7 @@
 mod deferred;
 mod links;
 mod overlay;
+mod routine;
 mod surplus_votes;
 mod turns;
 
@@ -22,7 +23,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError};
 use std::time::Instant;
 
-use consortium_committee::{Height, Kind, MemberId};
+use consortium_blocks::Feature;
+use consortium_committee::{Kind, MemberId};
 use consortium_host::current_reads::Signed;
 use consortium_host::save_barrier::{Released, SaveBarrier};
 use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
@@ -34,6 +36,7 @@ use tokio::sync::watch;
 use self::deferred::Deferred;
 pub(crate) use self::links::SparseLinks;
 pub(crate) use self::overlay::OverlayPorts;
+use self::routine::{Heights, Routine};
 use self::surplus_votes::SurplusVotes;
 use self::turns::Runner;
 use super::outputs::OutputPorts;
@@ -79,8 +82,7 @@ pub(crate) struct Driver {
     released: Vec<Released<Position>>,
     deferred: Deferred,
     surplus_votes: SurplusVotes,
-    /// The applied and the certified height at the last check for membership changes.
-    tended: (Height, Height),
+    routine: Routine,
     /// When the replica is next told the round trips to its peers.
     round_trips_at: Time,
     /// Tells when a link opens or closes, and when a peer's first report arrives.
@@ -120,7 +122,7 @@ impl Driver {
             released: Vec::new(),
             deferred: Deferred::default(),
             surplus_votes: SurplusVotes::default(),
-            tended: Default::default(),
+            routine: Routine::default(),
             round_trips_at: Time(0),
             presence,
         }
@@ -147,19 +149,15 @@ impl Driver {
 
     /// Runs one turn.
     fn turn(&mut self, sources: &Sources, runner: Runner) -> Result<Drained, LogError> {
-        if self.presence.borrow_and_update().has_changed() {
-            let presence = self.ports.net.presence();
-            self.shared_status.heights.on_presence(presence);
-        }
-
         self.tend_overlay();
         self.report_round_trips();
         let has_planned = self.tend_links();
 
         let drained = match self.drain(sources, runner.inputs_max())? {
-            Drained::Nothing if has_planned || self.is_late() || self.tend_membership(runner) => {
-                Drained::Some
-            }
+            Drained::Nothing if has_planned || self.is_late() => Drained::Some,
+            // The `replica` thread runs at least twice a second, and is woken for frames from
+            // removed members.
+            Drained::Nothing if runner == Runner::Owner && self.tend_membership() => Drained::Some,
             drained @ (Drained::Some | Drained::More) => drained,
             drained @ (Drained::Nothing | Drained::End) => return Ok(drained),
         };
@@ -175,7 +173,12 @@ impl Driver {
         } else {
             self.timers.next()
         };
-        let deadlines = [timer, self.barrier.deadline(), self.deferred.deadline()];
+        let deadlines = [
+            timer,
+            self.barrier.deadline(),
+            self.deferred.deadline(),
+            self.routine.deadline(),
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -421,6 +424,8 @@ impl Driver {
                 }
                 // Clients are not told about admission to the pool, only about later stages.
                 Output::Emit(Event::Submitted(.., Ok(()))) => {}
+                // If a block can postpone transactions, their clients wait for the results.
+                Output::Emit(Event::Ordered(..)) if may_postpone(&self.replica) => {}
                 Output::Emit(event) => self.barrier.emit(event, &mut self.released),
                 Output::Arm { timer, after } => self.timers.arm(now, timer, after),
                 Output::Cancel(timer) => self.timers.cancel(&timer),
@@ -437,7 +442,8 @@ impl Driver {
         }
 
         let now = self.clock.now();
-        for released in std::mem::take(&mut self.released) {
+        let mut all = std::mem::take(&mut self.released);
+        for released in all.drain(..) {
             match released {
                 Released::Send(to, message) => self.send(to, &message),
                 Released::Saved(name, position) => {
@@ -479,6 +485,7 @@ impl Driver {
             }
         }
 
+        self.released = all; // Reuse the allocation.
         self.ports.flush();
     }
 
@@ -521,14 +528,7 @@ impl Driver {
 
     /// Runs the periodic tasks for joining and removed members. Returns whether this gave the
     /// replica any input.
-    fn tend_membership(&mut self, runner: Runner) -> bool {
-        // Only new blocks and certificates are urgent. Everything else can wait for the `replica`
-        // thread, which runs at least twice a second and is woken for frames from removed members.
-        let heights = (self.replica.ledger().height(), self.replica.certified());
-        if std::mem::replace(&mut self.tended, heights) == heights && runner != Runner::Owner {
-            return false;
-        }
-
+    fn tend_membership(&mut self) -> bool {
         if let Some(work) = self.ports.membership.call_for_next_identity(&self.replica) {
             self.ports.keys(work);
         }
@@ -546,37 +546,55 @@ impl Driver {
     /// Ends a turn: submits records to the log, sends events to the notifier and publishes the
     /// status.
     fn finish_turn(&mut self, runner: Runner) {
+        let heights = Heights {
+            applied: self.replica.ledger().height(),
+            certified: self.replica.certified(),
+        };
+        let is_routine_due = self.routine.is_due(self.clock.now(), heights);
+
+        // A new block can change the rules, which the directory must require before it is stored.
         self.update_peers();
-        self.tend_membership(runner);
-        while let Some(job) = self.replica.take_job(self.clock.now()) {
-            self.ports.compute(job);
+        if is_routine_due {
+            self.tend_membership();
         }
 
         let now = self.clock.now();
-        self.ports.is_quiet = self.replica.is_quiet();
-        self.shared_status
-            .suggest_group_cost(self.replica.suggested_group_cost(now));
-        self.pass_deferred(if self.ports.is_quiet { now } else { AT_ONCE }, runner);
         if let Some(group) = self.barrier.take_group(now) {
             self.ports.log.save(group);
             if self.barrier.writing() == 1 {
                 self.replica.on_log(now, true);
             }
         }
+        while let Some(job) = self.replica.take_job(now) {
+            self.ports.compute(job);
+        }
 
-        self.shared_status.set(self.overview(), self.barrier.held());
-        self.shared_status.count_remembered(self.replica.ledger());
-        self.shared_status.refuses(self.replica.untimely());
+        self.ports.is_quiet = self.replica.is_quiet();
+        if is_routine_due {
+            self.publish_status(now);
+        }
+        self.pass_deferred(now, runner);
+    }
+
+    fn publish_status(&mut self, now: Time) {
+        let status = &self.shared_status;
+        if self.presence.borrow_and_update().has_changed() {
+            status.heights.on_presence(self.ports.net.presence());
+        }
+
+        status.set(self.overview(), self.barrier.held());
+        status.count_remembered(self.replica.ledger());
+        status.refuses(self.replica.untimely());
+        status.suggest_group_cost(self.replica.suggested_group_cost(now));
     }
 
     /// Passes on the updates for the notifier and the executor that are due at `now`.
     fn pass_deferred(&mut self, now: Time, runner: Runner) {
         let has_clients = || self.ports.pending_replies.count() > 0;
         if let Some(news) = self.deferred.take_news(now, has_clients)
-            && let Err(news) = self.ports.notify(news, runner == Runner::Owner)
+            && let Err(news) = self.ports.notifier.pass(news, runner == Runner::Owner)
         {
             self.deferred.restore_news(news);
-            self.ports.is_quiet = false;
         }
 
         self.pass_certified(now);
@@ -587,6 +605,12 @@ impl Driver {
             self.ports.execute(ApplicationWork::Certified(height));
         }
     }
+}
+
+/// Returns whether the next block may leave transactions to a later one.
+fn may_postpone(replica: &Consortium) -> bool {
+    let rules = replica.ledger().rules_in_effect();
+    rules.has(Feature::Postponement)
 }
 
 /// Returns all other members and the observers.

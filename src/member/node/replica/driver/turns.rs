@@ -1,11 +1,11 @@
 //! Decides which thread runs the driver's next turn.
 //!
-//! A lone write passes through each member's replica about fifteen times. Waking the `replica`
-//! thread each time costs more than the work itself. While the ledger is quiet, the thread that
-//! brings an input therefore runs the turn: the network's thread for a vote, a verifier for a
-//! submission, the log's thread for a completed sync, and the executor for a block's results. The
-//! `replica` thread wakes only for timers. Under load it runs every turn, so that the other threads
-//! can work in parallel with it.
+//! A block passes through each member's replica about ten times. Waking the `replica` thread each
+//! time costs more than most of these turns. If no turn is running, the thread that brings an input
+//! therefore runs one: the network's thread for a vote, a verifier for a batch, the log's thread
+//! for a completed sync, and the executor for a block's results. The `replica` thread wakes for
+//! timers, and takes over when inputs arrive faster than the turns handle them, so that the other
+//! threads can work in parallel with it.
 //!
 //! Invariants:
 //! - One turn runs at a time, and every queued input is seen by a turn. Enforced by `Turns`.
@@ -33,7 +33,8 @@ use crate::threads::wakeup::{SharedWork, Wakeup};
 const TURN_INPUTS_MAX: usize = 512;
 /// The maximum number of inputs in a turn of another thread, which has its own work to return to.
 const HELP_INPUTS_MAX: usize = 64;
-/// How many turns in a row another thread runs before it leaves the rest to the `replica` thread.
+/// How many turns in a row another thread runs on a quiet ledger, before it leaves the rest to the
+/// `replica` thread. Under load it runs only one.
 const HELP_TURNS_MAX: usize = 4;
 /// The longest time for which the `replica` thread sleeps.
 const SLEEP_MAX: Span = Span::from_ms(500);
@@ -202,7 +203,9 @@ impl Turns {
                 return false;
             };
 
-            match self.turn(state, Runner::Helper) {
+            let drained = self.turn(state, Runner::Helper);
+            let must_hand_over = !matches!(drained, Ok(Drained::Some | Drained::Nothing));
+            match drained {
                 Ok(Drained::Some | Drained::Nothing | Drained::More) => {}
                 Ok(Drained::End) => state.outcome = Some(Ok(())),
                 Err(error) => state.outcome = Some(Err(error)),
@@ -211,7 +214,6 @@ impl Turns {
             state.was_helped = true;
             let sooner = state.driver.deadline().filter(|at| *at < state.wakes_at);
             state.wakes_at = sooner.unwrap_or(state.wakes_at);
-            let must_hand_over = state.outcome.is_some() || !self.is_light();
             drop(locked);
 
             if sooner.is_some() {
@@ -219,6 +221,9 @@ impl Turns {
             }
             if must_hand_over || !self.has_missed_input() {
                 return !must_hand_over;
+            }
+            if !self.is_light() {
+                break;
             }
         }
         false
