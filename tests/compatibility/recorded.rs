@@ -105,6 +105,7 @@ pub(crate) fn upgrade(place: &Place, expected: &Value) {
         status["rules"],
         json!({"format": GENESIS_VERSION, "revision": 0})
     );
+    place.until_converted();
     assert_eq!(read_all(place, expected), before);
 }
 

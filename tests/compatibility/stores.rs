@@ -48,6 +48,7 @@ fn a_ledger_of_format_2_is_upgraded_with_its_names_spaces_history_and_proofs() {
         upgraded["rules"],
         json!({"format": GENESIS_VERSION, "revision": 0})
     );
+    place.until_converted();
     repeats_its_answers(&place);
     // The members may have pruned the write's block by now, and its digest with it.
     repeat_its_id(&place);

@@ -202,6 +202,14 @@ impl Place {
         })
     }
 
+    /// Waits until the members in `ledger` have converted their records after a move to format 7.
+    pub(crate) fn until_converted(&self) {
+        self.until("the end of the conversion", || {
+            let status = self.json(&["status", "--dir", "ledger"]).to_string();
+            (!status.contains(r#""conversion""#)).then_some(())
+        });
+    }
+
     /// Starts the member in `dir`, and waits until it responds.
     pub(crate) fn start(&self, dir: &str) -> Running {
         let mut member = self.launch(dir, &[]);

@@ -150,6 +150,7 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
     }
     let erasable = "submit put people/1 Ann --dir ledger";
     assert_refused(place, erasable, "needs_upgrade");
+    fill(place, "orders/old-");
 
     let mut results = Vec::new();
     let since = thread::scope(|scope| {
@@ -178,6 +179,7 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
     });
     assert!(results[0]["height"].as_u64() < Some(since));
 
+    place.until_converted();
     json(erasable);
     assert_refused(place, "submit put stray 1 --dir ledger", "undeclared");
     let stray = json!({"operation": {"put": {"key": "stray", "value": "1"}}});
@@ -186,6 +188,37 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
 
     place.agree(&["--dir", "ledger"], 2);
     check_history(place, 2, &results);
+}
+
+/// Writes enough keys under `prefix` that their conversion takes about 20 blocks.
+fn fill(place: &Place, prefix: &str) {
+    for number in 0..20 {
+        let put = json!({"key": format!("{prefix}{number}"), "value": "v".repeat(3000)});
+        let (status, result) = place.post("ledger/member-0", &json!({"operation": {"put": put}}));
+        assert_eq!(status, 200, "{result}");
+    }
+}
+
+#[test]
+fn an_idle_ledger_converts_its_records_and_its_old_proofs_still_verify() {
+    let place = &Place::new();
+    let run = |line: &str| place.done(&words(line));
+    let dev = Dev::start(place, &words("--members 1 --format 6"));
+    run("space create orders/ --writers everybody --dir ledger");
+    fill(place, "orders/");
+    run("get orders/7 --proof old.proof --dir ledger");
+
+    run("upgrade consent --dir ledger");
+    place.until_converted();
+    run("get orders/7 --proof new.proof --dir ledger");
+    let (height, _) = place.agree(&["--dir", "ledger"], 1);
+    assert!(height > 40, "the conversion has made no blocks: {height}");
+    assert_eq!(dev.0.end("INT"), Some(0));
+
+    let verify = "verify --genesis ledger/genesis.json";
+    run(&format!("{verify} --proof old.proof"));
+    run(&format!("{verify} --proof new.proof"));
+    run(&format!("{verify} --dir ledger/member-0"));
 }
 
 /// Submits a switch to the next format, signed as a future release of the only member would sign.

@@ -10,9 +10,10 @@ use consortium_records::RecordsReader;
 use crate::{RecordsServices, blocked_spaces, closed, rulebook_warnings, upgrade_warnings};
 
 /// The kinds of warning. Problems of the same level are listed in this order.
-const KINDS: [&str; 6] = [
+const KINDS: [&str; 7] = [
     "blocked_space",
     "needs_upgrade",
+    "conversion",
     "rulebook",
     "totals",
     "closing",
@@ -29,6 +30,7 @@ impl Duties for RecordsServices {
         let by_kind = [
             ("blocked_space", blocked_spaces::warnings(member)),
             ("needs_upgrade", upgrade_warnings::warnings(member, books)),
+            ("conversion", upgrade_warnings::conversion(member)),
             ("rulebook", rulebook_warnings::warnings(member)),
             (
                 "totals",

@@ -1,9 +1,10 @@
-//! Warns if the ledger is so old that clients refuse its writes with `needs_upgrade`.
+//! Warns if the ledger is so old that clients refuse its writes with `needs_upgrade`, and while it
+//! converts its records after an upgrade.
 
 use consortium_blocks::Feature;
 use consortium_node::services::Member;
 use consortium_records::unstable::DECLARATIONS;
-use consortium_records::{Query, RULEBOOK_PARTIES, Range};
+use consortium_records::{Query, RULEBOOK_PARTIES, Range, RecordsReader};
 
 use crate::queries::newest_answer;
 use crate::served_books::ServedBooks;
@@ -12,6 +13,18 @@ const MOVE: &str = "Have every member run: consortium upgrade consent --dir MEMB
 
 pub(super) fn warnings(member: Member<'_>, books: &ServedBooks) -> Vec<String> {
     Vec::from_iter(warning(member, books))
+}
+
+pub(super) fn conversion(member: Member<'_>) -> Vec<String> {
+    let rules = member.register().1.rules_in_effect();
+    let Some(percent) = member.state().converted_percent(rules) else {
+        return Vec::new();
+    };
+
+    vec![format!(
+        "the members are converting the records to format 7, and have done {percent} %. The ledger \
+         works meanwhile, but new closings wait. This needs no action while blocks are being made"
+    )]
 }
 
 /// Also returns `None` if the application is not `records`, because it answers no queries then.

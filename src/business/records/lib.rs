@@ -1,12 +1,13 @@
 //! The `records` application, which extends `kv` with access control, history and provable range
 //! queries.
 //!
-//! The state is two Merkle trees. The map, which `kv` also uses, proves the current value of a key
-//! and provides the state root. The ordered tree contains the values, their history and the spaces,
-//! and proves queries. An operation whose result code is not 0 changes nothing.
+//! The state is an ordered Merkle tree, which contains the values, their history and the spaces,
+//! and proves queries. Before format 7, it also has a Merkle map like that of `kv`, which proves
+//! the current value of a key and provides the state root. An operation whose result code is not 0
+//! changes nothing.
 //!
 //! ```text
-//! map (leaves on disk)            key           -> digest of its value
+//! map (before format 7)           key           -> digest of its value
 //!                                 ""            -> root of the ordered tree
 //! ordered tree (leaves on disk)   e key         -> newest version
 //!                                 h key number  -> earlier version
@@ -108,6 +109,7 @@ use self::encoding::{json, private, rows};
 use self::features::budget::{Budget, Limits, Meter};
 pub use self::features::budget::{OPERATION_WORK, WORK_PER_BYTE};
 use self::features::closer::{self, Closer};
+use self::features::conversion;
 use self::features::removals::Remover;
 pub use self::features::reserved::Effect;
 use self::features::step::Step;
@@ -241,7 +243,11 @@ impl Records {
     }
 
     fn replace(&mut self, height: u64, loaded: Loaded) {
-        let cache = std::mem::take(&mut self.draft.cache);
+        let mut cache = std::mem::take(&mut self.draft.cache);
+        if loaded.state.map.is_none() {
+            cache.take_share_of_map();
+        }
+
         let mut draft = Draft::new(loaded.state, cache, loaded.counters);
         draft.map_cache = std::mem::take(&mut self.draft.map_cache);
 
@@ -317,6 +323,7 @@ impl Application for Records {
             draft.set(rows::SUCCEEDED.into(), Some(time));
             closer::clear_confirmations(draft, spaces);
         }
+        conversion::advance(draft);
 
         let rules = signers.rules();
         let count = block.operations.len();

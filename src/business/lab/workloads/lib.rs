@@ -16,7 +16,7 @@ mod tests;
 use bytes::Bytes;
 use consortium_application::{Application, Outcome};
 use consortium_crypto::Digest;
-use consortium_records::PLUGIN;
+use consortium_records::{PLUGIN, RecordsReader};
 use consortium_sim::{ExecutedBlock, Findings, Founding, Registration, Rng, Subject, Workload};
 
 use self::bookkeepers::Bookkeepers;
@@ -64,5 +64,11 @@ impl Workload for RecordsWorkload {
 
     fn judge(&mut self, executed: &ExecutedBlock<'_>, findings: &mut Findings) {
         self.books.judge_block(executed, findings);
+
+        let reader = executed.application.reader();
+        let rules = executed.block.signers.rules();
+        if reader.converted_percent(rules).is_some() {
+            findings.count("blocks that leave the state partly converted");
+        }
     }
 }

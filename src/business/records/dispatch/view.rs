@@ -9,6 +9,7 @@ use bytes::Bytes;
 use consortium_application::kv::{malformed, requested_key};
 use consortium_application::map::KEY;
 use consortium_application::{Block, QueryError, Reader, Signer, Signers, Tried, Usage, kv};
+use consortium_blocks::LedgerRules;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::dry_run::Derived;
@@ -19,6 +20,7 @@ use crate::encoding::query::Query;
 use crate::encoding::rows::{self, ENTRY, Head};
 use crate::encoding::space::Who;
 use crate::encoding::transaction::Transaction;
+use crate::features::conversion;
 use crate::queries::admission::{self, Intake};
 use crate::queries::closed::{Source, describe_missing};
 use crate::queries::open_rulebooks::{self, RulebookDeadlines};
@@ -156,6 +158,13 @@ impl Reader for View {
         self.usage.clone()
     }
 
+    fn idle_operation(&self, rules: LedgerRules) -> Option<Vec<u8>> {
+        if !conversion::needs_blocks(&self.state, rules) {
+            return None;
+        }
+        kv::Operation::Raw { bytes: &[] }.to_bytes().ok()
+    }
+
     fn as_any(&self) -> Option<&dyn Any> {
         Some(self)
     }
@@ -188,6 +197,10 @@ pub trait RecordsReader {
 
     /// Returns the deadlines of the rulebooks that `voters` propose and that concern `member`.
     fn rulebook_deadlines(&self, member: &str, voters: &[String]) -> RulebookDeadlines;
+
+    /// Returns how much of the state has been converted to format 7, while a ledger with these
+    /// `rules` does that.
+    fn converted_percent(&self, rules: LedgerRules) -> Option<u64>;
 }
 
 impl RecordsReader for dyn Reader + '_ {
@@ -264,6 +277,10 @@ impl RecordsReader for dyn Reader + '_ {
             Some(view) => open_rulebooks::deadlines(&view.state, member, voters),
             None => RulebookDeadlines::default(),
         }
+    }
+
+    fn converted_percent(&self, rules: LedgerRules) -> Option<u64> {
+        conversion::percent(&View::of(self)?.state, rules)
     }
 }
 

@@ -23,6 +23,7 @@ use consortium_blocks::quota::Resource;
 use consortium_crypto::{Domain, Hasher};
 
 use super::budget::Limits;
+use super::conversion;
 use crate::encoding::closing::{
     CLOSING_WAIT_SECONDS, Closing, Phase, Pinned, closed_range, marker,
 };
@@ -114,6 +115,8 @@ impl<'a> Closer<'a> {
         }
 
         let step = match closing.phase {
+            // Old pages that are pinned now could never be converted.
+            Phase::Sealing if conversion::is_running(self.draft) => return,
             Phase::Sealing => Self::seal,
             Phase::Dropping => Self::drop_rows,
             Phase::Copying | Phase::Closed => return,

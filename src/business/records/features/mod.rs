@@ -10,6 +10,7 @@ pub(super) mod closer;
 mod closing_requests;
 mod closings;
 mod confidential;
+pub(super) mod conversion;
 mod erasures;
 mod field_spaces;
 mod governance;

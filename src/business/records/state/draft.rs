@@ -23,7 +23,7 @@ use super::ranges::{self, Retired};
 use super::trees::{State, binding};
 use super::waiting::{RowBuffer, Waiting};
 use crate::encoding::paid::Paid;
-use crate::encoding::rows::{self, ENTRY, ERASED, Head, Version};
+use crate::encoding::rows::{self, ENTRY, ERASED, Head, Version, WITHOUT_MAP};
 use crate::encoding::size_class::SizeClass;
 use crate::encoding::space::{Keep, Space};
 use crate::merkle::map::MapCache;
@@ -415,6 +415,30 @@ impl Draft {
         }
         self.counters.remove_newest(key, &head.version);
         self.set(rows::row(ENTRY, key), None);
+    }
+
+    /// Converts up to `pages_max` leaves of the tree, so that they are hashed by rows.
+    pub(crate) fn convert_pages(&mut self, pages_max: usize) {
+        let State { map, tree } = &mut self.state;
+        tree.convert(pages_max, &mut self.cache, &mut self.changes);
+        if let Some(map) = map {
+            map.apply(&[binding(tree)], &self.map_cache);
+        }
+
+        // A member saves its state after a number of puts, each of which also rewrites one leaf.
+        if let Some(count) = &mut self.changed_keys {
+            *count += pages_max;
+        }
+    }
+
+    /// Continues without the map, whose pages are freed with the last earlier state.
+    pub(crate) fn drop_map(&mut self) {
+        assert!(self.state.tree.is_converted(), "old pages need the map");
+
+        self.state.map = None;
+        self.edits = Vec::new();
+        self.cache.take_share_of_map();
+        self.set(WITHOUT_MAP.into(), Some(Bytes::new()));
     }
 
     /// Pins the rows in `range`, none of which may be buffered. Like [`Draft::unpin`] and

@@ -3,6 +3,7 @@
 mod agreements;
 mod closings;
 mod confidential;
+mod conversion;
 mod costs;
 mod editions;
 mod field_spaces;

@@ -228,7 +228,10 @@ fn a_proof_with_a_value_that_its_query_does_not_need_is_rejected() {
 fn a_book_shows_other_values_only_if_it_was_closed_before_format_7() {
     for format in [6, 7] {
         let mut ledger = busy(format, 0);
-        let archive = ledger.close_and_confirm("s/1");
+        let close = bytes(&json!({"close": {"prefix": "s/1"}}));
+        let agree = Operation::AgreeToClosing("s/1".into()).to_bytes().unwrap();
+        ledger.block(&[("alice", close), ("bob", agree)]);
+        let archive = ledger.confirm_at_both("s/1");
         ledger.format = 7;
         ledger.reach(b"s/1", Phase::Closed);
         while ledger.records.draft.state.map.is_some() {

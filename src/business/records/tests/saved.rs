@@ -100,6 +100,17 @@ impl Disk {
         records
     }
 
+    /// Returns whether the database describes a map.
+    pub(super) fn has_groups(&self) -> bool {
+        self.entries.keys().any(|key| key[0] == b'n')
+    }
+
+    /// Returns the number of pages that have not been freed.
+    pub(super) fn kept_pages(&self) -> usize {
+        let pages = self.pages.pages.lock().expect("not poisoned");
+        pages.iter().filter(|page| page.strong_count() > 0).count()
+    }
+
     fn counts(&self) -> (usize, usize) {
         let written = self.pages.pages.lock().expect("not poisoned").len();
         (self.pages.reads.load(Ordering::Relaxed), written)

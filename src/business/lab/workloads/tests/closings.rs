@@ -45,5 +45,6 @@ fn prefixes_are_closed_after_the_switch_from_format_3() {
         upgrade: true,
         ..world(3 * seed + 1, "crash")
     };
-    assert_closes_among(options, &["upgrades"]);
+    let partly = "blocks that leave the state partly converted";
+    assert_closes_among(options, &["upgrades", partly]);
 }

@@ -59,6 +59,14 @@ impl Cache {
         }
     }
 
+    /// Also uses the memory that was meant for the map, which the state no longer has.
+    pub(crate) fn take_share_of_map(&mut self) {
+        if let Some(store) = &self.store {
+            let shares = CacheShares::of(&**store);
+            self.bytes_max = shares.tree_bytes + shares.map_bytes;
+        }
+    }
+
     #[cfg(test)]
     pub(super) fn held_bytes(&self) -> usize {
         self.slots.held_bytes()

@@ -1,7 +1,7 @@
 //! Closes prefixes among random writes, and compares all reads with a plain map of versions.
 //!
-//! A second member restarts after every block in which a closing is unfinished, from its saved
-//! image or from a snapshot, and must compute the same roots and counters.
+//! A second member restarts after every block in which a closing is unfinished or the ledger has
+//! format 7, from its saved image or from a snapshot, and must compute the same roots and counters.
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -45,6 +45,7 @@ struct Run {
     frozen: BTreeMap<&'static [u8], Frozen>,
     /// The prefixes whose closing waits for bob.
     requested: BTreeSet<&'static [u8]>,
+    erased: BTreeSet<Bytes>,
     archive: Archive,
     /// The phases in which the second member has restarted.
     restarts: BTreeSet<Phase>,
@@ -102,6 +103,59 @@ fn requests_and_cancellations_after_an_upgrade_keep_every_version_provable() {
     }
 }
 
+#[test]
+fn a_converting_state_keeps_every_version_through_closings_and_restarts() {
+    let mut missing = BTreeSet::from(
+        [
+            "requested",
+            "agreed",
+            "cancelled",
+            "Sealing",
+            "Copying",
+            "Dropping",
+            "converting without a map",
+        ]
+        .map(String::from),
+    );
+    for seed in 0..100 {
+        println!("seed {seed}");
+        let mut run = Run::new(seed);
+        let switch = run.rng.random_range(24..34);
+        for round in 0..22 {
+            run.block(round);
+        }
+        run.upgrade();
+        for round in 22..switch {
+            run.block(round);
+            run.request_agree_or_cancel();
+        }
+
+        (run.ledger.format, run.restarting.format) = (7, 7);
+        for round in switch..switch + 25 {
+            let event = run.request_agree_or_cancel();
+            if run.ledger.has_map() {
+                missing.remove(event);
+                for closing in run.ledger.source().unfinished() {
+                    missing.remove(&format!("{:?}", closing.phase));
+                }
+            } else if run.ledger.converted_percent().is_some() {
+                missing.remove("converting without a map");
+            }
+
+            run.block(round);
+            if round % 4 == 0 {
+                run.check_reads();
+            }
+        }
+
+        assert!(!run.ledger.has_map());
+        if missing.is_empty() && seed >= consortium_testing::tiered(0, 30) {
+            return;
+        }
+    }
+    panic!("no conversion has met {missing:?}");
+}
+
 impl Run {
     fn new(seed: u64) -> Self {
         let mut run = Self {
@@ -113,6 +167,7 @@ impl Run {
             versions: Versions::new(),
             frozen: BTreeMap::new(),
             requested: BTreeSet::new(),
+            erased: BTreeSet::new(),
             archive: Archive::new(),
             restarts: BTreeSet::new(),
         };
@@ -188,7 +243,9 @@ impl Run {
         let forgotten = writes
             .iter()
             .filter(|(key, _)| key.starts_with(b"f/") && !is_unpinned(key));
-        for (key, _) in forgotten.filter(|_| self.rng.random_bool(0.3)) {
+        let forgotten = forgotten.filter(|_| self.rng.random_bool(0.3));
+        let forgotten = Vec::from_iter(forgotten.map(|(key, _)| key.clone()));
+        for key in &forgotten {
             operations.push(("alice", encoded(&Operation::Forget(key.clone()))));
         }
         self.copy_and_confirm(&mut operations);
@@ -198,13 +255,22 @@ impl Run {
         operations.extend(closed.map(|it| ("alice", encoded(&Operation::Close(it.into())))));
 
         let codes = self.execute(&operations);
+        let codes_of_erasures = &codes[writes.len()..];
         for ((key, value), code) in writes.into_iter().zip(&codes) {
             let is_frozen = self.frozen.keys().any(|prefix| key.starts_with(prefix));
             assert_eq!(*code == "closed", is_frozen, "{key:?}: {code}");
-            assert!(["closed", "done"].contains(code), "{code}");
+            let is_erased =
+                self.ledger.format >= 7 && value.is_some() && self.erased.contains(&key);
+            let expected = if is_erased { "erased" } else { "done" };
+            assert!(["closed", expected].contains(code), "{key:?}: {code}");
             let had_value = self.value(&key).is_some();
             if *code == "done" && (value.is_some() || had_value) {
                 self.versions.entry(key).or_default().push(value);
+            }
+        }
+        for (key, code) in forgotten.into_iter().zip(codes_of_erasures) {
+            if *code == "done" {
+                self.erased.insert(key);
             }
         }
         if let Some(prefix) = closed {
@@ -331,7 +397,8 @@ impl Run {
         let image = self.restarting.records.image();
         self.disk.save(image.expect("it has pages"));
         let unfinished = self.ledger.source().unfinished();
-        if !unfinished.is_empty() || !self.requested.is_empty() {
+        let has_row_digests = self.ledger.format >= 7;
+        if !unfinished.is_empty() || !self.requested.is_empty() || has_row_digests {
             self.restarts.extend(unfinished.iter().map(|it| it.phase));
             let (ours, mut reopened) = (&self.ledger.records, self.disk.reopen(0));
             (reopened.height, reopened.limits) = (ours.height, ours.limits);
@@ -339,7 +406,8 @@ impl Run {
             assert!(ours.entries().eq(self.tables.clone()));
             self.disk.image = reopened.image();
             self.restarting.records = reopened;
-            if unfinished.iter().any(|it| it.phase != Phase::Copying) && self.rng.random_bool(0.7) {
+            let is_changing = unfinished.iter().any(|it| it.phase != Phase::Copying);
+            if (is_changing || has_row_digests) && self.rng.random_bool(0.7) {
                 self.restart_from_snapshot();
             }
         }

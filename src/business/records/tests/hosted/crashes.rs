@@ -3,16 +3,17 @@
 //! The page file is real, and loses any of its unsynced blocks. The database loses any number of
 //! its newest unflushed commits. Every restart must find the exact state of one commit that is not
 //! older than the last flush, with all of its pages intact. Half of the seeds begin with a state so
-//! large that a process never loads some of its outlines and some pages of its map.
+//! large that a process never loads some of its outlines and some pages of its map. The ledger
+//! moves to format 7 on the way, so crashes also interrupt the conversion and the removal of the map.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 
-use consortium_application::{Application, Block, Paged, kv};
+use consortium_application::{Application, Block, LedgerRules, Paged, Signer, Signers, kv};
 use consortium_committee::Height;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::store::TABLES;
 use consortium_datadir::store::evictor::Eviction;
 use consortium_datadir::store::index::META;
@@ -21,7 +22,7 @@ use consortium_datadir::store::saved_state::{SavedState, StateChanges, open_page
 use consortium_datadir::store::state_runs::StateRuns;
 use consortium_datadir::store::table_writer::STANDING;
 use consortium_datadir::testing::open_redb;
-use consortium_records::Records;
+use consortium_records::{Records, RecordsReader};
 use consortium_storage::{Batch, PAGE_FILE, PageFile, TableOptions, Tables, Tapped, open_tables};
 use consortium_testing::tiered;
 use rand::rngs::ChaCha8Rng;
@@ -32,6 +33,8 @@ const CACHE_BYTES: usize = 24 << 10;
 const KEYS: u32 = 120;
 const LARGE_STATE_KEYS: u32 = 3000;
 const UNSYNCED_BYTES_MAX: usize = 64 << 10;
+/// The first block of format 7.
+const SWITCH_HEIGHT: u64 = 25;
 
 /// What survives a crash, apart from the page file.
 #[derive(Default)]
@@ -85,6 +88,10 @@ fn verify(dir: &Path, tables: &dyn Tables, height: u64) {
     records.claim_pages().expect("the outlines are intact");
     pages.reclaim(true).expect("all pages are intact");
     assert_eq!(pages.release_unclaimed(), 0, "pages have leaked");
+}
+
+fn rules_at(height: u64) -> LedgerRules {
+    LedgerRules::new(if height < SWITCH_HEIGHT { 2 } else { 7 }, 0)
 }
 
 /// One process, from its start to the crash.
@@ -152,17 +159,26 @@ impl Member {
         let puts = Vec::from_iter(numbers.into_iter().map(put));
         self.executed += 1;
         let height = self.executed;
-        self.records.execute(&Block {
+        let block = Block {
             height,
             timestamp_us: height,
             operations: &Vec::from_iter(puts.iter().map(Vec::as_slice)),
             sealed: true,
-        });
+        };
+        let signer = Signer::Key(PublicKey(Digest([1; 32])));
+        let signers = Signers::new(vec![signer; puts.len()], Arc::default());
+        self.records
+            .execute_signed(&block, &signers.under(rules_at(height)));
         self.records.release(height);
         history.roots.insert(height, self.records.state_digest());
         let changes = StateChanges::drain(&mut self.records, |_| ());
         self.state.changed(Height(height), changes);
         self.state.join_images(Height(height));
+    }
+
+    fn is_converting(&self) -> bool {
+        let reader = self.records.reader();
+        reader.converted_percent(rules_at(self.executed)).is_some()
     }
 
     /// Begins a commit, writes some of its pages, or finishes it.
@@ -205,6 +221,8 @@ impl Member {
 #[test]
 fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
     let mut crashes_within_a_commit = 0;
+    let mut starts_within_a_conversion = 0;
+    let mut ends_without_a_map = 0;
     for seed in 0..tiered(6, 300) {
         println!("seed {seed}");
         let dir = tempfile::tempdir().expect("a directory");
@@ -219,6 +237,7 @@ fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
                 ..CacheOptions::default()
             };
             let mut member = Member::start(dir.path(), cache.clone(), history);
+            starts_within_a_conversion += usize::from(member.is_converting());
             if member.executed == 0 {
                 // This block can evict more than the queue holds, so it writes its pages itself.
                 member.execute(rng, history);
@@ -236,8 +255,11 @@ fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
         }
         let last = Member::start(dir.path(), CacheOptions::default(), history);
         assert!(last.committed > 0, "nothing was ever committed");
+        ends_without_a_map += usize::from(last.committed > SWITCH_HEIGHT && !last.is_converting());
     }
     assert!(crashes_within_a_commit > 0);
+    assert!(starts_within_a_conversion > 0);
+    assert!(ends_without_a_map > 0);
 }
 
 /// Overwrites one key in the block at `height`, and returns the changes.

@@ -17,6 +17,7 @@ const GIB: u64 = 1 << 30;
 const DUTY_KINDS: &[&str] = &[
     "blocked_space",
     "needs_upgrade",
+    "conversion",
     "rulebook",
     "totals",
     "closing",
