@@ -26,6 +26,9 @@ const WHOLE_PROPOSAL: u64 = 500;
 /// The probability, in thousandths, that one member's report to a term's leader is lost.
 const LOST_REPORT: u64 = 600;
 
+/// The probability, in thousandths, that a stalemate begins with [`Term::opening`].
+const OPENINGS: u64 = 400;
+
 /// Who hears what in one leader term.
 #[derive(Clone, Copy, Debug)]
 struct Term {
@@ -37,6 +40,27 @@ struct Term {
 }
 
 impl Term {
+    /// A term in which only the leader writes.
+    const SILENT: Self = Self {
+        hear_proposals: 0,
+        hear_writes: 0,
+        hear_accepts: 0,
+        unheard: None,
+    };
+
+    /// Returns three terms after which the first `leader` still has its own WRITE, while the others
+    /// have locked another payload in a term that is not the latest. The pattern comes from the
+    /// model checker's counterexamples, and random terms almost never produce it.
+    fn opening(leader: usize) -> [Self; 3] {
+        let without_leader = Self {
+            hear_proposals: !bit(leader),
+            hear_writes: !bit(leader),
+            hear_accepts: 0,
+            unheard: Some(leader),
+        };
+        [Self::SILENT, without_leader, Self::SILENT]
+    }
+
     fn draw(members: usize, rng: &mut Rng) -> Self {
         Self {
             hear_proposals: if rng.per_mille(WHOLE_PROPOSAL) {
@@ -113,11 +137,18 @@ impl World {
             return;
         }
 
-        let members = self.ground.options.members;
-        let terms = 0..rng.within(TERMS_MIN, TERMS_MAX);
+        let mut terms = Vec::new();
+        if rng.per_mille(OPENINGS) {
+            terms.extend(Term::opening(leader));
+        }
+        let count = rng.within(TERMS_MIN, TERMS_MAX) as usize;
+        while terms.len() < count {
+            terms.push(Term::draw(self.ground.options.members, rng));
+        }
+
         self.stalemate = Some(Stalemate {
             first: running.replica.overview().regency,
-            terms: terms.map(|_| Term::draw(members, rng)).collect(),
+            terms,
             until_us: self.now + LASTS_US_MAX,
         });
     }

@@ -23,7 +23,7 @@ use crate::rng::Rng;
 /// The number of heights whose WRITEs are remembered.
 const HEIGHTS_MAX: usize = 64;
 /// The probability, in thousandths, that a member sees this member's votes in a leader term.
-const SHOWN: u64 = 500;
+const SHOWN: u64 = 700;
 /// The probability, in thousandths, that a member gets the second payload in a leader term.
 const MISLED: u64 = 350;
 /// The probability, in thousandths, that a quorum of WRITEs is passed off as a decision.
