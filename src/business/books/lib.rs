@@ -11,7 +11,7 @@
 //! - A book's index is written after its packs, so an interrupted copy is never read. Tested by
 //!   `an_interrupted_copy_is_absent_and_its_packs_are_not_written_again`.
 //! - Nothing that is read here is trusted. The application checks each page against its digest.
-//!   Enforced by `fetched`.
+//!   Enforced by `Walk`.
 
 mod among_blocks;
 mod anchor;

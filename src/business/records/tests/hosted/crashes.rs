@@ -4,7 +4,7 @@
 //! its newest unflushed commits. Every restart must find the exact state of one commit that is not
 //! older than the last flush, with all of its pages intact. Half of the seeds begin with a state so
 //! large that a process never loads some of its outlines and some pages of its map. The ledger
-//! moves to format 7 on the way, so crashes also interrupt the conversion and the removal of the map.
+//! moves to format 7 on the way, so crashes also interrupt the conversion and the map's removal.
 
 use std::collections::BTreeMap;
 use std::path::Path;
