@@ -13,6 +13,7 @@
 //! The constants and the rejection texts are part of certified results, so they must not change.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 use consortium_application::kv::{self, STATE_BYTES_MAX};
@@ -181,6 +182,22 @@ impl BlockChecks {
     }
 }
 
+/// A page, with the value of [`Draft::applications`] at the time when it was counted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct PaidPage {
+    applications: u64,
+    digest: Digest,
+}
+
+/// Every put hashes one to three of these. Eight bytes of a digest are enough, because nobody can
+/// find many pages that share them.
+impl Hash for PaidPage {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let start = self.digest.0.as_chunks().0[0];
+        state.write_u64(u64::from_le_bytes(start) ^ self.applications);
+    }
+}
+
 /// The storage and the work that remain available to the operations of one block.
 pub(crate) struct Budget<'a> {
     rooms: BTreeMap<Resource, Room<'a>>,
@@ -194,9 +211,8 @@ pub(crate) struct Budget<'a> {
     out_of_steps: BTreeSet<String>,
     pub(crate) checks: BlockChecks,
     /// The pages that this block has already counted: ordinary pages that were touched, and
-    /// oversized pages that were rewritten. Each is paired with the value of
-    /// [`Draft::applications`] at that time.
-    paid: HashSet<(u64, Digest)>,
+    /// oversized pages that were rewritten.
+    paid: HashSet<PaidPage>,
     /// The keys that had an operation postponed. Their later operations must not overtake it.
     postponed: BTreeSet<PublicKey>,
     /// The work that has been counted for all operations.
@@ -462,7 +478,10 @@ impl<'a, 'b> Meter<'a, 'b> {
             return Ok(());
         };
 
-        let page = (applications, place.hash);
+        let page = PaidPage {
+            applications,
+            digest: place.hash,
+        };
         let read = match buffered {
             Some(bytes) if bytes > LEAF_BYTES_MAX as u64 => bytes,
             None if place.is_long_row => place.bytes,
