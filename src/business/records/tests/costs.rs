@@ -1,5 +1,7 @@
 //! Guards the work that `records` does for each put of a large block. The counts do not depend on
 //! the machine. The example `puts` prints them for other loads.
+//!
+//! Each load runs with the two trees of format 4, and with the one tree of format 7.
 
 use super::workload::{Order, Workload};
 use super::*;
@@ -28,6 +30,13 @@ struct CostsMax {
     /// Nothing announces the pages that every block scans for expired rows, nor a small neighbour
     /// that is joined.
     unannounced_reads: f64,
+}
+
+fn with_one_tree(workload: Workload) -> Workload {
+    Workload {
+        format: 7,
+        ..workload
+    }
 }
 
 fn assert_within(workload: Workload, most: CostsMax) {
@@ -73,6 +82,16 @@ fn ascending_keys_stay_within_their_budgets() {
         unannounced_reads: 0.0,
     };
     assert_within(workload, most);
+
+    let most = CostsMax {
+        hashed_bytes: 770.0,
+        allocations: 2.8,
+        allocated_bytes: 3_050.0,
+        written_bytes: 0.0,
+        reads: 0.0,
+        unannounced_reads: 0.0,
+    };
+    assert_within(with_one_tree(workload), most);
 }
 
 #[test]
@@ -86,6 +105,16 @@ fn random_keys_stay_within_their_budgets() {
         unannounced_reads: 0.067,
     };
     assert_within(RANDOM, most);
+
+    let most = CostsMax {
+        hashed_bytes: 1_400.0,
+        allocations: 10.8,
+        allocated_bytes: 6_500.0,
+        written_bytes: 4_250.0,
+        reads: 0.99,
+        unannounced_reads: 0.063,
+    };
+    assert_within(with_one_tree(RANDOM), most);
 }
 
 #[test]
@@ -104,6 +133,16 @@ fn random_keys_in_transactions_after_a_removal_stay_within_their_budgets() {
         unannounced_reads: 0.053,
     };
     assert_within(workload, most);
+
+    let most = CostsMax {
+        hashed_bytes: 1_400.0,
+        allocations: 15.6,
+        allocated_bytes: 8_000.0,
+        written_bytes: 4_220.0,
+        reads: 0.98,
+        unannounced_reads: 0.048,
+    };
+    assert_within(with_one_tree(workload), most);
 }
 
 #[test]
@@ -121,6 +160,16 @@ fn overwrites_stay_within_their_budgets() {
         unannounced_reads: 0.047,
     };
     assert_within(workload, most);
+
+    let most = CostsMax {
+        hashed_bytes: 2_330.0,
+        allocations: 21.8,
+        allocated_bytes: 10_100.0,
+        written_bytes: 5_840.0,
+        reads: 1.19,
+        unannounced_reads: 0.101,
+    };
+    assert_within(with_one_tree(workload), most);
 }
 
 #[test]
@@ -142,4 +191,14 @@ fn overwrites_that_drop_the_oldest_version_stay_within_their_budgets() {
         unannounced_reads: 0.196,
     };
     assert_within(workload, most);
+
+    let most = CostsMax {
+        hashed_bytes: 2_430.0,
+        allocations: 29.8,
+        allocated_bytes: 13_300.0,
+        written_bytes: 7_360.0,
+        reads: 2.46,
+        unannounced_reads: 0.098,
+    };
+    assert_within(with_one_tree(workload), most);
 }

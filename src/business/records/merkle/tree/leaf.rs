@@ -154,11 +154,11 @@ impl Location {
 }
 
 impl Leaf {
-    /// Creates a leaf that stays in memory, because no cache knows about it. It has no digests of
-    /// rows, so it can be edited only if `page` is hashed whole.
+    /// Creates a leaf that stays in memory, because no cache knows about it. `page` must be hashed
+    /// whole.
     pub(super) fn new(page: Page) -> Arc<Self> {
         let rows = Rows {
-            hashing: Hashing::Whole,
+            hashing: page.hashing(),
             encoded: page.row_bytes(),
             digests: &[],
         };

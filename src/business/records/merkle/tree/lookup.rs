@@ -144,7 +144,6 @@ impl Tree {
                 Node::Inner(inner) => node = &inner.below()[inner.bounds().child_of(key)],
                 Node::Leaf(leaf) => break Some(leaf),
                 Node::Dropped(_) => break None,
-                Node::Missing => unreachable!("a member's own tree must have no missing page"),
             }
         };
         Found { leaf, key }

@@ -101,7 +101,7 @@ impl Default for Tree {
 
 impl Drop for Tree {
     fn drop(&mut self) {
-        std::mem::replace(&mut self.root, Node::Missing).drop_by_levels();
+        self.root.drop_children();
     }
 }
 

@@ -42,8 +42,6 @@ pub(super) enum Node {
     Inner(Arc<Inner>),
     /// A subtree whose pages the member no longer has. See `pins`.
     Dropped(Arc<PageId>),
-    /// The placeholder for the root of a tree that is being freed.
-    Missing,
 }
 
 /// Identifies a page of the ordered tree. No two pages of a tree have the same `level` and `low`.
@@ -272,18 +270,21 @@ impl Node {
         Self::Inner(Arc::new(Inner::hashed(bounds, below.collect())))
     }
 
-    /// Drops the subtree one level at a time. A recursive drop would wait for memory at each node,
-    /// whereas this knows the next nodes of a level early enough to prefetch them.
-    pub(super) fn drop_by_levels(self) {
-        if self.is_last_reference() {
-            Self::drop_level(vec![self]);
+    /// Drops the nodes below this one, unless it is shared, one level at a time. A recursive drop
+    /// would wait for memory at each node, whereas this knows the next nodes of a level early
+    /// enough to prefetch them.
+    pub(super) fn drop_children(&mut self) {
+        let mut below = Vec::new();
+        self.take_unshared_children(&mut below);
+        if !below.is_empty() {
+            Self::drop_level(below);
         }
     }
 
     fn drop_level(nodes: Vec<Self>) {
         let mut below = Vec::with_capacity(2 * nodes.len() * usize::from(nodes[0].level() > 0));
         let mut rest = nodes.into_iter();
-        while let Some(node) = rest.next() {
+        while let Some(mut node) = rest.next() {
             if let Some(later) = rest.as_slice().get(DROPS_AHEAD) {
                 later.prefetch();
             }
@@ -293,12 +294,7 @@ impl Node {
                 contents.below.iter().for_each(Node::prefetch_count);
             }
 
-            if let Self::Inner(mut inner) = node
-                && let Some(inner) = Arc::get_mut(&mut inner)
-                && let Some(contents) = inner.contents.get_mut()
-            {
-                below.extend(contents.below.drain(..).filter(Node::is_last_reference));
-            }
+            node.take_unshared_children(&mut below);
         }
 
         if !below.is_empty() {
@@ -306,11 +302,21 @@ impl Node {
         }
     }
 
+    /// Empties the node unless it is shared, and moves the children that only it had to `below`.
+    fn take_unshared_children(&mut self, below: &mut Vec<Self>) {
+        if let Self::Inner(inner) = self
+            && let Some(inner) = Arc::get_mut(inner)
+            && let Some(contents) = inner.contents.get_mut()
+        {
+            below.extend(contents.below.drain(..).filter(Node::is_last_reference));
+        }
+    }
+
     fn is_last_reference(&self) -> bool {
         match self {
             Self::Leaf(leaf) => Arc::strong_count(leaf) == 1,
             Self::Inner(inner) => Arc::strong_count(inner) == 1,
-            Self::Dropped(_) | Self::Missing => false,
+            Self::Dropped(_) => false,
         }
     }
 
@@ -324,7 +330,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => Region::of(&**leaf),
             Self::Inner(inner) => Region::of(&**inner),
-            Self::Dropped(_) | Self::Missing => Region::default(),
+            Self::Dropped(_) => Region::default(),
         }
     }
 
@@ -346,7 +352,6 @@ impl Node {
             Self::Leaf(leaf) => leaf.hash,
             Self::Inner(inner) => inner.hash,
             Self::Dropped(id) => id.digest,
-            Self::Missing => Digest::ZERO,
         }
     }
 
@@ -357,7 +362,7 @@ impl Node {
             (Self::Leaf(one), Self::Leaf(other)) => Arc::ptr_eq(one, other),
             (Self::Inner(one), Self::Inner(other)) => Arc::ptr_eq(one, other),
             (Self::Dropped(one), Self::Dropped(other)) => Arc::ptr_eq(one, other),
-            (Self::Leaf(_) | Self::Inner(_) | Self::Dropped(_) | Self::Missing, _) => false,
+            (Self::Leaf(_) | Self::Inner(_) | Self::Dropped(_), _) => false,
         }
     }
 
@@ -365,14 +370,14 @@ impl Node {
     pub(super) fn as_inner(&self) -> Option<&Inner> {
         match self {
             Self::Inner(inner) => Some(inner),
-            Self::Leaf(_) | Self::Dropped(_) | Self::Missing => None,
+            Self::Leaf(_) | Self::Dropped(_) => None,
         }
     }
 
     pub(super) fn as_leaf(&self) -> Option<&Arc<Leaf>> {
         match self {
             Self::Leaf(leaf) => Some(leaf),
-            Self::Inner(_) | Self::Dropped(_) | Self::Missing => None,
+            Self::Inner(_) | Self::Dropped(_) => None,
         }
     }
 
@@ -382,7 +387,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => leaf.bytes.into(),
             Self::Inner(inner) => inner.bytes,
-            Self::Dropped(_) | Self::Missing => 0,
+            Self::Dropped(_) => 0,
         }
     }
 
@@ -392,7 +397,7 @@ impl Node {
         match self {
             Self::Inner(inner) => inner.is_pinned,
             Self::Dropped(_) => true,
-            Self::Leaf(_) | Self::Missing => false,
+            Self::Leaf(_) => false,
         }
     }
 
@@ -406,13 +411,13 @@ impl Node {
         matches!(self, Self::Dropped(_))
     }
 
-    /// Returns how the node's page is hashed. That is unknown, and not needed, if it is absent.
+    /// Returns how the node's page is hashed. That is neither known nor needed if it is dropped.
     #[inline]
     pub(super) fn hashing(&self) -> Hashing {
         match self {
             Self::Leaf(leaf) => leaf.hashing,
             Self::Inner(inner) => inner.hashing,
-            Self::Dropped(_) | Self::Missing => Hashing::Whole,
+            Self::Dropped(_) => Hashing::Whole,
         }
     }
 
@@ -422,7 +427,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => leaf.hashing == Hashing::Whole,
             Self::Inner(inner) => inner.has_whole_pages && !inner.is_pinned,
-            Self::Dropped(_) | Self::Missing => false,
+            Self::Dropped(_) => false,
         }
     }
 
@@ -443,7 +448,7 @@ impl Node {
         match self {
             Self::Inner(inner) => inner.level,
             Self::Dropped(id) => id.level,
-            Self::Leaf(_) | Self::Missing => 0,
+            Self::Leaf(_) => 0,
         }
     }
 
@@ -452,7 +457,7 @@ impl Node {
     pub(super) fn below(&self) -> &[Node] {
         match self {
             Self::Inner(inner) => inner.below(),
-            Self::Leaf(_) | Self::Dropped(_) | Self::Missing => &[],
+            Self::Leaf(_) | Self::Dropped(_) => &[],
         }
     }
 
@@ -475,7 +480,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => Ok(leaf.page()),
             Self::Inner(inner) => Ok(inner.page()),
-            Self::Dropped(_) | Self::Missing => Err(Missing),
+            Self::Dropped(_) => Err(Missing),
         }
     }
 

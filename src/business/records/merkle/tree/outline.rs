@@ -114,7 +114,7 @@ pub(super) fn write_children(inner: &Inner, out: &mut Vec<u8>) -> io::Result<()>
                 body.push(child.mark().first().copied().unwrap_or(0));
                 write_children(parent, &mut body)?;
             }
-            Node::Dropped(_) | Node::Missing => body.extend_from_slice(&child.mark()),
+            Node::Dropped(_) => body.extend_from_slice(&child.mark()),
         }
         write_row(low, &body, out);
     }

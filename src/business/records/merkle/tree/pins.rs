@@ -199,7 +199,7 @@ impl Cutter<'_> {
                 });
                 parents.collect()
             }
-            Node::Dropped(_) | Node::Missing => unreachable!("only a pin may lack pages"),
+            Node::Dropped(_) => unreachable!("only a pin may lack pages"),
         };
 
         if let [_, right] = &parts[..] {
@@ -265,7 +265,7 @@ impl Dropper<'_> {
                 self.fences
                     .extend(lows.map(|low| (fence(inner.level - 1, low), None)));
             }
-            Node::Leaf(_) | Node::Inner(_) | Node::Dropped(_) | Node::Missing => {
+            Node::Leaf(_) | Node::Inner(_) | Node::Dropped(_) => {
                 return node.clone();
             }
         }

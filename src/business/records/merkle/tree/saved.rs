@@ -60,7 +60,7 @@ impl Tree {
                         store_outline(&inner, store)
                     });
                 }
-                Some(Node::Inner(_) | Node::Dropped(_) | Node::Missing) | None => {}
+                Some(Node::Inner(_) | Node::Dropped(_)) | None => {}
             }
         }
         pages
@@ -203,7 +203,7 @@ fn page_of(node: Option<&Node>) -> io::Result<Option<PageAddress>> {
     let address = match node {
         Some(Node::Leaf(leaf)) => Some(leaf.address()),
         Some(Node::Inner(inner)) => inner.outline.get().map(|outline| outline.address()),
-        Some(Node::Dropped(_) | Node::Missing) | None => None,
+        Some(Node::Dropped(_)) | None => None,
     };
     address.transpose()
 }
