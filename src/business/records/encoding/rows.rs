@@ -12,7 +12,6 @@ use consortium_blocks::NAME_BYTES_MAX;
 use consortium_blocks::quota::UNNAMED;
 use consortium_crypto::{Digest, PublicKey};
 
-use super::forgettable::MARK;
 use super::form::read_flag;
 use super::person;
 
@@ -157,29 +156,6 @@ pub(crate) fn earlier(key: &[u8], number: u64) -> Bytes {
 /// Returns the entry's key in the key of an [`EARLIER`] row.
 pub(crate) fn key_in_earlier(row: &[u8]) -> Option<&[u8]> {
     row.get(3..row.len().checked_sub(size_of::<u64>())?)
-}
-
-/// Returns the size of the start of a row's body that is not its value. That is the metadata of a
-/// [`Head`] or a [`Version`], and nothing in other rows. It includes the [`MARK`] of a forgettable
-/// value, which queries need without the value. Digests depend on the size, so it is defined for
-/// malformed rows too.
-pub(crate) fn metadata_bytes(row: &[u8], body: &[u8]) -> usize {
-    // These fields precede the length of the signer's name.
-    const VERSION_BYTES: usize = 3 * 8 + 32;
-    const HEAD_BYTES: usize = 2 * 8 + 1 + VERSION_BYTES;
-
-    let offset = match row.first() {
-        Some(&ENTRY) => HEAD_BYTES,
-        Some(&EARLIER) => VERSION_BYTES,
-        Some(_) | None => return 0,
-    };
-    let name_bytes = body.get(offset).map_or(0, |length| usize::from(*length));
-    let end = body.len().min(offset + 1 + name_bytes + 1);
-    if body[end..].starts_with(MARK.as_bytes()) {
-        end + MARK.len()
-    } else {
-        end
-    }
 }
 
 /// Parses the body of an [`ERASED`] row.
@@ -342,7 +318,7 @@ impl Version {
 
     /// Appends all of the version's encoding except for the value, which follows it. That is the
     /// number, height, time and client, the signer's name with a u8 length prefix, and then `00`
-    /// for a deletion or `01` for a value.
+    /// for a deletion or `01` for a value. The tree's `digests::split_body` knows this layout.
     pub(crate) fn write_metadata(&self, out: &mut Vec<u8>) {
         for number in [self.number, self.height, self.time_us] {
             out.extend_from_slice(&number.to_le_bytes());

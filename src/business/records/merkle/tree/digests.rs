@@ -20,7 +20,6 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use smallvec::SmallVec;
 
 use super::page::Row;
-use crate::encoding::rows::metadata_bytes;
 
 pub(super) const LEAF: u8 = 0x10;
 pub(super) const INNER: u8 = 0x11;
@@ -33,9 +32,28 @@ const BOUNDS: u8 = 0x15;
 /// still fit in the processor's cache.
 pub(super) const INPUTS_AT_ONCE: usize = 32;
 
-/// Divides the body of a row into its metadata and its value.
+/// The offset of the length of the signer's name in an earlier version (`h`) and in an entry (`e`).
+const NAME_IN_VERSION: usize = 3 * 8 + 32;
+const NAME_IN_ENTRY: usize = 2 * 8 + 1 + NAME_IN_VERSION;
+/// The start of a forgettable value. It counts as metadata, because queries need it on its own.
+const FORGETTABLE: &[u8] = b"forgettable:";
+
+/// Divides the body of a row into its metadata and its value. Only versions have metadata, which
+/// ends with the signer's name and a flag. Digests depend on this division, so it must not change,
+/// and it is defined for malformed rows too.
 pub(crate) fn split_body<'a>(key: &[u8], body: &'a [u8]) -> (&'a [u8], &'a [u8]) {
-    body.split_at(metadata_bytes(key, body))
+    let offset = match key.first() {
+        Some(b'e') => NAME_IN_ENTRY,
+        Some(b'h') => NAME_IN_VERSION,
+        Some(_) | None => return body.split_at(0),
+    };
+
+    let name_bytes = body.get(offset).map_or(0, |length| usize::from(*length));
+    let mut end = body.len().min(offset + 1 + name_bytes + 1);
+    if body[end..].starts_with(FORGETTABLE) {
+        end += FORGETTABLE.len();
+    }
+    body.split_at(end)
 }
 
 pub(crate) fn value_digest(value: &[u8]) -> Digest {

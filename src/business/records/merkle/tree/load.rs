@@ -86,7 +86,7 @@ impl<'a> Loader<'a> {
             digests = row_digests(rows_in(&self.rows));
             rows.digests = &digests;
 
-            // No edit leaves so many rows in a leaf, so the fences are wrong, as the root will be.
+            // Only forged fences put so many rows in a leaf. The caller will reject the root.
             if digests.len() > 1 && !rows.layout().fits() {
                 rows.hashing = Hashing::Whole;
                 rows.digests = &[];
