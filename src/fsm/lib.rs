@@ -43,6 +43,9 @@
 //! - A vote is durable before it is sent, and a WRITE is sent only after its payload is durable. A
 //!   decision therefore survives a simultaneous power loss at all members. Enforced by
 //!   `save_before`. Tested by `one_height_holds_in_two_regencies`.
+//! - A leader that may have lost a PROPOSE, which can be sent before it is durable, proposes
+//!   nothing more in its term. Tested by
+//!   `a_leader_that_has_lost_a_proposal_resigns_and_keeps_voting`.
 //! - A member votes only within the window, which bounds its memory and the size of a STOP-DATA.
 //!   Enforced by `is_open`.
 //!
@@ -208,7 +211,7 @@ pub enum Event {
     Lapsed(Lapse),
 }
 
-/// What the last leader change says about a payload.
+/// Whether and why the last leader change requires a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Binding {
     /// The payload is not required.

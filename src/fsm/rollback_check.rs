@@ -3,7 +3,8 @@
 //! A member that has forgotten its votes could equivocate without knowing it. Before it votes, it
 //! therefore asks the other committee members to send back the statements (such as votes) that it
 //! signed earlier. Votes are durable before they are sent, so a statement that the log cannot
-//! account for (`committee::Memory`) proves a rollback.
+//! account for (`committee::Memory`) proves a rollback. The exception is a PROPOSE in a view
+//! whose leaders send it early.
 //!
 //! The statements carry our own signature, so a faulty member cannot forge a rollback and can only
 //! omit statements. The check is not complete: it finds a rollback only if a responding member

@@ -219,7 +219,7 @@ fn a_decision_that_only_one_member_knows_survives_a_leader_change_and_a_power_lo
         let mut world = committee(n);
         let leader = world.leader();
 
-        // Only the leader receives WRITEs, at three heights, so nobody has a lock.
+        // Only the leader receives WRITEs, at three heights, so no member has a lock.
         for _ in 0..3 {
             world.propose_next();
         }
