@@ -33,7 +33,6 @@ use serde_json::json;
 use crate::commands::tables::audience_row::{AudienceTable, ReaderArgs, audiences, spaces};
 use crate::commands::tables::large_row;
 use crate::shared::entry_advice::of_entries;
-use crate::shared::explain::Explained;
 use crate::shared::value::{self, GetArgs, Lookup};
 use crate::shared::verification::attachment;
 
