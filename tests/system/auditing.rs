@@ -318,3 +318,33 @@ fn check_damage(place: &Place) {
         );
     }
 }
+
+#[test]
+fn a_proof_file_shows_another_record_only_on_request() {
+    for format in ["6", "7"] {
+        let place = Place::new();
+        let _dev = Dev::start(&place, &["--format", format]);
+        place.done(&words(&format!("submit put deal/1 asked {ONLINE}")));
+        place.done(&words(&format!("submit put deal/2 other {ONLINE}")));
+        let shows_other = || {
+            let file = fs::read_to_string(place.path("saved.proof")).expect("written");
+            fs::remove_file(place.path("saved.proof")).expect("removed");
+            file.contains(&hex::encode("other"))
+        };
+
+        place.done(&words(&format!("get deal/1 --proof saved.proof {ONLINE}")));
+        assert!(!shows_other());
+
+        for query in ["history deal/1", "history --prefix deal/1", "list deal/1"] {
+            let mut line = format!("{query} --proof saved.proof {ONLINE}");
+            if format == "6" {
+                place.fails(&words(&line), 1, "proof_has_neighbours");
+                assert!(!place.path("saved.proof").exists());
+                line += " --with-neighbours";
+            }
+            place.done(&words(&line));
+            statement(&place, "saved.proof");
+            assert_eq!(shows_other(), format == "6", "{line}");
+        }
+    }
+}

@@ -111,13 +111,14 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
         .await;
     assert!(preview.is_err() || preview.unwrap()["created"] == 0);
 
-    // A proof's page has the neighbouring records, so this caller gets one without them.
+    // No proof has the records next to its own, and a narrow one does not even name them.
     let proof_for = async |caller: &Caller| {
         let request = caller.request(Method::GET, "/v1/spaces/packs/proof?key=1");
         request.send().await.unwrap().text().await.unwrap()
     };
     let secret = hex::encode("secret plan");
-    assert!(proof_for(&all).await.contains(&secret));
+    let full = proof_for(&all).await;
+    assert!(full.contains(&hex::encode("packs/1")) && !full.contains(&secret));
     let listed = "listed --read notes,replies,salaries,packs,deliveries,visits,people";
     assert!(!proof_for(&desk.program(listed)).await.contains(&secret));
     let narrow = proof_for(&packer).await;

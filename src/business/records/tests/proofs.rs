@@ -45,11 +45,14 @@ fn markers(bytes: &[u8]) -> BTreeSet<&[u8]> {
     BTreeSet::from_iter(windows.filter(|window| window.starts_with(b"<value ")))
 }
 
-fn markers_of(answer: &Answer) -> BTreeSet<&[u8]> {
+fn entries_of(answer: &Answer) -> impl Iterator<Item = &Entry> {
     let sides = answer.differences.iter();
     let sides = sides.flat_map(|difference| difference.before.iter().chain(&difference.after));
-    let entries = answer.entries.iter().chain(sides);
-    let values = entries.filter_map(|entry| entry.version.as_ref()?.value.as_deref());
+    answer.entries.iter().chain(sides)
+}
+
+fn markers_of(answer: &Answer) -> BTreeSet<&[u8]> {
+    let values = entries_of(answer).filter_map(|entry| entry.version.as_ref()?.value.as_deref());
     BTreeSet::from_iter(values.flat_map(markers))
 }
 
@@ -289,4 +292,52 @@ fn proofs_of_one_record_are_smaller_than_with_whole_pages() {
             .sum::<usize>()
     });
     assert!(2 * by_rows < whole, "{by_rows} and {whole}");
+}
+
+/// Returns what a vector's proof shows, in the form in which the vectors state it.
+fn outcome(root: &Digest, key: Option<&str>, proof: Bytes) -> Result<Value, VerifyError> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if let Some(key) = key {
+        let value = Records::new().verify(root, key.as_bytes(), &proof)?;
+        return Ok(json!({"value": value.as_deref().map(text)}));
+    }
+
+    let (_, answer) = check_answer(root, &proof)?;
+    let describe = |entry: &Entry| {
+        let key = text(&entry.key);
+        let Some(Version { number, value, .. }) = &entry.version else {
+            return format!("{key} not_kept");
+        };
+        match value {
+            Some(value) => format!("{key} {number} ={}", text(value)),
+            None => format!("{key} {number} deleted"),
+        }
+    };
+    let next = answer.next.as_ref().map(|next| match next {
+        Next::Key(key) => json!(text(key)),
+        Next::Version(number) => json!(number),
+    });
+
+    let entries = Vec::from_iter(entries_of(&answer).map(describe));
+    let mut outcome = json!({"entries": entries, "next": next});
+    if let Some(version) = answer.next_version {
+        outcome["next_version"] = version.into();
+    }
+    Ok(outcome)
+}
+
+#[test]
+fn the_vectors_of_an_independent_prover_have_their_stated_outcomes() {
+    let file = include_str!("../../../../tests/golden/records-proofs.json");
+    let vectors: Vec<serde_json::Map<_, _>> = serde_json::from_str(file).expect("JSON");
+    for mut stated in vectors {
+        let mut take = |name| Some(stated.remove(name)?.as_str()?.to_owned());
+        let [name, root, proof] = ["name", "root", "proof"].map(|it| take(it).expect("text"));
+        let key = take("key");
+
+        let proof = hex::decode(proof).expect("hex").into();
+        let found = outcome(&root.parse().expect("a digest"), key.as_deref(), proof);
+        let found = found.unwrap_or_else(|_| json!({"rejected": true}));
+        assert_eq!(found, Value::Object(stated), "{name}");
+    }
 }

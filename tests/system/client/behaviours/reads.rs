@@ -18,12 +18,21 @@ fn all_clients_behave_alike() {
             a_client_with_one_address_gets_a_current_answer,
             a_repeated_answer_is_refused,
             answers_without_a_quorum_are_refused,
-            an_absence_counts_only_if_the_ordered_tree_confirms_it,
+            an_absence_needs_one_proof_of_its_own_key,
             a_closed_key_is_never_taken_for_an_absent_one,
         ]);
     scratch_pad.check(rows![
         an_outdated_answer_about_a_space_lets_no_plain_value_out,
     ]);
+}
+
+#[test]
+fn all_clients_confirm_an_absence_from_the_map() {
+    Topic::of_four(&["--format", "6"])
+        .quick_with(&[])
+        .check(rows![
+            an_absence_counts_only_if_the_ordered_tree_confirms_it
+        ]);
 }
 
 fn a_read_takes_no_invented_value(scene: &mut Scene<'_>) {
@@ -128,6 +137,28 @@ fn an_outdated_answer_about_a_space_lets_no_plain_value_out(scene: &mut Scene<'_
     let chain = scene.place.done(&tail);
     assert!(chain.contains("nothing personal"), "{chain}");
     assert!(!chain.contains(SECRET), "{chain}");
+}
+
+fn an_absence_needs_one_proof_of_its_own_key(scene: &mut Scene<'_>) {
+    let get = read("get", &scene.key("never"));
+    let member = scene.members[0].clone();
+    let without_queries = |path: &str| path.replace("/v1/record?", "/v1/history?");
+
+    let honest = Liar::new(&member, without_queries, |_, line| line.to_owned());
+    scene.connect_only_to(honest.url());
+    assert_eq!(scene.ok(&get), Value::Null);
+
+    let other = fetch(&member, "/v1/record?certified=true&key=other")["proof"]["map"].clone();
+    let tell = move |_: &str, line: &str| match serde_json::from_str::<Value>(line) {
+        Ok(mut response) if response["proof"]["map"].is_string() => {
+            response["proof"]["map"] = other.clone();
+            response.to_string()
+        }
+        Ok(_) | Err(_) => line.to_owned(),
+    };
+    let liar = Liar::new(&member, without_queries, tell);
+    scene.connect_only_to(liar.url());
+    scene.fails(&get, "unproved");
 }
 
 fn an_absence_counts_only_if_the_ordered_tree_confirms_it(scene: &mut Scene<'_>) {
