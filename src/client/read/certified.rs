@@ -135,8 +135,8 @@ impl Members {
     ///
     /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if a proof is invalid and no
     /// member gives a valid one. If no quorum confirms the value, the error
-    /// [`is_not_current`](AskError::is_not_current). Up to format 6, it also fails for an absent key
-    /// of `records`, which only `consortium-client` can tell from a closed one.
+    /// [`is_not_current`](AskError::is_not_current). Up to format 6, it also fails for an absent
+    /// key of `records`, which only `consortium-client` can tell from a closed one.
     pub async fn certified(
         &self,
         key: &[u8],

@@ -9,7 +9,7 @@
 //! is the map's proof for the empty key, and is empty if the state has no map.
 //!
 //! Invariants:
-//! - A state of formats 1 to 6 gives proofs of version `02`. Enforced by `Frame::of`.
+//! - A state of formats 1 to 6 gives proofs of version `02`. Enforced by `Frame`.
 //! - A valid proof shows a value outside its answer only in a page that is hashed whole. Enforced
 //!   by `check_excerpt`.
 
@@ -49,7 +49,7 @@ pub(super) enum Layout {
     Excerpt,
 }
 
-/// What all proofs of one state have in common.
+/// The parts that all proofs of one state have in common.
 #[derive(Clone, Debug)]
 pub(super) struct Frame {
     pub(super) layout: Layout,
@@ -150,7 +150,7 @@ pub(super) fn read_pages(bytes: &Bytes) -> Result<(Vec<Digest>, KnownPages), For
     Ok((digests, pages))
 }
 
-/// What a valid proof shows.
+/// The facts that a valid proof establishes.
 pub(crate) struct Checked {
     /// The root of the ordered tree.
     pub(crate) tree: Digest,

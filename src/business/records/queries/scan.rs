@@ -6,9 +6,9 @@ use crate::encoding::query::{Next, Range};
 use crate::encoding::rows::{self, ENTRY};
 use crate::merkle::tree::{Missing, Reads, Row};
 
-/// Calls the closure `each` with the key and the row of every item of the given kind in `range`. The
-/// closure returns the number of results so far, and the scan stops when that number reaches the
-/// limit. Returns the position at which the next page starts.
+/// Calls the closure `each` with the key and the row of every item of the given kind in `range`.
+/// The closure returns the number of results so far, and the scan stops when that number reaches
+/// the limit. Returns the position at which the next page starts.
 pub(crate) fn each_row(
     tree: &dyn Reads,
     kind: u8,

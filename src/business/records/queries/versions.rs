@@ -89,7 +89,7 @@ impl Newest {
     }
 }
 
-/// What a key had at one moment.
+/// The state of a key at one moment.
 pub(super) enum Held {
     /// It had no version yet.
     Nothing,

@@ -10,7 +10,8 @@ use consortium_crypto::Digest;
 
 use super::Hashing;
 use super::digests::{
-    body_digest, bounds_digest, inner_digest, leaf_digest, row_digest, value_digest,
+    body_digest, bounds_digest, inner_digest, leaf_digest, row_digest, row_digests, split_body,
+    value_digest,
 };
 use super::excerpt::{Excerpt, Kind};
 use super::page::{BODY, Page, write_row};
@@ -143,6 +144,22 @@ fn digest_of(parts: &Parts) -> Digest {
             row_digest(key, &body_digest(metadata, &value_digest(value)))
         }
     }
+}
+
+/// Like [`digest_of`] for each row, but hashes the whole ones together, which is faster.
+fn digests_of(rows: &[Parts]) -> impl Iterator<Item = Digest> {
+    let whole = rows.iter().filter_map(|parts| match parts {
+        Parts::Whole { key, body, .. } => Some((&key[..], &body[..])),
+        Parts::Nothing { .. } | Parts::Key { .. } | Parts::Metadata { .. } => None,
+    });
+    let mut whole = row_digests(whole).into_iter();
+
+    rows.iter().map(move |parts| {
+        if parts.extent() < Extent::Whole {
+            return digest_of(parts);
+        }
+        Digest(whole.next().expect("each whole row must have a digest"))
+    })
 }
 
 fn write_parts(parts: &Parts, out: &mut Vec<u8>) -> Result<(), ReadError> {
@@ -318,7 +335,7 @@ impl<'a> Decoder<'a> {
     fn leaf(&mut self) -> Result<Digest, ReadError> {
         let count = self.cursor.u16()?;
         let rows: Vec<Parts> = (0..count).map(|_| self.row()).collect::<Result<_, _>>()?;
-        let digest = leaf_digest(rows.iter().map(digest_of));
+        let digest = leaf_digest(digests_of(&rows));
         self.keep(digest, || Known::Rows(rows.clone()));
 
         for parts in rows {
@@ -348,9 +365,15 @@ impl<'a> Decoder<'a> {
                 let key = self.short()?;
                 let metadata = self.short()?;
                 let value = BODY.read(&mut self.cursor)?;
+                let body = Bytes::from([&metadata, value].concat());
+
+                // The row is hashed from its body, so nothing else binds the stated division.
+                if split_body(&key, &body).0.len() != metadata.len() {
+                    return Err(unknown("division of a row", WHOLE_ROW));
+                }
                 Parts::Whole {
                     key,
-                    body: [&metadata, value].concat().into(),
+                    body,
                     metadata_bytes: metadata.len(),
                 }
             }

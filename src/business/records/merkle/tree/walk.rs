@@ -317,7 +317,7 @@ impl<'a> Walk<'a> {
             let first = from.map_or(0, |from| page.child_of(from));
             let left = if first > 0 { Some(opened) } else { left };
             for index in first..page.rows().count() {
-                let from = from.filter(|_| index == first);
+                let from = if index == first { from } else { None };
                 let child = self.open_child(opened, index)?;
                 if !self.scan_page(&child, from, left, each)? {
                     return Ok(false);
