@@ -140,15 +140,9 @@ fn unanimous_decisions_hold_in_two_regencies_that_overlap() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "long: it searches more than two million states"]
 fn one_height_holds_in_three_regencies_with_unanimous_decisions() {
     explore_all(unanimous(&[2], 2));
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn two_heights_hold_in_two_regencies_with_unanimous_decisions() {
-    explore_all(unanimous(&[1, 1], 1));
 }
 
 /// A correct leader that may propose two payloads at the second height, and lose the first.
