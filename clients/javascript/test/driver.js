@@ -73,6 +73,7 @@ function perform(call) {
   if ("at" in call) entries = entries.at(call.at);
   if (call.withholding) entries = entries.withholding();
   if (call.rewriting_erased) entries = entries.rewritingErased();
+  if (call.with_neighbours) entries = entries.withNeighbours();
   return ENTRY_CALLS[call.call.slice("entries.".length)](entries, call);
 }
 

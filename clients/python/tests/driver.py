@@ -69,6 +69,8 @@ def perform_on_entries(entries: Entries, call: dict[str, Any]) -> object:
         entries = entries.withholding()
     if call.get("rewriting_erased"):
         entries = entries.rewriting_erased()
+    if call.get("with_neighbours"):
+        entries = entries.with_neighbours()
 
     match call["call"].removeprefix("entries."):
         case "delete":

@@ -31,7 +31,8 @@
 //! null value deletes the key or requires it to be absent, and a number requires that version.
 //!
 //! The calls on entries have the names `entries.NAME`. Their reads also take `at` (a height) and
-//! `withholding` (true), and their writes take `rewriting_erased` (true).
+//! `withholding` (true), their writes take `rewriting_erased` (true), and `prove` takes
+//! `with_neighbours` (true).
 //!
 //! | Name | Fields | Value |
 //! |---|---|---|

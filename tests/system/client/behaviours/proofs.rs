@@ -67,6 +67,7 @@ fn an_altered_proof_is_rejected(scene: &mut Scene<'_>) {
     let mut files = vec![fs::read_to_string(scene.place.path("put.proof")).expect("is there")];
     for path in [
         format!("/v1/kv?certified=true&key={key}"),
+        format!("/v1/kv?certified=true&key={key}/absent"),
         format!("/v1/record?certified=true&key={key}/absent"),
         format!("/v1/history?certified=true&key={key}"),
     ] {
@@ -87,11 +88,4 @@ fn an_altered_proof_is_rejected(scene: &mut Scene<'_>) {
             assert_eq!(reply["error"], "unproved", "{altered}");
         }
     }
-    // The map would prove a closed key absent in the same way.
-    let path = format!("/v1/kv?certified=true&key={key}/absent");
-    let proof = fetch(&scene.members[0], &path)["proof"].take();
-    let proof: Proof = serde_json::from_value(proof).expect("a proof");
-    let call = json!({ "call": "check", "file": proof.to_json() });
-    let message = scene.fails(&call, "unproved");
-    assert!(message.contains("may be closed"), "{message}");
 }

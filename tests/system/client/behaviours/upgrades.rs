@@ -7,6 +7,7 @@ use std::fs;
 use consortium::application::records::{
     OpenRulebook, Operation, Query, RULEBOOK_PROPOSALS, RulebookAnswer, RulebookProposal,
 };
+use consortium::blocks::proof::Proof;
 use consortium::client::Client;
 use consortium_rulebook::Rulebook;
 use serde_json::{Value, json};
@@ -32,7 +33,11 @@ fn all_clients_behave_alike() {
     Topic::new(&["--names", "alice", "--format", "5"])
         .quick_with(&["python", "javascript"])
         .prepare(store_old_values)
-        .then(rows![below_format_6_a_client_only_reads_and_deletes])
+        .then(rows![
+            before_format_7_a_proof_with_neighbours_is_made_only_on_request,
+            an_absence_from_the_map_proves_nothing,
+            below_format_6_a_client_only_reads_and_deletes,
+        ])
         .prepare(upgrade)
         .then(rows![without_a_rulebook_format_6_takes_no_erasable_value])
         .prepare(adopt_first_edition)
@@ -111,9 +116,35 @@ fn writes(key: &str) -> Vec<Value> {
     ]
 }
 
+fn prove_with_neighbours(key: &str) -> Value {
+    let option = json!({ "with_neighbours": true, "flags": ["--with-neighbours"] });
+    with(read("entries.prove", key), &option)
+}
+
+fn before_format_7_a_proof_with_neighbours_is_made_only_on_request(scene: &mut Scene<'_>) {
+    // The command line proves a present value with the map, which has no neighbours.
+    if scene.is_command_line() {
+        return;
+    }
+
+    let key = scene.key("old-1");
+    let message = scene.fails(&read("entries.prove", &key), "failed");
+    assert!(message.contains("other records"), "{message}");
+    scene.ok(&prove_with_neighbours(&key));
+}
+
+/// The map would prove a closed key absent in the same way.
+fn an_absence_from_the_map_proves_nothing(scene: &mut Scene<'_>) {
+    let proof = fetch(&scene.members[0], "/v1/kv?certified=true&key=absent")["proof"].take();
+    let proof: Proof = serde_json::from_value(proof).expect("a proof");
+    let call = json!({ "call": "check", "file": proof.to_json() });
+    let message = scene.fails(&call, "unproved");
+    assert!(message.contains("may be closed"), "{message}");
+}
+
 fn read_and_delete(scene: &mut Scene<'_>, key: &str) {
     assert_eq!(scene.ok(&read("entries.read", key))["value"], "{}");
-    scene.ok(&read("entries.prove", key));
+    scene.ok(&prove_with_neighbours(key));
     scene.ok(&read("entries.delete", key));
 }
 

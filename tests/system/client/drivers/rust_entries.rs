@@ -1,6 +1,7 @@
 //! Performs the calls on entries with the Rust client.
 
 use consortium::application::records::{FieldSet, Moment, code_name};
+use consortium::client::Neighbours;
 use consortium::client::entries::{Change, Content, Entries, Entry, Error, Listing, PendingWrite};
 use consortium::client::feed::Position;
 use serde_json::{Value, json};
@@ -19,6 +20,9 @@ pub(super) async fn perform(entries: &Entries, name: &str, call: &Value) -> Resu
     }
     if call["rewriting_erased"] == true {
         entries = entries.rewriting_erased();
+    }
+    if call["with_neighbours"] == true {
+        entries = entries.with_neighbours(Neighbours::Accepted);
     }
 
     match name {
