@@ -259,8 +259,9 @@ fn forgetting() -> Vec<u8> {
 /// above an empty leaf, so its content digest does not depend on the blocks' times.
 fn closing() -> Vec<u8> {
     let hash = |parts: &[&[u8]]| Digest::of(Domain::Map, &parts.concat());
-    let leaf = hash(&[&[5]]);
-    let pin = hash(&[&[6, 6, 0], b"ef/a/\0", &[32, 0, 0, 0], &leaf.0]);
+    let leaf = hash(&[&[0x10]]);
+    let bounds = hash(&[&[0x15, 6, 0], b"ef/a/\0"]);
+    let pin = hash(&[&[0x11], &bounds.0, &leaf.0]);
     let confirm = |member: usize| Operation::ConfirmClosing {
         prefix: "f/a/".into(),
         content: hash(&[b"closing\0", &pin.0]),

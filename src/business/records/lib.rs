@@ -459,7 +459,7 @@ impl Application for Records {
         key: &[u8],
         proof: &[u8],
     ) -> Result<Option<Bytes>, VerifyError> {
-        if !key.is_empty() && !proof::has_excerpt(proof) {
+        if !key.is_empty() && !proof::is_of_value(proof) {
             return Kv::new().verify(root, key, proof);
         }
 

@@ -25,6 +25,7 @@ use crate::queries::admission::{self, Intake};
 use crate::queries::closed::{Source, describe_missing};
 use crate::queries::open_rulebooks::{self, RulebookDeadlines};
 use crate::queries::owner_requests::{self, OwnerRequest};
+use crate::queries::proof::into_value_proof;
 use crate::queries::wanted;
 use crate::state::spaces::Spaces;
 use crate::state::trees::State;
@@ -100,7 +101,7 @@ impl Reader for View {
         let Some(map) = &state.map else {
             let query = Query::Get(Bytes::copy_from_slice(key), None);
             let proof = Source::new(state.clone(), None).prove(&query, &|_| None);
-            return proof.map_err(malformed);
+            return proof.map(into_value_proof).map_err(malformed);
         };
 
         let proof = map.prove_with(key, value(state, key)?).to_bytes();

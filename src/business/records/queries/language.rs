@@ -7,7 +7,7 @@ use consortium_application::queries::{Language, Outline, ProvedQuery, Registrati
 use consortium_application::{QueryError, VerifyError};
 use consortium_crypto::Digest;
 
-use super::proof::check;
+use super::proof::check_any;
 use crate::encoding::operation::Operation;
 use crate::encoding::query::Query;
 use crate::encoding::space::Who;
@@ -62,7 +62,7 @@ impl Language for RecordsLanguage {
     }
 
     fn verify(&self, root: &Digest, proof: &Bytes) -> Result<ProvedQuery, VerifyError> {
-        let mut checked = check(root, proof)?;
+        let mut checked = check_any(root, proof)?;
         let mut proved = ProvedQuery::default();
         proved.height = checked.query.height();
         proved.has_neighbours = checked.has_neighbours;

@@ -8,6 +8,9 @@
 //! pages follow whole, in ascending order of digest. In version `03`, an excerpt follows. The way
 //! is the map's proof for the empty key, and is empty if the state has no map.
 //!
+//! Such a state proves a single value with the query for it, under the version `04`. That differs
+//! from `03` so that a proof file becomes invalid if its key is removed.
+//!
 //! Invariants:
 //! - A state of formats 1 to 6 gives proofs of version `02`. Enforced by `Frame`.
 //! - A valid proof shows a value outside its answer only in a page that is hashed whole. Enforced
@@ -28,6 +31,8 @@ use crate::state::trees::{State, root_without_map};
 /// The first byte of a query proof with each [`Layout`]. A map proof starts with `01`.
 const WITH_PAGES: u8 = 2;
 const WITH_EXCERPT: u8 = 3;
+/// The first byte of the proof of a single value, which has an excerpt and no way.
+const OF_VALUE: u8 = 4;
 
 /// When the tree pages that a query has opened exceed this total size, the result ends early, even
 /// if it has fewer items than the query asked for.
@@ -174,6 +179,14 @@ pub fn check_answer(root: &Digest, proof: &Bytes) -> Result<(Query, Answer), Ver
 
 /// Like [`check_answer`], but returns all that is known about the proof.
 pub(crate) fn check(root: &Digest, proof: &Bytes) -> Result<Checked, VerifyError> {
+    if is_of_value(proof) {
+        return Err(refused("the proof of a single value needs its key"));
+    }
+    check_any(root, proof)
+}
+
+/// Like [`check`], but also accepts the proof of a single value.
+pub(super) fn check_any(root: &Digest, proof: &Bytes) -> Result<Checked, VerifyError> {
     let (query, frame, rest) = parts(proof).map_err(refused)?;
     match frame.layout {
         Layout::Pages => check_pages(root, query, &frame, &rest),
@@ -182,8 +195,15 @@ pub(crate) fn check(root: &Digest, proof: &Bytes) -> Result<Checked, VerifyError
 }
 
 /// Returns whether `proof` has the form in which a state without a map proves a value.
-pub(crate) fn has_excerpt(proof: &[u8]) -> bool {
-    proof.first() == Some(&WITH_EXCERPT)
+pub(crate) fn is_of_value(proof: &[u8]) -> bool {
+    proof.first() == Some(&OF_VALUE)
+}
+
+/// Turns the proof of a key's current version in a state without a map into that of its value.
+pub(crate) fn into_value_proof(mut proof: Vec<u8>) -> Vec<u8> {
+    assert_eq!(proof[0], WITH_EXCERPT);
+    proof[0] = OF_VALUE;
+    proof
 }
 
 /// Verifies that `proof` reads the current version of `key` in a state without a map, and returns
@@ -197,7 +217,7 @@ pub(crate) fn check_value(
     if !matches!(&query, Query::Get(asked, None) if asked == key) {
         return Err(refused("the proof is for another key"));
     }
-    if frame.layout != Layout::Excerpt || !frame.way.is_empty() {
+    if !is_of_value(proof) || !frame.way.is_empty() {
         return Err(refused("a state with a map proves its values with the map"));
     }
 
@@ -262,7 +282,7 @@ fn parts(proof: &Bytes) -> Result<(Query, Frame, Bytes), FormError> {
     let mut cursor = cursor_over(proof);
     let layout = match cursor.u8()? {
         WITH_PAGES => Layout::Pages,
-        WITH_EXCERPT => Layout::Excerpt,
+        WITH_EXCERPT | OF_VALUE => Layout::Excerpt,
         version => return Err(unknown("proof version", version).into()),
     };
 

@@ -203,6 +203,9 @@ fn the_proof_of_a_value_names_no_other_key_and_fits_no_other() {
         let value = ledger.records.verify(&root, &key, &proof);
         assert_eq!(value.expect("it is valid").as_ref(), values.get(&key));
         assert!(ledger.records.verify(&root, b"s/", &proof).is_err());
+        assert!(ledger.records.verify(&root, b"", &proof).is_err());
+        let of_query = ledger.proof(&Query::Get(key.clone(), None));
+        assert!(ledger.records.verify(&root, &key, &of_query).is_err());
 
         let is_present = values.contains_key(&key);
         assert_eq!(facts(&root, &proof).shows_only_value, is_present);
@@ -213,6 +216,7 @@ fn the_proof_of_a_value_names_no_other_key_and_fits_no_other() {
         }
 
         let past = ledger.proof(&Query::Get(key.clone(), Some(Moment::Height(5))));
+        let past = proof::into_value_proof(past.to_vec());
         assert!(ledger.records.verify(&root, &key, &past).is_err());
     }
 }
