@@ -27,7 +27,7 @@ import { hash } from "./hashes.js";
 import { codeName, standIn } from "./operations.js";
 import { joinPages, PAGES } from "./pages-file.js";
 import { writeQuery } from "./queries.js";
-import { checkAnswer, NESTED_NODES, treeValue } from "./records.js";
+import { checkAnswer, SINGLE_VALUE, treeValue } from "./records.js";
 import { logRoot, mapValue } from "./trees.js";
 import { certifiers, KnownSteps, ViewChain } from "./views.js";
 
@@ -462,7 +462,7 @@ function stateIn(proof, { state, height, timestamp_us }, application) {
   const [key, way] = [unhex(proof.key), unhex(proof.map)];
   if (key.length > 0 || application === "kv") {
     const kind = /** @type {const} */ ("value");
-    if (way[0] === NESTED_NODES) return { kind, key, ...treeValue(state, key, way) };
+    if (way[0] === SINGLE_VALUE) return { kind, key, ...treeValue(state, key, way) };
     const value = mapValue(state, key, way);
     return { kind, key, value, ...(value === null && { isAbsentFromMap: true }) };
   }

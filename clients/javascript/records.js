@@ -45,7 +45,7 @@ import { mapValue, WholePages } from "./trees.js";
 /** @typedef {{oldest: number, forgotten: number, newest: Stored}} Head */
 
 /** The versions of a state proof, which is the first byte of its field `map`. */
-export const [WHOLE_PAGES, NESTED_NODES] = [2, 3];
+export const [WHOLE_PAGES, NESTED_NODES, SINGLE_VALUE] = [2, 3, 4];
 const [ENTRY, EARLIER, SUCCEEDED, SPACE] = ["e", "h", "m", "s"].map(bytes);
 
 /**
@@ -77,9 +77,9 @@ export function checkAnswer(root, proof, answerOther) {
  */
 export function treeValue(root, key, proof) {
   const query = writeQuery({ name: "record", key, at: null });
-  const start = join([[NESTED_NODES], hash("map", [7], query), part(query), part("")]);
+  const start = join([[SINGLE_VALUE], hash("map", [7], query), part(query), part("")]);
   need(startsWith(proof, start), "the proof is for another key, or its state has a map");
-  const { entries, hasNeighbours } = checkAnswer(root, proof);
+  const { entries, hasNeighbours } = checkAnswer(root, join([[NESTED_NODES], proof.subarray(1)]));
   return { value: entries.at(0)?.value ?? null, ...(hasNeighbours && { hasNeighbours }) };
 }
 

@@ -54,8 +54,9 @@ test("a proof with any byte changed is rejected", () => {
 
 test("only a page that is hashed whole shows the values of neighbours", () => {
   const hasNeighbours = (name) => {
-    const { root, proof } = cases.find((vector) => vector.name === name);
-    return checkAnswer(root, unhex(proof)).hasNeighbours;
+    const { root, key, proof } = cases.find((vector) => vector.name === name);
+    const shown = key ? treeValue(root, bytes(key), unhex(proof)) : checkAnswer(root, unhex(proof));
+    return shown.hasNeighbours;
   };
   assert.equal(hasNeighbours("a value in a page that is hashed whole"), true);
   assert.equal(hasNeighbours("a diff has no unchanged value"), false);

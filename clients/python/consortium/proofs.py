@@ -36,7 +36,7 @@ Link = tuple[int, bytes]
 """A reference to a block: its height and the digest of its header."""
 T_co = TypeVar("T_co", covariant=True)
 
-MAP_PATH, WHOLE_PAGES, NESTED_NODES = 1, 2, 3
+MAP_PATH, WHOLE_PAGES, NESTED_NODES, SINGLE_VALUE = 1, 2, 3, 4
 """The versions of a state proof, which is the first byte of its field `map`."""
 
 MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
@@ -565,8 +565,8 @@ def check_state(proof: Json, header: Header, application: str) -> Value | Page[A
     key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
     if not key and application != "kv":
         return check_page(proof, header, path)
-    if path[0] == NESTED_NODES:
-        page = check_page(proof, header, path)
+    if path[0] == SINGLE_VALUE:
+        page = check_page(proof, header, u(8, NESTED_NODES) + path[1:])
         need(page.query == Query("record", key), "the proof is for another key")
         return value_in(page)
     value = check_path(key, path, header.state)

@@ -58,6 +58,7 @@ class Vectors(unittest.TestCase):
             ("a value in a page that is hashed whole", True),
             ("a diff has no unchanged value", False),
         ):
-            page = checked(cases[name] | {"key": ""})
+            as_query = {"key": "", "proof": "03" + cases[name]["proof"][2:]}
+            page = checked(cases[name] | as_query)
             assert isinstance(page, Page)
             self.assertEqual(page.has_neighbours, has_neighbours, name)

@@ -181,20 +181,13 @@ fn a_change_to_any_field_of_any_kind_of_proof_is_rejected(scene: &mut Scene<'_>)
     let mut done = Vec::new();
     for file in files {
         assert!(accepts(scene, &file, None), "{file}");
-        // Without its key, the proof of a value is the valid proof of the query `record` for it.
-        let as_query = file.replace(r#""key": "612f31""#, r#""key": """#);
-
         // Most of the proofs share their header, which the quick tier changes only once.
         done.truncate(tiered(usize::MAX, 0));
         for changed in changed_fields(&file, &mut done)
             .iter()
             .step_by(stride(scene))
         {
-            assert_eq!(
-                accepts(scene, changed, None),
-                *changed == as_query,
-                "{changed}"
-            );
+            assert!(!accepts(scene, changed, None), "{changed}");
         }
     }
 }
