@@ -16,7 +16,7 @@ use consortium_books::{
 use consortium_client::AskError;
 use consortium_crypto::{Digest, Domain};
 use consortium_datadir::forgettable::Salted;
-use consortium_records::closed::PageId;
+use consortium_records::closed::{PageId, page_digest};
 use consortium_records::{Closing, Confirmation, LOCATION_BYTES_MAX, Phase};
 use consortium_storage::in_parallel;
 use tokio::task::block_in_place;
@@ -156,11 +156,9 @@ impl<'a> Copier<'a> {
 
         while let Some(from) = next {
             let check = |pages: Vec<Bytes>| {
-                let pages = BTreeMap::from_iter(
-                    pages
-                        .into_iter()
-                        .map(|page| (Digest::of(Domain::Map, &page), page)),
-                );
+                let pages = pages.into_iter();
+                let pages = pages.filter_map(|page| Some((page_digest(&page)?, page)));
+                let pages = BTreeMap::from_iter(pages);
                 let fetch = |id: &PageId| pages.get(&id.digest).cloned();
                 let batch = book.source.pages(prefix, &from, BATCH_BYTES, &fetch);
                 batch.map_err(|_| "it lacks a page of the closed prefix".to_owned())

@@ -72,6 +72,12 @@ impl From<FormError> for ClosedError {
     }
 }
 
+/// Returns the digest by which a [`PageId`] names the page `bytes`, unless that is malformed.
+pub fn page_digest(bytes: &Bytes) -> Option<Digest> {
+    let page = Page::from_bytes(bytes.clone()).ok()?;
+    Some(page.hash())
+}
+
 /// A page of a closed prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -7,7 +7,7 @@ use consortium_application::forgettable::{Prefixes as _, StandIns as _};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
-use super::closed::{ClosedError, PageId, Source};
+use super::closed::{ClosedError, PageId, Source, page_digest};
 use super::forms::damaged;
 use super::wanted::{Prefixes, StandIns, is_released};
 use super::*;
@@ -67,7 +67,8 @@ impl Ledger {
             let batch = member.pages(prefix, &from, batch_bytes, &|_| None);
             let batch = batch.expect("the member has the pages");
             let sent = batch.pages.iter();
-            let sent = Archive::from_iter(sent.map(|it| (it.id.digest, it.bytes.clone())));
+            let named = |bytes: &Bytes| (page_digest(bytes).unwrap(), bytes.clone());
+            let sent = Archive::from_iter(sent.map(|page| named(&page.bytes)));
             let checked = anchor.pages(prefix, &from, batch_bytes, &fetch_from(&sent));
             assert_eq!(checked.as_ref(), Ok(&batch));
             pages.extend(batch.pages.into_iter().filter(|it| it.id.low >= from));
