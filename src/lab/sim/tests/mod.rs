@@ -391,7 +391,7 @@ fn a_member_that_is_heard_and_hears_nothing_stops_nobody() {
 
 #[test]
 #[ignore = "long: it checks the simulator, and no behaviour of the product"]
-fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
+fn ten_of_the_planted_bugs_break_a_rule_within_a_few_short_worlds() {
     let quick = [
         Mutant::SmallQuorum,
         Mutant::BlindAccept,
@@ -400,7 +400,6 @@ fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
         Mutant::WriteTwice,
         Mutant::EagerJoin,
         Mutant::SequenceForgotten,
-        Mutant::ExpiryIgnored,
         Mutant::OwnResults,
         Mutant::EagerPersist,
     ];
@@ -409,6 +408,9 @@ fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
         ..Options::default()
     };
     assert_all_found(&options, &quick, 5);
+
+    // This one needs a transaction that happens to expire between its admission and its block.
+    assert_all_found(&options, &[Mutant::ExpiryIgnored], 40);
 }
 
 #[test]
@@ -531,6 +533,8 @@ fn planted_bugs_that_need_the_network_are_found_where_it_does_nothing_else() {
     let options = Options {
         steps: 60_000,
         faults: Faults::none().with(Fault::Ambush),
+        // Ambushes wait for a lock, which members rarely take if they can decide unanimously.
+        format: Some(1),
         ..Options::default()
     };
     // The rarest shows in one of these worlds of fifty or so.
