@@ -18,6 +18,7 @@ fn clients_accept_no_lie_and_receive_every_event_while_members_restart_and_views
         let report = run(&Options {
             application,
             rotation_blocks: 16,
+            steps: 8_000,
             ..options("restart,partition")
         });
         assert!(report.violations.is_empty(), "{:#?}", report.violations);
