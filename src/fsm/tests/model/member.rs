@@ -133,8 +133,8 @@ impl Member {
         let promises = voter.promises().map(|(height, promise)| {
             let locked = promise.lock.as_ref().map(|lock| lock.ballot);
             let locked = locked.map(|ballot| (ballot.regency, ballot.digest));
-            // What it signed in a regency below the installed one matters no more, except for a
-            // WRITE that it must report.
+            // Votes from earlier regencies no longer matter, except for a WRITE that must be
+            // reported.
             let live = |lock: &Lock| lock.regency >= voter.installed();
             let proposed = promise.proposed.filter(live).map(pair);
             let written = promise

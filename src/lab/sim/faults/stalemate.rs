@@ -29,7 +29,7 @@ const LOST_REPORT: u64 = 600;
 /// The probability, in thousandths, that a stalemate begins with [`Term::opening`].
 const OPENINGS: u64 = 400;
 
-/// Who hears what in one leader term.
+/// The members that receive each kind of message in one leader term.
 #[derive(Clone, Copy, Debug)]
 struct Term {
     hear_proposals: Set,
