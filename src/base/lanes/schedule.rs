@@ -8,7 +8,7 @@ use std::ops::Range;
 use blake3::hazmat::ContextKey;
 use blake3::{BLOCK_LEN, CHUNK_LEN};
 
-use crate::avx2::{Avx2, LANES, NODE_BYTES, Task};
+use crate::compress::{Lanes, NODE_BYTES, Task};
 use crate::{Hash, hash_one};
 
 const CHUNK_START: u8 = 1;
@@ -26,7 +26,11 @@ pub(crate) fn fills_lanes(inputs: &[&[u8]]) -> bool {
 }
 
 /// Returns the hash of each input.
-pub(crate) fn hash_many(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<Hash> {
+pub(crate) fn hash_many<const N: usize>(
+    lanes: impl Lanes<N>,
+    key: &ContextKey,
+    inputs: &[&[u8]],
+) -> Vec<Hash> {
     let length = inputs.first().map_or(0, |input| input.len());
     if NODE_BYTES.contains(&length) && inputs.iter().all(|input| input.len() == length) {
         return hash_nodes(lanes, key, inputs);
@@ -64,10 +68,14 @@ pub(crate) fn hash_many(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<
 }
 
 /// Hashes nodes of equal length, which need no scheduling.
-fn hash_nodes(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<Hash> {
+fn hash_nodes<const N: usize>(
+    lanes: impl Lanes<N>,
+    key: &ContextKey,
+    inputs: &[&[u8]],
+) -> Vec<Hash> {
     let flags = [CHUNK_START, CHUNK_END | ROOT].map(|flags| flags | DERIVE_KEY_MATERIAL);
-    let mut hashes = Vec::with_capacity(inputs.len().next_multiple_of(LANES));
-    for inputs in inputs.chunks(LANES) {
+    let mut hashes = Vec::with_capacity(inputs.len().next_multiple_of(N));
+    for inputs in inputs.chunks(N) {
         hashes.extend_from_slice(&lanes.run_nodes(key, inputs, flags));
     }
     hashes.truncate(inputs.len());
@@ -87,8 +95,8 @@ fn chunk(bytes: &[u8], counter: u8, root: u8, target: usize) -> Task<'_> {
 
 /// Computes the next level of each tree, and removes the trees that have reached their root. A
 /// value without a partner moves up unchanged.
-fn join_pairs(
-    lanes: Avx2,
+fn join_pairs<const N: usize>(
+    lanes: impl Lanes<N>,
     key: &ContextKey,
     trees: &mut Vec<(usize, Range<usize>)>,
     values: &mut [Hash],
@@ -118,8 +126,13 @@ fn join_pairs(
     run(lanes, key, &tasks, values);
 }
 
-fn run(lanes: Avx2, key: &ContextKey, tasks: &[Task<'_>], values: &mut [Hash]) {
-    for tasks in tasks.chunks(LANES) {
+fn run<const N: usize>(
+    lanes: impl Lanes<N>,
+    key: &ContextKey,
+    tasks: &[Task<'_>],
+    values: &mut [Hash],
+) {
+    for tasks in tasks.chunks(N) {
         for (task, value) in tasks.iter().zip(lanes.run(key, tasks)) {
             values[task.target] = value;
         }

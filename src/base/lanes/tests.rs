@@ -2,7 +2,7 @@
 
 use blake3::hazmat::hash_derive_key_context;
 
-use super::{Region, hash_many};
+use super::{Hash, Region, hash_many};
 
 const CONTEXT: &str = "consortium lanes test";
 
@@ -19,12 +19,29 @@ fn check(lengths: &[usize]) {
     let bytes = random_bytes(0, lengths.len() + longest);
     let inputs = lengths.iter().enumerate();
     let inputs: Vec<&[u8]> = inputs.map(|(at, length)| &bytes[at..][..*length]).collect();
-    let hashes = hash_many(&hash_derive_key_context(CONTEXT), &inputs);
-    assert_eq!(hashes.len(), inputs.len());
-    for (input, hash) in inputs.iter().zip(hashes) {
-        let expected = blake3::derive_key(CONTEXT, input);
-        assert_eq!(hash, expected, "{} bytes among {lengths:?}", input.len());
+
+    for (name, hashes) in hash_in_every_way(&inputs) {
+        assert_eq!(hashes.len(), inputs.len());
+        for (input, hash) in inputs.iter().zip(hashes) {
+            let expected = blake3::derive_key(CONTEXT, input);
+            let bytes = input.len();
+            assert_eq!(hash, expected, "{name}: {bytes} bytes among {lengths:?}");
+        }
     }
+}
+
+/// Hashes `inputs` with each kind of lanes that this processor has, not only with the widest.
+fn hash_in_every_way(inputs: &[&[u8]]) -> Vec<(&'static str, Vec<Hash>)> {
+    let key = &hash_derive_key_context(CONTEXT);
+    let others = cfg_select! {
+        target_arch = "x86_64" => super::avx2::Avx2::detect()
+            .map(|lanes| ("AVX2", super::schedule::hash_many(lanes, key, inputs))),
+        _ => None,
+    };
+    others
+        .into_iter()
+        .chain([("widest", hash_many(key, inputs))])
+        .collect()
 }
 
 #[test]
@@ -36,7 +53,7 @@ fn every_length_up_to_five_chunks_has_the_hash_of_blake3() {
 fn lengths_around_each_chunk_boundary_work_in_any_number_of_lanes() {
     for boundary in (0..=18).map(|chunks| chunks * 1024_usize) {
         for length in boundary.saturating_sub(1)..=boundary + 1 {
-            (0..=9).for_each(|count| check(&vec![length; count]));
+            (0..=17).for_each(|count| check(&vec![length; count]));
         }
     }
 }
@@ -44,7 +61,7 @@ fn lengths_around_each_chunk_boundary_work_in_any_number_of_lanes() {
 #[test]
 fn inputs_that_all_have_about_the_length_of_a_node_work_in_any_number_of_lanes() {
     for length in 63..=70 {
-        (0..=17).for_each(|count| check(&vec![length; count]));
+        (0..=33).for_each(|count| check(&vec![length; count]));
         check(&[length, length, length + 1]);
     }
 }
