@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - Once the root is hashed by rows, it stays so, and every page that an edit rewrites is too.
-//!   Enforced by `convert_root`. Tested by `a_tree_converts_while_it_is_edited_pinned_and_reloaded`.
+//!   Enforced by `convert_root`. Tested by
+//!   `a_tree_converts_while_it_is_edited_pinned_and_reloaded`.
 
 use consortium_application::Change;
 
