@@ -159,14 +159,10 @@ impl Entries {
             return Ok(None);
         }
 
-        let key = &shown.record.key;
-        let query = Query::History {
-            key: key.clone(),
-            from: Some(shown.record.version.number),
-            limit: 1,
-        };
+        // The query keeps its start, because only one without a start proves the newest version.
+        let query = collection.evidence.record.query.clone().limited(1);
         let mut rest = collection.evidence.clone();
-        rest.record = self.page_about(key, query).await?;
+        rest.record = self.page_about(&shown.record.key, query).await?;
 
         match rest.weigh(&mut Vec::new()) {
             Ok(less) if less.record == shown.record && less.rules == shown.rules => {
