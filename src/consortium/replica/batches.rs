@@ -165,15 +165,16 @@ impl Consortium {
     }
 
     /// Returns the leader if it is enough to send our new batch of `bytes` to it alone. That is so
-    /// if we are a follower, and a batch of this size from each member would fit inside a proposal.
-    /// The pool must also be nearly empty, unless the batch `has_priority` over the others.
+    /// if we are a follower, and such a batch from half of the members would fit inside a proposal.
+    /// Clients are rarely spread evenly, so an equal share would be too small for the busiest
+    /// member. The pool must also be nearly empty, unless the batch `has_priority` over the others.
     fn embedding_leader(&self, bytes: usize, has_priority: bool) -> Option<MemberId> {
         let follows = self.ordering.normal_state() == NormalState::Follower {};
         if !follows || !self.ordering.is_synchronised() || self.ordering.has_lost_leader() {
             return None;
         }
 
-        let share = INLINE_BYTES_MAX / self.view.sizes().n;
+        let share = INLINE_BYTES_MAX / self.view.sizes().n.div_ceil(2);
         let is_small = bytes <= share && (has_priority || self.pool.bytes() <= INLINE_BYTES_MAX);
         if !is_small {
             return None;

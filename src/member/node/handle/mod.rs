@@ -32,7 +32,7 @@ use super::current::CurrentReads;
 use super::directory::Directory;
 use super::forgettable::Holdings;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response, Settlement};
-use super::intake::requests::{Requests, is_small};
+use super::intake::requests::Requests;
 use super::intake::verifier::DroppedFrames;
 use super::overlay::board::Board;
 use super::status::SharedStatus;
@@ -154,17 +154,25 @@ impl Handle {
         group: SignedGroup,
         promise: Promise,
     ) -> Result<Settlement, Refused> {
-        Ok(self.submit_group(group, promise, false).await?.settlement)
+        Ok(self.submit_group(group, promise).await?.settlement)
     }
 
-    /// Like [`Handle::submit`], but also returns the digest of the group. If `is_bundled`, other
-    /// groups have arrived in the same request.
+    /// Like [`Handle::submit`], but also returns the digest of the group.
     pub(crate) async fn submit_group(
         &self,
         group: SignedGroup,
         promise: Promise,
-        is_bundled: bool,
     ) -> Result<Response, Refused> {
+        let outcome = self.submit_groups(vec![group], promise).await.pop();
+        outcome.expect("each submitted group must have an outcome")
+    }
+
+    /// Submits groups of one client together, and returns the outcome of each.
+    pub(crate) async fn submit_groups(
+        &self,
+        groups: Vec<SignedGroup>,
+        promise: Promise,
+    ) -> Vec<Result<Response, Refused>> {
         // From format 3, a block can postpone a transaction that it contains. The client must learn
         // that in order to send it again, so its position is reported only after execution.
         let may_postpone = || {
@@ -175,18 +183,15 @@ impl Handle {
         let promise = if is_held { Promise::Executed } else { promise };
 
         let received = Instant::now();
-        let requests = &self.parts.requests;
-        let mut response = if is_small(&group) && !is_bundled {
-            requests.submit_small(group, promise).await?
-        } else {
-            requests.submit_bulk(group, promise).await?
-        };
+        let mut outcomes = self.parts.requests.submit(groups, promise).await;
 
-        self.parts.counts.commit_latency.record(received.elapsed());
-        if is_held {
-            response.settlement.drop_new_results();
+        for response in outcomes.iter_mut().flatten() {
+            self.parts.counts.commit_latency.record(received.elapsed());
+            if is_held {
+                response.settlement.drop_new_results();
+            }
         }
-        Ok(response)
+        outcomes
     }
 
     /// Returns the remembered result of a client's transaction, or `None` if it is unknown or is no

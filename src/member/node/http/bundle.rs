@@ -4,7 +4,6 @@ use consortium_api::{self as api, DeferredAnswers, Problem, Refusal, Wait};
 use consortium_blocks::SignedGroup;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use futures_util::{StreamExt, stream};
 
 use super::admission;
 use super::group_proof::Origin;
@@ -27,9 +26,10 @@ pub(super) async fn submit(
     };
     admission::refuse_if_busy(&handle.parts, &client).map_err(refusal)?;
 
-    let submissions = stream::iter(bundle)
-        .map(|(sequence, group)| async move { (sequence, submit_one(handle, group, wait).await) });
-    let responses: Vec<_> = submissions.buffered(at_once).collect().await;
+    let mut responses = Vec::with_capacity(bundle.len());
+    for part in bundle.chunks(at_once) {
+        responses.extend(submit_part(handle, part, wait).await);
+    }
 
     let mut all = Settlement {
         transactions: Vec::new(),
@@ -38,7 +38,8 @@ pub(super) async fn submit(
     };
     let mut origins = Vec::new();
     let mut rejected = Vec::new();
-    for (position, (sequence, response)) in responses.into_iter().enumerate() {
+    let sequences = bundle.iter().map(|(sequence, _)| *sequence);
+    for (position, (sequence, response)) in sequences.zip(responses).enumerate() {
         let group = match response {
             Ok(response) => {
                 all.transactions.extend(response.settlement.transactions);
@@ -71,21 +72,41 @@ pub(super) async fn submit(
     Ok(deferred)
 }
 
-async fn submit_one(handle: &Handle, group: SignedGroup, wait: Wait) -> Result<Response, Problem> {
-    let client = group.client;
+/// Submits together those transactions of `part` that may be ordered, and returns the outcome of
+/// each transaction.
+async fn submit_part(
+    handle: &Handle,
+    part: &[(u64, SignedGroup)],
+    wait: Wait,
+) -> Vec<Result<Response, Problem>> {
     let to_problem = |refused: Refused| {
         let refusal = refusal(refused);
         if matches!(refusal, Refusal::NotListed) {
-            return super::signers::not_listed(&handle.parts, &client);
+            return super::signers::not_listed(&handle.parts, &part[0].1.client);
         }
         refusal.into()
     };
 
-    let slip = admission::problem(handle, &group).await;
-    if let Some(problem) = slip.map_err(to_problem)? {
-        return Err(problem);
+    let mut problems = Vec::with_capacity(part.len());
+    let mut allowed = Vec::with_capacity(part.len());
+    for (_, group) in part {
+        let problem = admission::problem(handle, group).await;
+        let problem = problem.unwrap_or_else(|refused| Some(to_problem(refused)));
+        if problem.is_none() {
+            allowed.push(group.clone());
+        }
+        problems.push(problem);
     }
 
-    let response = handle.submit_group(group, promise(wait), true).await;
-    response.map_err(to_problem)
+    let outcomes = handle.submit_groups(allowed, promise(wait)).await;
+    let mut outcomes = outcomes.into_iter();
+    let outcome_of = |problem: Option<Problem>| {
+        if let Some(problem) = problem {
+            return Err(problem);
+        }
+        let outcome = outcomes.next();
+        let outcome = outcome.expect("each submitted group must have an outcome");
+        outcome.map_err(to_problem)
+    };
+    problems.into_iter().map(outcome_of).collect()
 }

@@ -58,7 +58,7 @@ impl api::Host for Handle {
                 return Ok(answers.into());
             }
 
-            let response = self.submit_group(group, promise(wait), false).await;
+            let response = self.submit_group(group, promise(wait)).await;
             let Response { settlement, group } = response.map_err(refusal)?;
 
             let origins = (0..).map(|index| Origin { group, index });

@@ -1,9 +1,8 @@
-//! Chooses where and when the submission in a request is checked.
+//! Chooses where and when the submissions in a request are checked.
 //!
-//! A large group or a bundle goes to the verifier threads, unless its key is busy (see
-//! [`busy_keys`](super::busy_keys)). A small group may first wait for others (see
-//! [`crowd`](super::crowd)). While the ledger is quiet, it is then checked on the thread that
-//! serves the request, because waking a verifier would cost about as much as the check.
+//! A large request goes to the verifier threads. A small one may first wait for others (see
+//! `crowd`). While the ledger is quiet, it is then checked on the thread that serves the request,
+//! because waking a verifier would cost about as much as the check.
 //!
 //! Invariants:
 //! - A held submission is checked even if its request is dropped. Enforced by `gather`.
@@ -22,17 +21,21 @@ use super::crowd::{Arrival, Crowd};
 use super::pending_replies::{Promise, Refused, Response};
 use super::submissions::{Submission, SubmissionChecker, SubmissionQueue};
 
-/// A group up to this size is small. Checking it costs little more than its signature.
+/// The largest small group. Hashing it takes a tenth of the time of checking its signature.
 const SMALL_BYTES_MAX: usize = 2048;
-/// The most submissions that are held. A larger batch of signatures is hardly cheaper for each, and
-/// checking it would keep a thread from other requests for more than a millisecond.
-const HELD_MAX: usize = 32;
+/// The most groups in a small request, and the number at which held ones are released. A larger
+/// batch of signatures is hardly cheaper for each, and checking it would keep a thread from other
+/// requests for more than a millisecond.
+const SMALL_GROUPS_MAX: usize = 32;
 
 /// The entrance for the submissions of a member's callers.
 pub(crate) struct Requests {
     checker: SubmissionChecker,
     queue: SubmissionQueue,
     state: Mutex<State>,
+    /// The thread that checks submissions itself holds this lock. Invalid ones leave the ledger
+    /// quiet, and could otherwise occupy all threads that serve requests.
+    direct_check: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -56,9 +59,19 @@ impl State {
     }
 }
 
-/// Returns whether `group` is cheap enough to be checked even if its key is busy.
+/// Returns whether `group` costs little more to check than its signature.
 pub(crate) fn is_small(group: &SignedGroup) -> bool {
     group.bytes.len() <= SMALL_BYTES_MAX
+}
+
+/// Returns the delay that the pool has asked for, if it has refused the group as busy.
+fn delay_asked_by_pool(outcome: &Result<Response, Refused>) -> Option<u64> {
+    match outcome {
+        // A full queue gives this refusal, before any signature has been verified.
+        Err(refused) if *refused == Refused::BUSY => None,
+        Err(Refused::Denied(Denied::Busy { retry_after_ms })) => Some(*retry_after_ms),
+        Ok(_) | Err(_) => None,
+    }
 }
 
 impl Requests {
@@ -67,6 +80,7 @@ impl Requests {
             checker,
             queue,
             state: Mutex::default(),
+            direct_check: Mutex::default(),
         })
     }
 
@@ -79,66 +93,69 @@ impl Requests {
         }
     }
 
-    /// Submits a large group or one of a bundle, and waits for its outcome.
-    pub(crate) async fn submit_bulk(
-        &self,
-        group: SignedGroup,
-        promise: Promise,
-    ) -> Result<Response, Refused> {
-        let client = group.client;
-        let (reply, answer) = oneshot::channel();
-        let is_queued = self.queue.submit(Submission {
-            group,
-            promise,
-            reply,
-        });
-
-        let outcome = answer.await.unwrap_or(Err(Refused::Ending));
-        if is_queued && let Err(Refused::Denied(Denied::Busy { retry_after_ms })) = outcome {
-            let now = Instant::now();
-            self.state().busy_keys.refused(client, retry_after_ms, now);
-        }
-        outcome
-    }
-
-    /// Submits a small group that is the only one of its request, and waits for its outcome.
-    pub(crate) async fn submit_small(
+    /// Submits the groups of one request, which all have the same key, and returns their outcomes.
+    pub(crate) async fn submit(
         self: &Arc<Self>,
-        group: SignedGroup,
+        groups: Vec<SignedGroup>,
         promise: Promise,
-    ) -> Result<Response, Refused> {
-        let client = group.client;
-        let received = Instant::now();
-        let (reply, answer) = oneshot::channel();
-        let submission = Submission {
-            group,
-            promise,
-            reply,
+    ) -> Vec<Result<Response, Refused>> {
+        let Some(client) = groups.first().map(|group| group.client) else {
+            return Vec::new();
         };
-        self.check(self.gather(submission, received));
+        let is_small = groups.len() <= SMALL_GROUPS_MAX && groups.iter().all(is_small);
 
-        let response = answer.await.unwrap_or(Err(Refused::Ending))?;
+        let with_reply = |group| {
+            let (reply, answer) = oneshot::channel();
+            let submission = Submission {
+                group,
+                promise,
+                reply,
+            };
+            (submission, answer)
+        };
+        let (submissions, answers): (Vec<_>, Vec<_>) = groups.into_iter().map(with_reply).unzip();
 
-        // The time for which it was held must not count, or each wait would lengthen the next.
+        let received = Instant::now();
+        if is_small {
+            self.check(self.gather(client, submissions, received));
+        } else {
+            self.enqueue(submissions);
+        }
+
+        let mut outcomes = Vec::with_capacity(answers.len());
+        for answer in answers {
+            outcomes.push(answer.await.unwrap_or(Err(Refused::Ending)));
+        }
+
         let now = Instant::now();
         let mut state = self.state();
-        let checked = state.released_at.map_or(received, |at| at.max(received));
-        state.crowd.answered(client, now - checked, now);
-        Ok(response)
+        if let Some(retry_after_ms) = outcomes.iter().find_map(delay_asked_by_pool) {
+            state.busy_keys.refused(client, retry_after_ms, now);
+        } else if is_small && outcomes.iter().all(Result::is_ok) {
+            // The time for which it was held must not count, or each wait would lengthen the next.
+            let checked = state.released_at.map_or(received, |at| at.max(received));
+            state.crowd.answered(client, now - checked, now);
+        }
+        outcomes
     }
 
-    /// Adds `submission` to those that are held, and returns those that must be checked now.
-    fn gather(self: &Arc<Self>, submission: Submission, now: Instant) -> Vec<Submission> {
+    /// Adds `submissions` to those that are held, and returns those that must be checked now.
+    fn gather(
+        self: &Arc<Self>,
+        client: PublicKey,
+        submissions: Vec<Submission>,
+        now: Instant,
+    ) -> Vec<Submission> {
         let mut state = self.state();
-        let deadline = match state.crowd.arrived(submission.group.client, now) {
-            Arrival::Stranger => return vec![submission],
-            Arrival::Last if state.held.is_empty() => return vec![submission],
+        let deadline = match state.crowd.arrived(client, now) {
+            Arrival::Stranger => return submissions,
+            Arrival::Last if state.held.is_empty() => return submissions,
             Arrival::Last => now,
             Arrival::Early(deadline) => deadline,
         };
 
-        state.held.push(submission);
-        if deadline <= now || state.held.len() == HELD_MAX {
+        state.held.extend(submissions);
+        if deadline <= now || state.held.len() >= SMALL_GROUPS_MAX {
             return state.release(now);
         }
 
@@ -158,10 +175,14 @@ impl Requests {
         if submissions.is_empty() {
             return;
         }
-        if self.checker.inbox.is_quiet() {
-            return self.checker.submit_directly(submissions);
-        }
 
+        match self.direct_check.try_lock() {
+            Ok(_turn) if self.checker.inbox.is_quiet() => self.checker.submit_directly(submissions),
+            Ok(_) | Err(_) => self.enqueue(submissions),
+        }
+    }
+
+    fn enqueue(&self, submissions: Vec<Submission>) {
         for submission in submissions {
             self.queue.submit(submission);
         }

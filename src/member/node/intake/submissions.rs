@@ -39,15 +39,14 @@ pub(crate) struct Submission {
 pub(crate) struct SubmissionQueue(pub(crate) SyncSender<Submission>);
 
 impl SubmissionQueue {
-    /// Queues a submission and returns true, or responds that the member is busy or shutting down.
-    pub(crate) fn submit(&self, submission: Submission) -> bool {
+    /// Queues a submission, or responds that the member is busy or shutting down.
+    pub(crate) fn submit(&self, submission: Submission) {
         let (submission, why) = match self.0.try_send(submission) {
-            Ok(()) => return true,
+            Ok(()) => return,
             Err(TrySendError::Full(submission)) => (submission, Refused::BUSY),
             Err(TrySendError::Disconnected(submission)) => (submission, Refused::Ending),
         };
         submission.reply.send(Err(why)).ok();
-        false
     }
 }
 

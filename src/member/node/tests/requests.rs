@@ -96,13 +96,14 @@ impl Member {
         replica
     }
 
-    fn small(&self, group: SignedGroup) -> Request<'_> {
-        self.requests.submit_small(group, Promise::Durable).boxed()
+    /// Returns a request with `groups`, whose result is that of the last one.
+    fn request(&self, groups: Vec<SignedGroup>) -> Request<'_> {
+        let outcomes = self.requests.submit(groups, Promise::Durable);
+        outcomes.map(|mut outcomes| outcomes.pop().unwrap()).boxed()
     }
 
-    fn bulk(&self, key: u8) -> Request<'_> {
-        let request = self.requests.submit_bulk(group(key), Promise::Durable);
-        request.boxed()
+    fn small(&self, group: SignedGroup) -> Request<'_> {
+        self.request(vec![group])
     }
 
     /// Answers the keys 0, 1 and 2 together twice, so that they are expected again.
@@ -148,8 +149,8 @@ async fn a_crowd_reaches_the_replica_at_once_and_a_forgery_in_it_fails_alone() {
     let _stranger = started(member.small(group(3)));
     assert_eq!(member.received(), [1]);
 
-    let _last = started(member.small(group(2)));
-    assert_eq!(member.received(), [2]);
+    let _bundle = started(member.request(vec![group(2), group(2)]));
+    assert_eq!(member.received(), [3]);
     assert_eq!(forged.await.err(), Some(Refused::BadSignature));
     assert_eq!(member.queued.try_iter().count(), 0);
 }
@@ -186,10 +187,14 @@ async fn a_key_becomes_busy_only_through_a_submission_that_was_verified() {
         member.requests.refuse_if_busy(&client).is_err()
     };
 
-    let queued = [0, 1, 1, 1].map(|key| started(member.bulk(key)));
-    assert_eq!(member.bulk(2).await.err(), Some(Refused::BUSY));
+    let queued = [0, 1, 1, 1].map(|key| started(member.small(group(key))));
+    assert_eq!(member.small(group(2)).await.err(), Some(Refused::BUSY));
 
-    let verdicts = [Refused::BUSY, Refused::BadSignature];
+    let retry_after_ms = 250;
+    let verdicts = [
+        Denied::Busy { retry_after_ms }.into(),
+        Refused::BadSignature,
+    ];
     for (submission, verdict) in member.queued.try_iter().zip(verdicts) {
         assert!(submission.reply.send(Err(verdict)).is_ok());
     }
