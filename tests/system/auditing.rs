@@ -261,7 +261,7 @@ fn check_offline_proofs(place: &Place) {
             r#"alice signed a transaction to set "invoices/17" to "open""#,
         ),
         (
-            "tail --from 1000",
+            "tail --from 1000 --with-neighbours",
             "This file does not prove a name for that key",
         ),
     ] {
@@ -270,6 +270,11 @@ fn check_offline_proofs(place: &Place) {
         )));
         assert_has(&statement(place, "offline.proof"), want);
     }
+    // That put was signed together with others.
+    let grouped = format!("tail --from 1000 --proof grouped.proof {OFFLINE}");
+    place.fails(&words(&grouped), 1, "proof_has_neighbours");
+    assert!(!place.path("grouped.proof").exists());
+
     // The statement quotes an unusual prefix, but the field that scripts read does not.
     place.done(&words(&format!("list a:b --proof odd.proof {OFFLINE}")));
     assert_has(&statement(place, "odd.proof"), r#"list, prefix "a:b""#);
