@@ -42,6 +42,7 @@ from consortium.member import GET, Content, Member
 from consortium.opening import Opener
 from consortium.proofs import MALFORMED, read_group
 from consortium.sealing import Sealer
+from consortium.tree import NestedNodes, Row
 
 from .ledger import TIMEOUT, Ledger, unchallenged
 
@@ -121,14 +122,10 @@ class Terms(Ledger):
         for _ in range(40):
             with self.assertRaises(ProofError, msg=f"seed {seed}"):
                 self.alice.genesis.check(proof | {"map": mutated(data, chance).hex()})
-        r, rows = Reader(data[33:]), {}
+        r = Reader(data[33:])
         asked, _ = r.part(), r.part()
-        while r.left:
-            page = Reader(r.part())
-            is_leaf = page.u(8) == 5
-            while is_leaf and page.left:
-                kind, body = page.part(16)[:1], page.part()
-                rows[kind] = body
+        shown = (item for item in NestedNodes(r).items if isinstance(item, Row))
+        rows = {row.key[:1]: row.body() for row in shown if row.shown_value}
         parsers: dict[int, Callable[[bytes], object]] = {
             ord("a"): lambda body: answers.read_agreement(b"", body, {}, datetime.now(UTC)),
             ord("g"): lambda body: answers.read_grant("", 1, body),
