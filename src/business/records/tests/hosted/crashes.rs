@@ -3,8 +3,8 @@
 //! The page file is real, and loses any of its unsynced blocks. The database loses any number of
 //! its newest unflushed commits. Every restart must find the exact state of one commit that is not
 //! older than the last flush, with all of its pages intact. Half of the seeds begin with a state so
-//! large that a process never loads some of its outlines and some pages of its map. The ledger
-//! moves to format 7 on the way, so crashes also interrupt the conversion and the map's removal.
+//! large that a process never loads some of its outlines and some pages of its map. Most ledgers
+//! move to format 7 on the way, so crashes also interrupt the conversion and the map's removal.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +15,7 @@ use consortium_application::{Application, Block, LedgerRules, Paged, Signer, Sig
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::store::TABLES;
-use consortium_datadir::store::evictor::Eviction;
+use consortium_datadir::store::evictor::{Connection, Eviction, Evictor};
 use consortium_datadir::store::index::META;
 use consortium_datadir::store::page_store::{self, CacheOptions, PageStore};
 use consortium_datadir::store::saved_state::{SavedState, StateChanges, open_pages, reopen};
@@ -33,8 +33,8 @@ const CACHE_BYTES: usize = 24 << 10;
 const KEYS: u32 = 120;
 const LARGE_STATE_KEYS: u32 = 3000;
 const UNSYNCED_BYTES_MAX: usize = 64 << 10;
-/// The first block of format 7.
-const SWITCH_HEIGHT: u64 = 25;
+/// The first block of format 7, for one pair of seeds after another.
+const SWITCH_HEIGHTS: [u64; 3] = [4, 16, u64::MAX];
 
 /// What survives a crash, apart from the page file.
 #[derive(Default)]
@@ -45,9 +45,14 @@ struct History {
     roots: BTreeMap<u64, Digest>,
     /// The number of further keys that the first block writes, and that change rarely.
     cold_keys: u32,
+    switch_height: u64,
 }
 
 impl History {
+    fn rules_at(&self, height: u64) -> LedgerRules {
+        LedgerRules::new(if height < self.switch_height { 2 } else { 7 }, 0)
+    }
+
     /// Returns a database that contains the commits so far, and records later ones.
     fn tables(&self, dir: &Path) -> Box<dyn Tables> {
         let options = TableOptions {
@@ -90,16 +95,14 @@ fn verify(dir: &Path, tables: &dyn Tables, height: u64) {
     assert_eq!(pages.release_unclaimed(), 0, "pages have leaked");
 }
 
-fn rules_at(height: u64) -> LedgerRules {
-    LedgerRules::new(if height < SWITCH_HEIGHT { 2 } else { 7 }, 0)
-}
-
 /// One process, from its start to the crash.
 struct Member {
     records: Records,
     pages: PageFile,
     tables: Box<dyn Tables>,
     state: SavedState,
+    /// The evictions that wait. Without a queue, a block writes its evicted pages itself.
+    queue: Option<(Connection, Receiver<Eviction>)>,
     /// The heights of the last executed block, the commit in progress and the last commit.
     executed: u64,
     begun: Option<u64>,
@@ -130,6 +133,7 @@ impl Member {
             pages,
             tables,
             state,
+            queue: None,
             executed: height,
             begun: None,
             committed: height,
@@ -168,7 +172,7 @@ impl Member {
         let signer = Signer::Key(PublicKey(Digest([1; 32])));
         let signers = Signers::new(vec![signer; puts.len()], Arc::default());
         self.records
-            .execute_signed(&block, &signers.under(rules_at(height)));
+            .execute_signed(&block, &signers.under(history.rules_at(height)));
         self.records.release(height);
         history.roots.insert(height, self.records.state_digest());
         let changes = StateChanges::drain(&mut self.records, |_| ());
@@ -176,9 +180,18 @@ impl Member {
         self.state.join_images(Height(height));
     }
 
-    fn is_converting(&self) -> bool {
-        let reader = self.records.reader();
-        reader.converted_percent(rules_at(self.executed)).is_some()
+    /// Returns whether the next block converts pages.
+    fn is_converting(&self, history: &History) -> bool {
+        let rules = history.rules_at(self.executed + 1);
+        self.records.reader().converted_percent(rules).is_some()
+    }
+
+    /// Runs up to `count` of the queued evictions.
+    fn evict(&self, count: usize) {
+        if let Some((_, evictions)) = &self.queue {
+            let oldest = evictions.try_iter().take(count);
+            oldest.for_each(|eviction| eviction());
+        }
     }
 
     /// Begins a commit, writes some of its pages, or finishes it.
@@ -200,14 +213,20 @@ impl Member {
         (self.begun, self.committed) = (None, height);
     }
 
-    fn step(&mut self, evictions: &Receiver<Eviction>, rng: &mut ChaCha8Rng, to: &mut History) {
+    fn step(&mut self, evictor: &Evictor, rng: &mut ChaCha8Rng, to: &mut History) {
         match rng.random_range(0..10) {
             0..3 => {
                 // Evictions wait at most until the next block, so that their queue never fills.
-                evictions.try_iter().for_each(|eviction| eviction());
+                self.evict(usize::MAX);
+                self.queue = None;
+
+                // A block that converts a large state can evict more than the queue holds.
+                if to.cold_keys == 0 || !self.is_converting(to) {
+                    self.queue = Some(evictor.connect());
+                }
                 self.execute(rng, to);
             }
-            3 => evictions.try_iter().take(1).for_each(|eviction| eviction()),
+            3 => self.evict(1),
             4 => {
                 to.flushed(self.committed);
                 self.state.flushed();
@@ -231,20 +250,20 @@ fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
             &mut History::default(),
         );
         history.cold_keys = LARGE_STATE_KEYS * (seed % 2) as u32;
+        history.switch_height = SWITCH_HEIGHTS[seed as usize / 2 % SWITCH_HEIGHTS.len()];
         for _ in 0..8 {
             let cache = CacheOptions {
                 bytes: Some(CACHE_BYTES),
                 ..CacheOptions::default()
             };
             let mut member = Member::start(dir.path(), cache.clone(), history);
-            starts_within_a_conversion += usize::from(member.is_converting());
+            starts_within_a_conversion += usize::from(member.is_converting(history));
             if member.executed == 0 {
                 // This block can evict more than the queue holds, so it writes its pages itself.
                 member.execute(rng, history);
             }
-            let (_connection, evictions) = cache.evictor.connect();
             for _ in 0..rng.random_range(1..100) {
-                member.step(&evictions, rng, history);
+                member.step(&cache.evictor, rng, history);
             }
             assert!(member.pages.unsynced_bytes_max() <= UNSYNCED_BYTES_MAX as u64);
             assert!(member.pages.damage().is_none());
@@ -255,7 +274,8 @@ fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
         }
         let last = Member::start(dir.path(), CacheOptions::default(), history);
         assert!(last.committed > 0, "nothing was ever committed");
-        ends_without_a_map += usize::from(last.committed > SWITCH_HEIGHT && !last.is_converting());
+        let has_switched = last.committed >= history.switch_height;
+        ends_without_a_map += usize::from(has_switched && !last.is_converting(history));
     }
     assert!(crashes_within_a_commit > 0);
     assert!(starts_within_a_conversion > 0);
