@@ -96,7 +96,7 @@ use self::overtaken::{OvertakenBatches, Passing};
 use self::ready_batches::{ReadyBatches, Waiting};
 use self::recent_digests::RecentDigests;
 use self::reserved_lanes::Lane;
-pub(crate) use self::signers::LASTING_FLOOD_COST;
+pub(crate) use self::signers::FLOOD_COST;
 use self::signers::Signers;
 use self::unheld::Unheld;
 use self::weight::{Weight, cost};

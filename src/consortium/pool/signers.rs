@@ -27,10 +27,7 @@ use super::{BLOCK_BATCHES_MAX, BLOCK_BYTES_TARGET, INLINE_BYTES_MAX, Pool};
 const LIGHT_COST_MAX: u64 = 4 << 10;
 /// The load at which a signer floods the pool. It is well above [`LIGHT_COST_MAX`], so that signers
 /// with similar loads do not end up on opposite sides.
-const FLOOD_COST: u64 = 16 << 10;
-/// The load at which a flood lasts while light signers compete with it. Members ask for small
-/// groups then, and a signer that complies would return to large ones if its flood seemed over.
-pub(crate) const LASTING_FLOOD_COST: u64 = FLOOD_COST / 2;
+pub(crate) const FLOOD_COST: u64 = 16 << 10;
 /// The minimum time to remember a high load. A heavy signer has no load between the commit
 /// of one group and the arrival of the next, and must not count as light then.
 const MEMORY: Span = Span::from_ms(1_000);
@@ -88,18 +85,13 @@ impl Signers {
             self.heavy_since = now;
         }
 
-        let flood_cost = if self.is_contested(now) {
-            LASTING_FLOOD_COST
-        } else {
-            FLOOD_COST
-        };
         for group in &batch.groups {
             let load = self.loads.entry(group.client).or_default();
             load.cost += cost_of(group);
             if load.cost > LIGHT_COST_MAX && self.heavy[0].len() < HEAVY_MAX {
                 self.heavy[0].insert(group.client);
             }
-            if load.cost >= flood_cost {
+            if load.cost >= FLOOD_COST {
                 self.flooded_until = now + MEMORY;
             }
         }

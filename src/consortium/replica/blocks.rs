@@ -69,6 +69,10 @@ impl Consortium {
                 undecided,
                 must_save_blocks: self.must_save_blocks(height),
             };
+            if backlog.light_bytes.is_some_and(|bytes| bytes > 0) {
+                self.pacing.light_waits(now);
+            }
+
             let plan = if may_wait {
                 self.pacing.plan(now, backlog, self.ordering.timeout())
             } else {

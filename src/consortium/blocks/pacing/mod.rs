@@ -12,8 +12,8 @@
 //! - **Smaller blocks.** A transaction waits for the current block and then for its own, so a fair
 //!   order alone does not help a light signer beside a flood (see `pool::signers`). The leader then
 //!   proposes one block at a time, with the light batches first. The *budget* for the other batches
-//!   is the size that adds half of the base latency, so that the flood keeps about a third of the
-//!   time. If the members are far apart, the budget is large and blocks stay as they are.
+//!   is the size that doubles the base latency, so that the flood keeps about half of the time. If
+//!   the members are far apart, the budget is large and blocks stay as they are.
 //!
 //! The budget limits the *cost* of batches (see `pool::weight`), because short transactions take
 //! much longer than their bytes suggest. The leader cannot split a signed group, so every member
@@ -22,7 +22,7 @@
 //! These rules bound what a hostile light signer can take from the others:
 //! - One light batch shrinks only its own block and the next [`FOLLOWING_BLOCKS`]. All blocks stay
 //!   small only while light batches follow each other within [`STEADY`].
-//! - On average, the leader waits no longer than the base latency for a light signer to return.
+//! - On average, the leader waits for it no longer than they would lose if it missed its block.
 //! - Blocks are not shrunk while a batch is overdue. That happens well before any member would
 //!   suspect censorship or a slow leader, whichever release it runs.
 
@@ -34,7 +34,7 @@ use consortium_machine::{Span, Time};
 use self::distance::Distance;
 pub(crate) use self::distance::EXPIRY_BLOCKS_MIN;
 use super::lap_times::LapTimes;
-use crate::pool::{BLOCK_BYTES_TARGET, LASTING_FLOOD_COST, TURN_BLOCKS_LEAST};
+use crate::pool::{BLOCK_BYTES_TARGET, FLOOD_COST, TURN_BLOCKS_LEAST};
 
 mod distance;
 
@@ -50,11 +50,13 @@ pub(crate) const PIPELINE_BYTES: usize = 64 << 10;
 /// The longest time that a proposal waits for the previous block to complete. Making a block takes
 /// about a tenth of this time.
 const PAUSE_MAX: Span = Span::from_ms(100);
-/// The longest time that the leader usually waits for a light signer to submit again.
+/// The leader waits for a light signer to submit again for the base latency, but at most this long.
 const RETURN_MAX: Span = Span::from_ms(10);
-/// A signer that usually returns within that wait gets this many times as long. It is then
-/// probably only waiting for a processor, and a block of the flood would delay it much further.
-const PROMPT_FACTOR: u64 = 3;
+/// A signer is *prompt* if it usually returns within this many such waits. If it missed its block,
+/// the flood would lose as much: the wait, and the block that the signer would then get to itself.
+const PROMPT_WAITS: u64 = 2;
+/// How many such waits a prompt signer gets. If it is late, it probably only lacks a processor.
+const PROMPT_WAITS_MAX: u64 = 4;
 /// Each return has a weight of one in this many in the average.
 const RETURN_SMOOTHING: u64 = 8;
 /// A block with more bytes than this is assumed to serve several clients.
@@ -73,17 +75,11 @@ const STEADY: Span = Span::from_ms(125);
 /// How many of the remembered blocks should have only light batches. One is not enough, because
 /// the flood's next batches arrive during it and slow it down.
 const BARE_BLOCKS: usize = 2;
-/// The budget may add this fraction of the base latency to a block. A light signer's slowest blocks
-/// take about a third longer than its usual ones, and should stay within twice their time alone.
-const ADDED_DIVISOR: u64 = 2;
-/// The lowest budget. Smaller blocks would not be noticeably faster. A group of this cost still
-/// counts as a flood, and if its transactions are ordinary, a proposal can embed it.
-const BUDGET_MIN: usize = 10 << 10;
-const _: () = assert!(BUDGET_MIN as u64 > LASTING_FLOOD_COST);
+/// The lowest budget. Smaller blocks would not be noticeably faster.
+const BUDGET_MIN: usize = 24 << 10;
 /// The highest budget, which is about the cost of a full block of ordinary transactions.
 const BUDGET_MAX: usize = 2 * BLOCK_BYTES_TARGET;
-/// The cost of a suggested group for each microsecond of base latency. A modest machine orders and
-/// executes about twice as much in that time.
+/// The cost that a modest machine orders and executes in a microsecond.
 const COST_PER_US: u64 = 4;
 /// A batch is overdue once it has waited for this fraction of the progress timeout. Members start
 /// to count a backlog against the leader at one half.
@@ -162,9 +158,9 @@ pub(crate) struct Pacing {
     /// When we last proposed a light batch, and until when a steady stream of them is expected.
     light_at: Option<Time>,
     steady_until: Time,
-    /// When the latest light block completed, until the next one is proposed.
+    /// When the latest light block completed, until the next light batch arrives.
     light_completed_at: Option<Time>,
-    /// The moving average of the time from then until that proposal.
+    /// The moving average of the time between those two.
     usual_return: Option<Span>,
     distance: Distance,
     /// How many heights may be open.
@@ -205,7 +201,7 @@ impl Pacing {
         self.distance.set_round_trips(round_trips, needed);
     }
 
-    /// Returns the cost of a signed group that adds about half to the latency of a block.
+    /// Returns the cost of a signed group that about doubles the latency of a block.
     pub(crate) fn group_cost(&self) -> u64 {
         let base = self.laps.fastest().max(self.distance.network_lap());
         base.0.saturating_mul(COST_PER_US).max(BUDGET_MIN as u64)
@@ -227,10 +223,6 @@ impl Pacing {
                 self.steady_until = block.at + STEADY;
             }
             self.light_at = Some(block.at);
-
-            if let Some(completed_at) = self.light_completed_at.take() {
-                self.note_return(block.at - completed_at);
-            }
         }
 
         if self.recent.len() == self.passes_max {
@@ -239,10 +231,15 @@ impl Pacing {
         self.recent.push_back(block);
     }
 
-    /// Records how long after their block the light signers have returned.
-    fn note_return(&mut self, after: Span) {
+    /// Records that a light batch is waiting for a proposal.
+    pub(crate) fn light_waits(&mut self, now: Time) {
+        let Some(completed_at) = self.light_completed_at.take() else {
+            return;
+        };
+
         // One long pause must be forgotten within a few blocks.
-        let after_us = after.0.min(PROMPT_FACTOR * self.return_wait().0);
+        let after = now - completed_at;
+        let after_us = after.0.min(PROMPT_WAITS_MAX * self.return_wait().0);
         let usual_us = self.usual_return.map_or(after_us, |usual| usual.0);
         let sum_us = (RETURN_SMOOTHING - 1) * usual_us + after_us;
         self.usual_return = Some(Span(sum_us / RETURN_SMOOTHING));
@@ -294,12 +291,11 @@ impl Pacing {
     fn adjust_budget(&mut self, cost: usize) {
         let base_us = self.laps.fastest().0;
         let added_us = self.laps.queued().0.max(1);
-        let sample = cost as u64 * base_us / (ADDED_DIVISOR * added_us);
-        let sample = sample.min(BUDGET_MAX as u64) as usize;
+        let sample = (cost as u64 * base_us / added_us).min(BUDGET_MAX as u64) as usize;
 
         let budget = match self.budget() {
             // If a small block is slow, the cause is probably a stalled disk and not its size.
-            None if ADDED_DIVISOR * added_us < base_us || cost < BUDGET_MIN => return,
+            None if added_us < base_us || cost < BUDGET_MIN => return,
             None => sample,
             // A fast block says little about much larger ones, but never lowers the budget. The
             // other limits keep one stall of a disk from changing much.
@@ -410,7 +406,7 @@ impl Pacing {
 
         // An occasional large transaction must not switch off the pacing of many small clients.
         let ordered: usize = latest().map(|block| block.other_cost).sum();
-        if ordered + backlog.other_cost < LASTING_FLOOD_COST as usize {
+        if ordered + backlog.other_cost < FLOOD_COST as usize {
             return None;
         }
 
@@ -442,11 +438,12 @@ impl Pacing {
 
         // A client often sends its next transaction as soon as it has a result. As in anticipatory
         // disk scheduling (Iyer and Druschel, 2001), wait briefly for it after a light block.
-        let mut wait = self.return_wait();
-        if self.usual_return.is_some_and(|usual| usual <= wait) {
-            wait = Span(PROMPT_FACTOR * wait.0);
-        }
-        let rest = (self.completed.at + wait) - now;
+        let wait = self.return_wait();
+        let waits = match self.usual_return {
+            Some(usual) if usual.0 <= PROMPT_WAITS * wait.0 => PROMPT_WAITS_MAX,
+            Some(_) | None => 1,
+        };
+        let rest = (self.completed.at + Span(waits * wait.0)) - now;
         if since_light == Some(0) && rest > Span(0) {
             return Some(Plan::Wait(rest));
         }

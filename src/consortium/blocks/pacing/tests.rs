@@ -92,17 +92,16 @@ fn under_load_a_proposal_waits_for_the_previous_block_unless_it_is_large() {
 }
 
 #[test]
-fn the_budget_approaches_the_cost_that_adds_half_to_the_latency() {
-    // A slow block adds 480 ms to the base latency of 120 ms, so an eighth of it adds 60 ms.
+fn the_budget_approaches_the_cost_that_doubles_the_latency() {
     let slow = (200_000, 600);
     let fast = (4_000, 120);
     for (round_trip_ms, blocks, expected) in [
-        (60, &[slow][..], 25_000..=25_500),
-        (60, &[slow, fast], 25_000..=25_500),
+        (60, &[slow][..], 50_000..=51_000),
+        (60, &[slow, fast], 50_000..=51_000),
         (60, &[(4_000, 4_800)], BUDGET_MAX..=BUDGET_MAX),
         (60, &[(200_000, 140)], BUDGET_MAX..=BUDGET_MAX),
         (0, &[], BUDGET_MIN..=BUDGET_MIN),
-        (0, &[slow; 20], 24_500..=25_500),
+        (0, &[slow; 20], 49_000..=51_000),
     ] {
         // The blocks of a flood alone must not count.
         let mut leader = Leader::after(&[slow; 8]);
@@ -117,7 +116,7 @@ fn the_budget_approaches_the_cost_that_adds_half_to_the_latency() {
             leader.propose(500 + bytes, 500);
             leader.complete(latency_ms, 0);
         }
-        let Plan::Small { other_cost } = leader.plan(50_000, Some(500)) else {
+        let Plan::Small { other_cost } = leader.plan(100_000, Some(500)) else {
             panic!("a light batch must get a small block");
         };
         assert!(expected.contains(&other_cost), "{blocks:?}: {other_cost}");
@@ -151,7 +150,7 @@ fn timed_proposals_leave_room_in_the_window_and_keep_a_minimum_interval() {
 
 #[test]
 fn slow_disks_and_long_links_allow_larger_groups() {
-    let mut near = Leader::after(&[(500, 2)]).pacing;
+    let mut near = Leader::after(&[(500, 3)]).pacing;
     assert_eq!(near.group_cost(), BUDGET_MIN as u64);
     assert_eq!(Leader::after(&[(500, 50)]).pacing.group_cost(), 200_000);
 
@@ -168,9 +167,12 @@ fn small_clients_are_paced_as_usual_soon_after_a_large_transaction() {
 #[test]
 fn only_a_light_signer_that_is_usually_prompt_is_awaited_for_long() {
     let mut leader = Leader::after(&[]);
+    // Each of its batches also waits for 20 ms at the leader, which must not count against it.
     let mut wait_after = |returns_ms: &[u64]| {
         for &after_ms in returns_ms {
             leader.now = leader.now + Span::from_ms(after_ms);
+            leader.pacing.light_waits(leader.now);
+            leader.now = leader.now + Span::from_ms(20);
             leader.propose(10_000, 500);
             leader.complete(4, 0);
         }
@@ -178,7 +180,7 @@ fn only_a_light_signer_that_is_usually_prompt_is_awaited_for_long() {
     };
 
     assert_eq!(wait_after(&[0]), wait(4));
-    assert_eq!(wait_after(&[1, 1, 1]), wait(12));
-    assert_eq!(wait_after(&[11]), wait(12), "it was late only once");
-    assert_eq!(wait_after(&[11, 11]), wait(4));
+    assert_eq!(wait_after(&[6, 6, 6]), wait(16));
+    assert_eq!(wait_after(&[90]), wait(16), "it was late only once");
+    assert_eq!(wait_after(&[15]), wait(4));
 }
