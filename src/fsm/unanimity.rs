@@ -2,8 +2,9 @@
 //!
 //! All n WRITEs decide a height, which saves a round of votes and syncs. Waiting for the last WRITE
 //! is a gamble, however, because a member may be down, slow or hostile. A member therefore keeps an
-//! account of time. Prompt WRITEs add a little *credit*, late ones take away what they have cost,
-//! and without credit it sends ACCEPT at once. Safety does not depend on any of this.
+//! account of time. A prompt last WRITE adds the time that it saves as *credit*, and a late one
+//! takes away what it costs. Without credit, the member sends ACCEPT at once. Safety does not
+//! depend on any of this.
 //!
 //! One member's ACCEPT makes all others send theirs, so waiting pays only if all members do it. A
 //! member therefore also stops waiting when it has held back an ACCEPT in vain, and starts again
@@ -26,17 +27,16 @@ use super::instance::Instance;
 /// The longest wait for the last WRITE. It is only a backstop, because the credit ends waits that
 /// do not pay. A shorter timer would cost the driver two wake-ups for every block.
 pub(super) const WAIT_MAX: Span = Span::from_ms(10);
-/// The last WRITE is prompt if it takes no longer than the round of ACCEPTs that it saves. We
-/// estimate that round from the round of WRITEs, but within these bounds. The lower one covers the
-/// member that writes last, and the upper one limits what a leader gains by stretching the round.
+/// We estimate the round of ACCEPTs that waiting saves from the round of WRITEs. The member that
+/// writes last measures almost nothing, so the estimate has this minimum.
 const ROUND_MIN: Span = Span(500);
-const ROUND_MAX: Span = Span::from_ms(4);
-/// The credit for a prompt height. It is less than any round of ACCEPTs takes, so a member cannot
-/// waste more time than it has saved before.
-const REWARD: Span = Span(250);
+/// The least by which a height changes the credit, so that it follows the usual outcome.
+const STEP_MIN: Span = Span(250);
+/// The most credit that one height earns, so that one slow round cannot pay for a full wait.
+const REWARD_MAX: Span = Span::from_ms(2);
 /// The credit that a member can save up. After one full wait, too little is left to wait again.
 const CREDIT_MAX: Span = Span::from_ms(16);
-/// The credit with which a member starts to wait again, which 32 prompt heights earn.
+/// The credit with which a member starts to wait again. It takes several prompt heights to earn.
 const CREDIT_TO_RESUME: Span = Span::from_ms(8);
 /// A member starts to wait again only at a multiple of this height.
 const RESUME_EVERY: u64 = 16;
@@ -50,6 +50,8 @@ pub(super) struct Wait {
     round: Span,
     /// Whether we are holding back our ACCEPT.
     is_holding: bool,
+    /// Whether we have held it back at all.
+    has_held: bool,
 }
 
 /// The account of how well waiting has paid recently.
@@ -77,11 +79,13 @@ impl Patience {
         self.is_waiting
     }
 
-    fn reward(&mut self) {
-        self.credit = Span(self.credit.0 + REWARD.0).min(CREDIT_MAX);
+    fn reward(&mut self, saved: Span) {
+        let reward = saved.clamp(STEP_MIN, REWARD_MAX);
+        self.credit = Span(self.credit.0 + reward.0).min(CREDIT_MAX);
     }
 
-    fn charge(&mut self, cost: Span) {
+    fn charge(&mut self, lost: Span) {
+        let cost = lost.max(STEP_MIN);
         self.credit = Span(self.credit.0.saturating_sub(cost.0));
         if self.credit == Span(0) {
             self.is_waiting = false;
@@ -145,8 +149,9 @@ impl Scene<'_> {
         let round = self.now - instance.written_at.unwrap_or(self.now);
         instance.wait = Some(Wait {
             since: self.now,
-            round: round.clamp(ROUND_MIN, ROUND_MAX),
+            round: round.clamp(ROUND_MIN, WAIT_MAX),
             is_holding,
+            has_held: is_holding,
         });
         is_holding
     }
@@ -189,11 +194,16 @@ impl Scene<'_> {
             self.out.cancel(Timer::Unanimity(height));
         }
 
-        let lost = self.now - (wait.since + wait.round);
-        if decision.ballot.kind == Kind::Write && lost == Span(0) {
-            self.core.patience.reward();
+        // If we sent ACCEPT at once and the last WRITE still came first, waiting would have paid,
+        // whatever we estimated.
+        let break_even = wait.since + wait.round;
+        let has_beaten_accepts = !wait.has_held && self.now - wait.since < WAIT_MAX;
+        let is_prompt = self.now <= break_even || has_beaten_accepts;
+
+        if decision.ballot.kind == Kind::Write && is_prompt {
+            self.core.patience.reward(break_even - self.now);
         } else {
-            self.core.patience.charge(lost.max(REWARD));
+            self.core.patience.charge(self.now - break_even);
         }
     }
 }

@@ -177,7 +177,7 @@ fn a_member_that_withholds_its_writes_rarely_causes_a_wait() {
             assert_eq!(world.nodes[victim].decided(), Height(number));
         }
 
-        let most = if period <= 2 { 1 } else { 2 + 320 / 32 };
+        let most = if period == 1 { 1 } else { 1 + 320 / 16 };
         assert!((1..=most).contains(&waits), "{waits} with period {period}");
     }
 }
@@ -206,9 +206,9 @@ fn members_stop_waiting_for_a_slow_member_and_start_again_together() {
     }
     assert_eq!(waits, 2);
 
-    // After 32 prompt heights, the next multiple of 16 is 64.
+    // Each height saves 0.5 ms here. After 16 of them, the next multiple of 16 is 48.
     for height in 21..100 {
-        let accepts = if height < 64 { 4 * 3 } else { 0 };
+        let accepts = if height < 48 { 4 * 3 } else { 0 };
         assert_eq!(world.order_one(), accepts, "at height {height}");
     }
 }
