@@ -97,6 +97,13 @@ impl Dissemination {
         self.unannounced.insert(digest);
     }
 
+    /// Forgets a batch that has left the pool, so that the next one gets the whole delay. On a busy
+    /// ledger the timer would otherwise always find a new batch, and send that to everybody.
+    pub(crate) fn forget(&mut self, digest: &Digest) {
+        self.unannounced.remove(digest);
+        self.unsent.remove(digest);
+    }
+
     /// Sends our new batch only to `leader` for now.
     pub(crate) fn send_to_leader(&mut self, leader: MemberId, batch: &CheckedBatch, out: &mut Out) {
         out.send(To::One(leader), Message::Batch(batch.bytes.clone()));
@@ -222,5 +229,31 @@ impl Pool {
         if !elsewhere.is_empty() {
             out.emit(Event::Serve(from, Wanted::Batches(elsewhere)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_machine::Output;
+
+    use super::*;
+
+    #[test]
+    fn the_delay_before_a_broadcast_restarts_only_when_all_earlier_batches_are_gone() {
+        let [first, second, third] = [1, 2, 3].map(|byte| Digest([byte; 32]));
+        let restarts = |dissemination: &mut Dissemination, digest| {
+            let mut out = Out::new();
+            dissemination.schedule_ack(digest, &mut out);
+            out.drain()
+                .any(|output| matches!(output, Output::Arm { .. }))
+        };
+
+        let mut dissemination = Dissemination::default();
+        assert!(restarts(&mut dissemination, first));
+        dissemination.forget(&first);
+        assert!(restarts(&mut dissemination, second));
+        assert!(!restarts(&mut dissemination, third));
+        dissemination.forget(&third);
+        assert!(!restarts(&mut dissemination, first));
     }
 }

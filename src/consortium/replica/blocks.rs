@@ -346,6 +346,11 @@ impl Consortium {
         };
         self.pool.expire(height);
         self.pool.tidy(self.chain.ledger(), now);
+        for digest in &batches {
+            if self.pool.get(digest).is_none() {
+                self.dissemination.forget(digest);
+            }
+        }
 
         let block = Committed {
             batches: &batches,
