@@ -4,10 +4,12 @@
 //! Framing and checksums belong to `storage`.
 
 use bytes::Bytes;
+use consortium_blocks::BatchRef;
 use consortium_blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
 use consortium_committee::{Certificate, Height, ViewId, VoterRecord};
 use consortium_crypto::{Digest, Domain};
 use consortium_fsm as fsm;
+use serde::Serialize;
 
 use super::{Block, Fault, Record};
 
@@ -19,6 +21,9 @@ const CERTIFICATE: u8 = 5;
 const DECISION: u8 = 6;
 const ENGINE: u8 = 7;
 const FAULT: u8 = 8;
+
+/// Room for a header or for a small committee's certificate.
+const FIELDS_BYTES: usize = 512;
 
 /// A log record cannot be decoded. Either the disk is corrupt, or a newer release wrote the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,15 +66,29 @@ pub fn name(record: &Record) -> Name {
 /// Encodes `record` as a kind and a payload. A batch's bytes are not copied.
 pub fn encode(record: Record) -> (u8, Bytes) {
     match record {
-        Record::Voter(view, promise) => (VOTER, codec::encode(&(view, promise)).into()),
-        Record::Payload(height, payload) => (PAYLOAD, codec::encode(&(height, payload)).into()),
+        Record::Voter(view, promise) => (VOTER, encoded(&(view, promise), 0)),
+        Record::Payload(height, payload) => {
+            let data_bytes = payload.bytes.len();
+            (PAYLOAD, encoded(&(height, payload), data_bytes))
+        }
         Record::Batch(bytes) => (BATCH, bytes),
-        Record::Block(block) => (BLOCK, codec::encode(&block).into()),
-        Record::Certificate(certificate) => (CERTIFICATE, codec::encode(&certificate).into()),
-        Record::Decision(certificate) => (DECISION, codec::encode(&certificate).into()),
-        Record::Fault(fault) => (FAULT, codec::encode(&fault).into()),
-        Record::Engine(place, bytes) => (ENGINE, codec::encode(&(place, bytes)).into()),
+        Record::Block(block) => {
+            let inline_bytes = block.body.batches().map(|batch| match batch {
+                BatchRef::Inline(bytes) => bytes.len(),
+                BatchRef::Named(_) => 0,
+            });
+            (BLOCK, encoded(&block, inline_bytes.sum()))
+        }
+        Record::Certificate(certificate) => (CERTIFICATE, encoded(&certificate, 0)),
+        Record::Decision(certificate) => (DECISION, encoded(&certificate, 0)),
+        Record::Fault(fault) => (FAULT, encoded(&fault, 0)),
+        Record::Engine(place, bytes) => (ENGINE, encoded(&(place, bytes), 0)),
     }
+}
+
+/// Encodes `value`, which contains `data_bytes` of transactions, usually with one allocation.
+fn encoded(value: &impl Serialize, data_bytes: usize) -> Bytes {
+    codec::encode_sized(value, FIELDS_BYTES + data_bytes).into()
 }
 
 /// Decodes a record from its kind and payload.

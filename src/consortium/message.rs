@@ -33,6 +33,9 @@ pub const VOTES_BYTES_MAX: usize = 1 << 20;
 /// large enough for any certificate.
 const OVERLAY_URGENT_BYTES_MAX: usize = 32 << 10;
 
+/// Room for an encoded vote and a few other fields, so that a buffer need not grow for them.
+const VOTE_BYTES: usize = 192;
+
 /// The encoded variant number of [`Message::Batch`].
 const BATCH_TAG: [u8; 4] = 2u32.to_le_bytes();
 /// The size of an encoded [`Message::Batch`] without the batch: the variant number and the length.
@@ -187,10 +190,14 @@ impl Message {
 
     /// Encodes the message as a frame.
     pub fn to_bytes(&self) -> Bytes {
-        if let Message::Batch(batch) = self {
-            return codec::encode_sized(self, BATCH_HEAD_BYTES + batch.len()).into();
-        }
-        Bytes::from(codec::encode(self))
+        let size_bytes = if let Message::Batch(batch) = self {
+            BATCH_HEAD_BYTES + batch.len()
+        } else if let Message::Order(fsm::Message::Propose(_, payload)) = self {
+            VOTE_BYTES + payload.bytes.len()
+        } else {
+            VOTE_BYTES
+        };
+        codec::encode_sized(self, size_bytes).into()
     }
 }
 

@@ -27,23 +27,21 @@ struct State {
 pub(crate) struct SignatureCache(Mutex<State>);
 
 impl SignatureCache {
-    /// Returns the cache key of each signature check.
-    pub(crate) fn names(checks: &[Check]) -> Vec<Digest> {
-        checks.iter().map(Check::name).collect()
-    }
-
-    /// Removes the cached signatures from a decoded frame's list of signatures to verify.
-    pub(crate) fn sift(&self, opened: &mut Opened) {
+    /// Removes the cached signatures from a decoded frame's list of signatures to verify. Returns
+    /// the cache keys of the others.
+    pub(crate) fn sift(&self, opened: &mut Opened) -> Vec<Digest> {
         if opened.checks().is_empty() {
-            return;
+            return Vec::new();
         }
 
-        let mut names = Self::names(opened.checks()).into_iter();
+        let mut names: Vec<Digest> = opened.checks().iter().map(Check::name).collect();
         let state = self.state();
-        opened.skip(|_| {
-            let name = names.next();
-            name.is_some_and(|name| state.young.contains(&name) || state.old.contains(&name))
-        });
+        let is_cached = |name: &Digest| state.young.contains(name) || state.old.contains(name);
+
+        let mut in_order = names.iter();
+        opened.skip(|_| in_order.next().is_some_and(is_cached));
+        names.retain(|name| !is_cached(name));
+        names
     }
 
     /// Adds signatures that have been verified.

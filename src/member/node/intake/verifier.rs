@@ -170,7 +170,7 @@ impl Checks {
         from: &MemberId,
         frame: &Bytes,
     ) -> Result<Opened, HearError> {
-        let mut opened = frame_checker.open_shared(from, frame)?;
+        let opened = frame_checker.open_shared(from, frame)?;
 
         let claim = opened.claim();
         let is_good = if let Heard::Batch(batch) = claim {
@@ -182,10 +182,6 @@ impl Checks {
         };
         if !is_good {
             return Err(HearError::Malformed { what: "operation" });
-        }
-
-        if may_repeat(&opened) {
-            self.signature_cache.sift(&mut opened);
         }
         Ok(opened)
     }
@@ -236,11 +232,13 @@ impl Checks {
         frame_checker: &FrameChecker,
         mut opened: Vec<Opened>,
     ) -> Vec<Result<Heard, HearError>> {
-        let names = |one: &Opened| {
-            let checks = if may_repeat(one) { one.checks() } else { &[] };
-            SignatureCache::names(checks)
+        let sift = |one: &mut Opened| {
+            if !may_repeat(one) {
+                return Vec::new();
+            }
+            self.signature_cache.sift(one)
         };
-        let names: Vec<_> = opened.iter().map(names).collect();
+        let names: Vec<_> = opened.iter_mut().map(sift).collect();
 
         let seat_keys = self
             .seat_keys

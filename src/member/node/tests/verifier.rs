@@ -87,7 +87,7 @@ fn a_bad_signature_among_many_frames_costs_its_own_alone() {
 fn a_signature_that_held_is_not_checked_again_and_another_is() {
     let (frame_checker, signature_cache) = (frame_checker(), SignatureCache::default());
     let first = frame(&frame_checker, 0, 1, 0);
-    signature_cache.note(SignatureCache::names(first.checks()).into_iter());
+    signature_cache.note(first.checks().iter().map(consortium_crypto::Check::name));
     let mut again = first;
     signature_cache.sift(&mut again);
     assert!(again.checks().is_empty());
