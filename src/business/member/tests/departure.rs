@@ -8,6 +8,7 @@ use consortium_blocks::{Parameters, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::SecretKey;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place};
+use consortium_datadir::forgettable::has_values;
 use consortium_datadir::init::member_dir;
 use consortium_datadir::keys;
 use consortium_membership::register;
@@ -76,6 +77,7 @@ async fn a_member_that_has_left_hands_over_its_values_and_deletes_them() {
     let files = Files(staying.join("data").join(FOLDER));
     let erased = files.erase(&Place::of(KEY), names(&staying)[0]);
     erased.expect("a disk");
+    assert!(has_values(&leaving.join("data")).expect("a disk"));
 
     let identity = keys::identity(&leaving).expect("its key");
     submit(
@@ -88,6 +90,7 @@ async fn a_member_that_has_left_hands_over_its_values_and_deletes_them() {
     let is_deleted = async || names(&leaving).is_empty().then_some(());
     until_async("the former member to delete the value", is_deleted).await;
     assert!(matches!(names(&staying)[..], [Name::Value(..)]));
+    assert!(!has_values(&leaving.join("data")).expect("a disk"));
 
     for node in nodes {
         node.shutdown().expect("a clean end");

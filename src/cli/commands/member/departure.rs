@@ -1,10 +1,12 @@
 //! `member leave` and `member remove`, which are complete when the member is off the list.
 
+use std::path::Path;
 use std::time::Duration;
 
 use consortium_api::Membership;
 use consortium_committee::MemberId;
-use consortium_datadir::keys;
+use consortium_datadir::config::Config;
+use consortium_datadir::{forgettable, keys};
 use consortium_membership::Status;
 use consortium_membership::register::{Deed, Motion, Operation};
 use consortium_procedures::members::{entry, has_vote, obstacle};
@@ -56,14 +58,33 @@ pub(super) async fn leave<G: Governance>(
 
         warn_of_size(&list, me);
         G::on_departure(targets, me, Departure::Leaving { is_forced }).await?;
-        submit(targets, &[dir], &Operation::Leave).await?
+        submit(targets, std::slice::from_ref(&dir), &Operation::Leave).await?
     };
 
-    let result = wait(targets, me, result).await;
+    let mut result = wait(targets, me, result).await;
+    if result.remains.is_empty() && timeout(targets.limit, handover(&dir)).await.is_err() {
+        result = result.remaining(
+            "leave the member running, because it may have the only copies of erasable values. \
+             Repeat this command to wait until it has handed them over",
+        );
+    }
+
     if result.remains.is_empty() {
         say("note: this member is no longer part of the ledger, so you can stop it");
     }
     result.print(common)
+}
+
+/// Waits until the former member in `dir` has handed over and deleted its erasable values.
+async fn handover(dir: &Path) {
+    // A directory that cannot be read may still have values.
+    let is_empty = || {
+        let data = dir.join(Config::load(dir).ok()?.data);
+        Some(!forgettable::has_values(&data).ok()?)
+    };
+    while is_empty() != Some(true) {
+        sleep(POLL_EVERY).await;
+    }
 }
 
 /// Votes to remove the member that `text` names. `is_gone` attaches evidence of its absence.

@@ -8,9 +8,11 @@ pub mod files;
 mod journal;
 mod open_values;
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 pub use self::files::{FOLDER, Salted};
+use self::files::{Files, Name};
 pub use self::journal::Journal;
 pub use self::open_values::OpenValues;
 
@@ -21,4 +23,20 @@ pub const PROPOSED_FOLDER: &str = "proposed";
 /// to the ledger's genesis file `document`.
 pub fn successor_folder(document: &Path) -> PathBuf {
     document.with_extension(FOLDER)
+}
+
+/// Returns whether the data directory `data` holds the value of a key or of an open agreement.
+pub fn has_values(data: &Path) -> io::Result<bool> {
+    for files in [FOLDER, PROPOSED_FOLDER].map(|folder| Files(data.join(folder))) {
+        for place in files.places() {
+            let Ok(place) = place? else {
+                continue;
+            };
+            let names = files.names(&place)?;
+            if names.iter().any(|name| matches!(name, Name::Value(..))) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }

@@ -757,8 +757,8 @@ pub(crate) fn of_removal(removal: &Removal) -> String {
         );
     }
     format!(
-        "this member was {removal}. It receives no further blocks and serves no forgettable \
-         values. If it has been admitted again since, keep it running until it has caught up. \
+        "this member was {removal}. It receives no further blocks. Keep it running while \
+         `consortium status` warns of forgettable values, or if it has been admitted again since. \
          Otherwise stop it. To apply again, run `consortium member join --dir MEMBER_DIR --api \
          URL` with the URL of a current member, and then start it again"
     )
