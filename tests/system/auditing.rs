@@ -325,6 +325,21 @@ fn check_damage(place: &Place) {
 }
 
 #[test]
+fn the_proof_of_a_transaction_shows_keys_outside_its_prefix_only_on_request() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &[]);
+    let put = |key| json!({ "put": { "key": key, "value": "yes" } });
+    let both = json!({ "transact": { "do": [put("deal/1"), put("deal/2")] } });
+    place.done(&words(&format!("submit {both} {ONLINE}")));
+
+    let tail = |rest| format!("tail --from 0 --proof saved.proof --prefix {rest} {ONLINE}");
+    place.fails(&words(&tail("deal/1")), 1, "proof_has_neighbours");
+    assert!(!place.path("saved.proof").exists());
+    place.done(&words(&tail("deal/1 --with-neighbours")));
+    place.done(&words(&tail("deal/")));
+}
+
+#[test]
 fn a_proof_file_shows_another_record_only_on_request() {
     for format in ["6", "7"] {
         let place = Place::new();

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use consortium_api::{Chosen, CloudEvent, Event, EventFilter, Whose};
 use consortium_blocks::Chance;
+use consortium_blocks::proof::Proof;
 use consortium_crypto::Digest;
 use consortium_engine_client::Neighbours;
 use consortium_engine_client::{AskError, Shown, Tail};
@@ -169,6 +170,17 @@ impl Style {
         };
         self.output.line(&json, |_| line(event, &self.explainer))
     }
+
+    /// Refuses a proof that would show keys which `filter` has not asked for.
+    fn check_prefix(
+        &self,
+        proof: &Proof,
+        filter: &EventFilter,
+        neighbours: Neighbours,
+    ) -> Result<(), Failure> {
+        let keys_of = |operation: &[u8]| self.explainer.filter_keys(operation);
+        Ok(neighbours.check_prefix(proof, &filter.prefix, keys_of)?)
+    }
 }
 
 /// An event as a line of JSON.
@@ -284,8 +296,10 @@ pub async fn tail(
     };
 
     if let (Some(path), Some(from)) = (request.proof, request.from) {
-        let event = prove_first(&targets, filter, from..kept.end, path, request.neighbours);
-        return print(event.await?).await;
+        let (event, proof) = prove_first(&targets, filter, from..kept.end).await?;
+        style.check_prefix(&proof, filter, request.neighbours)?;
+        error_probability::write_proof(path, &proof, request.neighbours, &targets).await?;
+        return print(event).await;
     }
 
     if let Some(from) = request.from.filter(|from| *from >= kept.end) {
@@ -375,6 +389,7 @@ async fn of_archive(
             }
             if let Some(path) = request.proof {
                 let proof = archive.prove(transaction)?;
+                style.check_prefix(&proof, filter, request.neighbours)?;
                 let genesis = Some(&archive.genesis);
                 error_probability::write_proof_of(path, &proof, request.neighbours, genesis)?;
                 return printer.print(&style, &event).await;
@@ -407,14 +422,12 @@ async fn of_archive(
     Ok(())
 }
 
-/// Returns the first matching event among `sequences`, and writes its proof to `path`.
+/// Returns the first matching event among `sequences`, and its proof.
 async fn prove_first(
     targets: &Targets,
     filter: &EventFilter,
     sequences: Range<u64>,
-    path: &Path,
-    neighbours: Neighbours,
-) -> Result<Event, Failure> {
+) -> Result<(Event, Proof), Failure> {
     let trust = targets.trust()?;
     let mut events = open(targets, filter, sequences.start)?;
     let event = next_event(targets, &mut events, sequences.end).await?;
@@ -433,9 +446,7 @@ async fn prove_first(
             "members prove a transaction only until it expires. After that, add --archive URL";
         Failure::new(failure.exit, *failure.name, failure.what, next)
     })?;
-
-    error_probability::write_proof(path, &proof, neighbours, targets).await?;
-    Ok(event)
+    Ok((event, proof))
 }
 
 fn nothing_to_prove(from: u64) -> Failure {

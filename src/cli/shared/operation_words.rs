@@ -1,9 +1,10 @@
 //! Explains an operation of the ledger or of its application, for `verify` and for CSV output.
 
-use consortium_application::{Application, Registry, words};
+use bytes::Bytes;
+use consortium_application::{Application, Registry, ordered_keys, words};
 use consortium_blocks::Genesis;
 use consortium_committee::MemberId;
-use consortium_membership::register::describe::operation_json;
+use consortium_membership::register::describe::{operation_json, operation_keys};
 use consortium_membership::register::upgrade::Payload;
 use consortium_membership::register::{self, Act, is_own};
 use serde_json::Value;
@@ -66,6 +67,14 @@ impl Explainer {
         operation_json(operation, |bytes| match &self.application {
             Some(application) => words::readable_json(&**application, bytes),
             None => hex::encode(bytes).into(),
+        })
+    }
+
+    /// Returns the keys by which a filter selects an encoded operation.
+    pub fn filter_keys(&self, operation: &[u8]) -> Vec<Bytes> {
+        operation_keys(operation, |bytes| match &self.application {
+            Some(application) => ordered_keys(&**application, bytes),
+            None => Vec::new(),
         })
     }
 

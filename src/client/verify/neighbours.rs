@@ -2,10 +2,12 @@
 //!
 //! A proof can contain *neighbours*, which are values that it does not prove. Up to format 6, the
 //! proof of a query has whole pages of the tree, and so the records that are stored next to the
-//! result. The proof of a transaction has all transactions that were signed together with it.
+//! result. The proof of a transaction has all transactions that were signed together with it, and
+//! all keys of that transaction, although it may have been chosen for one of them.
 
+use bytes::Bytes;
 use consortium_application::queries;
-use consortium_blocks::proof::Proof;
+use consortium_blocks::proof::{Proof, TransactionProof};
 use consortium_blocks::{Transaction, codec};
 
 /// Whether a proof file may contain values that it does not prove.
@@ -35,6 +37,12 @@ pub enum NeighbourError {
          one. To avoid that, prove the history of its keys instead"
     )]
     Transactions,
+    /// The transaction also concerns keys outside the prefix that selected it.
+    #[error(
+        "the proof would also show keys outside that prefix, because they are in the same \
+         transaction. To avoid that, prove the history of the prefix instead"
+    )]
+    Keys,
 }
 
 impl Neighbours {
@@ -51,11 +59,7 @@ impl Neighbours {
 
         match proof {
             Proof::Transaction(proof) => {
-                let bytes = &proof.group.bytes;
-                let group = codec::decode::<Vec<Transaction>>(bytes, bytes.len());
-                if !group.is_ok_and(|transactions| transactions.len() == 1) {
-                    return Err(NeighbourError::Transactions);
-                }
+                only_transaction(proof)?;
             }
             Proof::State(proof) => {
                 // The proof of a map, or of another application's state, is not that of a query.
@@ -70,4 +74,33 @@ impl Neighbours {
         }
         Ok(())
     }
+
+    /// Checks the proof of a transaction that was selected by `prefix`, in addition to
+    /// [`Neighbours::check`]. `keys_of` returns the keys of an operation.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NeighbourError`] if the transaction has other keys, and they are refused.
+    pub fn check_prefix(
+        self,
+        proof: &Proof,
+        prefix: &[u8],
+        keys_of: impl Fn(&[u8]) -> Vec<Bytes>,
+    ) -> Result<(), NeighbourError> {
+        if let (Self::Refused, Proof::Transaction(proof)) = (self, proof) {
+            let mut keys = keys_of(&only_transaction(proof)?.operation).into_iter();
+            if !keys.all(|key| key.starts_with(prefix)) {
+                return Err(NeighbourError::Keys);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the proved transaction, unless others were signed together with it.
+fn only_transaction(proof: &TransactionProof) -> Result<Transaction, NeighbourError> {
+    let bytes = &proof.group.bytes;
+    let group = codec::decode::<Vec<Transaction>>(bytes, bytes.len()).unwrap_or_default();
+    let [transaction] = group.try_into().map_err(|_| NeighbourError::Transactions)?;
+    Ok(transaction)
 }
