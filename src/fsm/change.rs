@@ -295,6 +295,7 @@ impl RegencyChange {
             Span(0)
         };
         self.end(took, context);
+        let is_handover = context.core.is_handing_over();
 
         let (claims, proofs) = context.core.claims(regency);
         let opening = context.core.view.opening();
@@ -318,17 +319,36 @@ impl RegencyChange {
         self.collected.keep(&data, &proofs, &context.core.view);
 
         context.out.emit(Event::Regency(regency, false));
+        if is_handover {
+            self.pass_over_absent_leader(context);
+        }
         self.gather(context)
+    }
+
+    /// Asks at once for the next leader if the successor of a leader that resigned cannot vote, as
+    /// far as we know. The request is retracted if that successor sends its SYNC after all.
+    fn pass_over_absent_leader(&mut self, context: &mut Scene<'_>) {
+        let leader = context.core.leader();
+        if context.core.seat() == Some(leader) || context.core.presence.is_able(leader) {
+            return;
+        }
+
+        context.core.is_vacated = true;
+        self.ask(context.core.regency.next(), context);
     }
 
     /// Updates the timeout at the end of a leader term. `change` is the time from our STOP to the
     /// quorum of STOPs.
     fn end(&mut self, change: Span, context: &Scene<'_>) {
+        self.guard.rest();
+        if context.core.is_handing_over() {
+            return self.pace.handed_over();
+        }
+
         let was_silent = context.core.leader_heard < self.questioned_at;
         let short_until = context.core.presence.short_until(context.now);
         self.pace.excuse(short_until);
         self.pace.ended(context.now, change, was_silent);
-        self.guard.rest();
     }
 
     /// Resumes a leader change after a restart by resending our STOP and our stored STOP-DATA.

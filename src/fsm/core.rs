@@ -69,6 +69,10 @@ pub(super) struct Core {
     pub(super) proposed_in: Option<Regency>,
     /// The leader term that we must give up, because we may have lost a PROPOSE in our restart.
     resigned_from: Option<Regency>,
+    /// Whether the current leader has resigned, or has been passed over because it was absent when
+    /// its predecessor resigned. The end of such a term does not show that the timeout is too
+    /// short.
+    pub(super) is_vacated: bool,
     /// Whether waiting for the WRITEs of all members has recently paid.
     pub(super) patience: Patience,
     /// The latest status from each committee member.
@@ -130,6 +134,7 @@ impl Core {
             witnessed: BTreeSet::new(),
             proposed_in: None,
             resigned_from: None,
+            is_vacated: false,
             patience: Patience::default(),
             heard: BTreeMap::new(),
             leader_heard: Time(0),
@@ -270,6 +275,11 @@ impl Core {
     /// Returns whether the current leader term is ours, but we may not propose in it any more.
     pub(super) fn has_resigned(&self) -> bool {
         self.resigned_from == Some(self.regency)
+    }
+
+    /// Returns whether the current leader term ends by a hand-over, and not by a timeout.
+    pub(super) fn is_handing_over(&self) -> bool {
+        self.is_vacated || self.has_resigned()
     }
 
     /// Returns the height of the latest block certificate, or of the block that started the view.
@@ -495,6 +505,7 @@ impl Core {
         self.slowest = None;
         self.bound.clear();
         self.witnessed.clear();
+        self.is_vacated = false;
         self.moves += 1;
 
         for instance in self.instances.values_mut() {

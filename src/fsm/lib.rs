@@ -561,8 +561,11 @@ impl Ordering {
             }
             Message::Resign(stop) if may_change => {
                 let regency = self.core.regency;
+                let is_leaders = from == self.core.leader() && stop.regency == regency.next();
+                self.core.is_vacated |= is_leaders;
+
                 self.change(now, &regency::Event::Stop(from, stop.regency), out);
-                if from == self.core.view.leader(regency) && stop.regency == regency.next() {
+                if is_leaders {
                     self.change(now, &regency::Event::Complain(regency), out);
                 }
             }

@@ -7,8 +7,9 @@
 //! - The estimate is three times a high percentile of the recent *laps*, where a lap is the time
 //!   between two increases of the height up to which all blocks are decided. It measures progress
 //!   and not the age of requests, so overload alone does not cause a leader change.
-//! - Each leader change at least doubles the timeout. If the old leader was alive, the time that we
-//!   waited for it also counts as a lap, so the same false alarm does not recur.
+//! - Each leader change at least doubles the timeout, unless the leader has resigned. If the old
+//!   leader was alive, the time that we waited for it also counts as a lap, so the same false alarm
+//!   does not recur.
 //! - Each increase of that height halves the timeout, down to the estimate. It also decays while
 //!   the ledger is idle, so it recovers within seconds even under light load.
 //!
@@ -183,6 +184,12 @@ impl ProgressTimeout {
         let doubled = before.saturating_mul(2);
         self.set(now, doubled.max(self.estimate(now)).max(travelled));
 
+        self.is_fruitful = false;
+    }
+
+    /// Starts a new leader term with the same timeout, because the old leader has resigned.
+    pub(super) fn handed_over(&mut self) {
+        self.since = None;
         self.is_fruitful = false;
     }
 

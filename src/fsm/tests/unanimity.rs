@@ -567,6 +567,48 @@ fn a_leader_that_has_lost_a_proposal_resigns_and_keeps_voting() {
 }
 
 #[test]
+fn resignations_do_not_raise_the_timeout() {
+    let mut world = committee(4);
+    for regency in 1..=8 {
+        world.order_one();
+        world.now = world.now + options().resend;
+        world.restart(world.leader());
+        world.deliver_unless(|_, _, _| false);
+
+        for node in &world.nodes {
+            assert_eq!(node.regency().0, Regency(regency));
+            assert!(node.timeout() <= options().pace.first);
+        }
+    }
+}
+
+#[test]
+fn absent_successors_of_a_leader_that_resigns_are_passed_over_without_a_timeout() {
+    for (n, absent) in [(4, 1), (7, 2)] {
+        let mut world = committee(n);
+        world.order_one();
+
+        // After a power loss, the next leaders do not return.
+        for regency in 1..=absent {
+            let successor = world.view.leader(Regency(regency));
+            world.down.insert(successor.index());
+        }
+        let running: Vec<usize> = (0..n).filter(|i| !world.down.contains(i)).collect();
+        for member in &running {
+            world.restart(*member);
+        }
+        world.deliver_unless(|_, _, _| false);
+
+        for member in running {
+            let node = &world.nodes[member];
+            assert_eq!(node.regency().0, Regency(absent + 1), "n = {n}");
+            assert!(node.is_synchronised(), "n = {n}");
+            assert!(node.timeout() <= options().pace.first, "n = {n}");
+        }
+    }
+}
+
+#[test]
 fn a_restarted_leader_stays_if_it_cannot_have_lost_a_proposal() {
     for (n, blocks) in [(4, 0), (1, 2), (3, 2), (6, 2)] {
         let mut world = committee(n);
