@@ -230,7 +230,7 @@ Example, in which each founder keeps its identity key, so that it can still read
   mkdir -m 700 new-0 && cp ledger/member-0/identity.key new-0/
   consortium key generate --dir new-0 > new-0.json
   consortium restore --dir ledger/member-0 --founder new-0.json new-1.json --out genesis.json
-  cp genesis.json genesis.state new-0/ && consortium start --dir new-0
+  cp -r genesis.* new-0/ && consortium start --dir new-0
 Example for when only an archive is left, with new-0 as the only founder:
   consortium restore --archive s3://bucket/ledger --genesis genesis.json --dir new-0
   consortium start --dir new-0";
