@@ -4,6 +4,8 @@
 //! detects the rollback before the member signs again, and `oracles::promises` describes the cases
 //! that it misses.
 
+use consortium_committee::ViewId;
+
 use crate::event_queue::Happening;
 use crate::rng::Rng;
 use crate::world::World;
@@ -19,6 +21,8 @@ impl World {
         self.lose_power(victim, rng);
         let disk = &mut self.members[victim].disk;
         disk.roll_back(rng.index(disk.durable() + 1));
+        // The record that ended a view may be gone, so the next start says which views have ended.
+        self.members[victim].ended = ViewId(0);
 
         let after = rng.within(10_000, 1_000_000);
         self.later(after, Happening::Start(victim));

@@ -64,3 +64,11 @@ fn the_accusation_breaks_a_rule_if_the_member_skipped_a_check_that_would_have_wo
     mutants::plant(None);
     assert_eq!(broken(&world).first(), Some(&"faultless"));
 }
+
+#[test]
+fn a_rollback_makes_the_oracles_forget_that_the_member_stored_the_end_of_a_view() {
+    let mut world = warmed(0);
+    world.members[1].ended = consortium_committee::ViewId(1);
+    assert!(world.roll_back(1, &mut Rng::new(0, 0)));
+    assert_settles(&mut world);
+}
