@@ -100,6 +100,8 @@ pub(crate) struct Net {
     outcast: Option<usize>,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
+    /// The longest delay that the weather has given a frame since this was last reset.
+    pub(crate) longest_delay_us: u64,
 }
 
 impl Net {
@@ -112,6 +114,7 @@ impl Net {
             outcast: None,
             lost: 0,
             duplicated: 0,
+            longest_delay_us: 0,
         }
     }
 
@@ -197,6 +200,7 @@ impl Net {
             ..
         } = self.weather;
         let mut delay = spread.draw(delay_us, &mut self.rng);
+        self.longest_delay_us = self.longest_delay_us.max(delay);
         if let Some(latecomer) = latecomer
             && latecomer.member == from
         {

@@ -49,8 +49,12 @@ impl World {
             };
 
             self.lose_power(leader, &mut rng);
+            self.net.longest_delay_us = 0;
             let took = self.commit_at((leader + 1 + rng.index(seats - 1)) % seats);
-            let most = self.healing_us(slowest);
+
+            // One frame can take a hundred times the usual delay and hold up its whole link, which
+            // a bare quorum cannot do without.
+            let most = self.healing_us(slowest) + self.net.longest_delay_us;
             if took > most && self.is_sound() {
                 let what =
                     format!("no commit for {took} us (limit {most}) after leader {leader} crashed");
