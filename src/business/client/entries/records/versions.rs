@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use consortium_engine_client::unstable::lock;
+use consortium_engine_client::unstable::{lock, sharing_facts};
 use consortium_records::{Moment, Query};
 use futures_util::future::BoxFuture;
 
@@ -167,7 +167,8 @@ impl Opening {
     /// Finds the number of a version that a follower has seen, and that may have been replaced
     /// since.
     pub(super) async fn number_of(&self, entry: &Entry) -> Result<Option<u64>, Error> {
-        let last = self.read_stored(&entry.key, entry.time_us).await?;
+        // A follower asks this for many records at once, so they share requests like writes do.
+        let last = sharing_facts(Box::pin(self.read_stored(&entry.key, entry.time_us))).await?;
         let is_own =
             |other: &Entry| block_of(other) == block_of(entry) && other.content == entry.content;
         if is_own(&last) || last.version.is_none() {
