@@ -100,7 +100,7 @@ pub(crate) struct Net {
     outcast: Option<usize>,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
-    /// The longest delay that the weather has given a frame since this was last reset.
+    /// The longest time that a frame has taken since this was last reset.
     pub(crate) longest_delay_us: u64,
 }
 
@@ -183,6 +183,7 @@ impl Net {
         }
 
         let first = self.arrival(now, from, to, lane, bytes);
+        self.longest_delay_us = self.longest_delay_us.max(first - now);
         if !self.rng.per_mille(self.weather.duplicate) {
             return [Some(first), None];
         }
@@ -200,7 +201,6 @@ impl Net {
             ..
         } = self.weather;
         let mut delay = spread.draw(delay_us, &mut self.rng);
-        self.longest_delay_us = self.longest_delay_us.max(delay);
         if let Some(latecomer) = latecomer
             && latecomer.member == from
         {
